@@ -4,7 +4,7 @@
 
 use crate::types::CheckState;
 use identity::Account;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::cluster::{Node as NodeConfig, Region};
 use model::topology::{NodeState, RegionState};
 use model::{Tenant, TenantId, Topology, UserId};
@@ -36,7 +36,7 @@ pub enum Test {
 /// The state that one assessment reads.
 pub struct Facts<'a> {
     pub node: &'a Node,
-    pub control: &'a Control,
+    pub control: &'a ControlState,
     /// The time, in Unix milliseconds.
     pub now_ms: u64,
     /// The tenants whose tables differ from the business impact analysis, once a check has needed them.
@@ -88,7 +88,7 @@ pub(crate) fn established_regions(topology: &Topology) -> Vec<&Region> {
 }
 
 /// Returns a tenant's enabled accounts, without service accounts.
-pub(crate) fn people(control: &Control, tenant: TenantId) -> impl Iterator<Item = &Account> {
+pub(crate) fn people(control: &ControlState, tenant: TenantId) -> impl Iterator<Item = &Account> {
     let is_service =
         move |id: UserId| control.profiles.get(&id).is_some_and(|profile| profile.service_account.is_some());
     let accounts = control.accounts_in(tenant).map(|account| &**account);

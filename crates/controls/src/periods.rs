@@ -1,8 +1,8 @@
 //! The time for which each storage location retains a tenant's data, and the time that the tenant's agreement allows.
 
-use machine::command::IDEMPOTENCY_KEPT_MS;
-use machine::control::Control;
-use machine::control::retention::{Kept, agreed_period};
+use machine::command::IDEMPOTENCY_TTL_MS;
+use machine::control::ControlState;
+use machine::control::retention::{RetentionKind, parse_agreed_period};
 use machine::inventory::Place;
 use model::Tenant;
 use model::duration::DAY_MS;
@@ -17,29 +17,29 @@ pub(crate) struct Period {
 }
 
 impl Period {
-    pub(crate) fn new(node: &Node, control: &Control, tenant: &Tenant, place: Place) -> Self {
-        let agreed = |field: &str| agreed_period(control.agreement(tenant.id)?.field(field));
-        let period = |kept| control.retention.time_ms(kept);
+    pub(crate) fn new(node: &Node, control: &ControlState, tenant: &Tenant, place: Place) -> Self {
+        let agreed = |field: &str| parse_agreed_period(control.agreement(tenant.id)?.field(field));
+        let period = |kept| control.retention.period_ms(kept);
         let like_records = |kept_ms| Self { kept_ms: Some(kept_ms), allowed_ms: agreed("retention") };
         match place {
             Place::Versions => {
-                let bounded = tenant
-                    .tables
-                    .iter()
-                    .filter(|table| agreed("retention").is_none() || control.agreed_ms(tenant.id, table.id).is_some());
+                let bounded = tenant.tables.iter().filter(|table| {
+                    agreed("retention").is_none() || control.agreed_retention_ms(tenant.id, table.id).is_some()
+                });
                 let days = bounded.filter_map(|table| Some(control.details(tenant.id, table.id)?.history_days)).max();
                 like_records(u64::from(days.unwrap_or(0)) * DAY_MS)
             }
-            Place::Conflicts => like_records(period(Kept::Conflicts)),
-            Place::Changes => like_records(period(Kept::Changes).max(period(Kept::MissingChanges))),
-            Place::Responses => like_records(IDEMPOTENCY_KEPT_MS),
-            Place::Copies => like_records(period(Kept::DroppedTables)),
+            Place::Conflicts => like_records(period(RetentionKind::Conflicts)),
+            Place::Changes => like_records(period(RetentionKind::Changes).max(period(RetentionKind::MissingChanges))),
+            Place::Responses => like_records(IDEMPOTENCY_TTL_MS),
+            Place::Copies => like_records(period(RetentionKind::DroppedTables)),
             Place::AuditValues => Self {
                 kept_ms: Some(control.audit_values_ms(tenant.id)),
                 // The specification demands three years of logs, so only the agreement's own field goes below that.
-                allowed_ms: agreed("audit_values").or(agreed("retention").map(|ms| ms.max(Kept::AuditLog.least_ms()))),
+                allowed_ms: agreed("audit_values")
+                    .or(agreed("retention").map(|ms| ms.max(RetentionKind::AuditLog.min_ms()))),
             },
-            Place::AuditEntries => Self { kept_ms: Some(period(Kept::AuditLog)), allowed_ms: None },
+            Place::AuditEntries => Self { kept_ms: Some(period(RetentionKind::AuditLog)), allowed_ms: None },
             Place::Events | Place::DeadLetters => {
                 Self { kept_ms: control.event_retention_ms(tenant.id), allowed_ms: agreed("event_retention") }
             }

@@ -2,7 +2,7 @@
 
 use keyring::mac::sha256;
 use keyring::{Signature, SigningKey, VerifyingKey};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::TenantId;
 use model::register::kind;
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,12 @@ pub fn text(report: &str) -> &str {
 }
 
 /// Returns the signer of a report, or `None` if it is not signed.
-pub(crate) fn verify(control: &Control, report: &str, wanted: &str, now_ms: u64) -> Result<Option<Origin>, String> {
+pub(crate) fn verify(
+    control: &ControlState,
+    report: &str,
+    wanted: &str,
+    now_ms: u64,
+) -> Result<Option<Origin>, String> {
     let Some((text, line)) = report.rsplit_once(MARK) else { return Ok(None) };
     let Line { stage, program, key, signature } = serde_json::from_str(line).map_err(|_| "its signature is damaged")?;
     key.verify(&message(text, &stage, &program), &signature).map_err(|_| "it was changed after it was signed")?;
@@ -54,7 +59,7 @@ pub(crate) fn verify(control: &Control, report: &str, wanted: &str, now_ms: u64)
 }
 
 /// Returns whether a tester's signatures still count. They outlast the expiry of its entry, but not its closing.
-pub fn is_trusted(control: &Control, tester: &str) -> bool {
+pub fn is_trusted(control: &ControlState, tester: &str) -> bool {
     control.register(TenantId::PLATFORM).get(kind::TESTER, tester).is_some_and(|entry| entry.is_open())
 }
 

@@ -5,7 +5,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use identity::rights::AssignedRole;
 use identity::{Account, Grant, Role};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::{FieldId, TableId, TenantId, UserId};
 use replica::Node;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,7 +86,7 @@ pub(crate) fn etag(account: &Account, profile: &identity::Profile) -> String {
 
 /// Refuses roles that would violate a separation of duties once `account` is stored.
 pub(crate) fn check_separation(node: &Node, account: &Account) -> ApiResult<()> {
-    let conflict = node.control().holder(account, node.world.clock.wall_ms()).separation_violation();
+    let conflict = node.control().rights_context(account, node.world.clock.wall_ms()).separation_violation();
     conflict.map_or(Ok(()), |conflict| Err(Problem::invalid("grants", conflict.to_string())))
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn held_roles(node: &Node, user: UserId) -> Vec<HeldRole> {
 }
 
 /// Returns a grant's tables as an access policy writes them: `invoices`, or `contacts:name,city`.
-pub(crate) fn table_list(control: &Control, tenant: TenantId, grant: &Grant) -> Option<Vec<String>> {
+pub(crate) fn table_list(control: &ControlState, tenant: TenantId, grant: &Grant) -> Option<Vec<String>> {
     let entry = |(table, fields): (String, Option<Vec<String>>)| match fields {
         None => table,
         Some(fields) => format!("{table}:{}", fields.join(",")),
@@ -113,7 +113,7 @@ pub(crate) fn table_list(control: &Control, tenant: TenantId, grant: &Grant) -> 
 }
 
 /// Returns the current names of a grant's tables and fields, without those that are gone.
-fn names(control: &Control, tenant: TenantId, grant: &Grant) -> Option<BTreeMap<String, Option<Vec<String>>>> {
+fn names(control: &ControlState, tenant: TenantId, grant: &Grant) -> Option<BTreeMap<String, Option<Vec<String>>>> {
     let tables = control.tenants.get(&tenant).map_or(&[][..], |tenant| &tenant.tables);
     let named = grant.tables.as_ref()?.iter().filter_map(|(id, fields)| {
         let table = tables.iter().find(|table| table.id == *id)?;

@@ -1,5 +1,5 @@
 //! Backups of one group: [`dump`] reads its rows, and [`rebuild`] restores a state from them.
 
-pub mod bridge;
+pub mod across_moves;
 pub mod dump;
 pub mod rebuild;

@@ -15,13 +15,13 @@ use storage::{Keyspace, StateStore};
 
 /// The keyspaces in the order in which they are compared. The convergence hashes come first, since they cover all
 /// records in little space. `META` is left out: it has the replica's own progress.
-const COMPARED: [Keyspace; keys::KEYSPACES.len() - 1] = [
+const COMPARED_KEYSPACES: [Keyspace; keys::KEYSPACES.len() - 1] = [
     keys::BUCKET,
     keys::DATA,
     keys::CHANGE,
     keys::IDEMPOTENCY,
     keys::CONFLICT,
-    keys::DUTY,
+    keys::AUXILIARY,
     keys::EVENT,
     keys::AUDIT_LEAF,
     keys::AUDIT_DETAIL,
@@ -36,9 +36,9 @@ const MARKS_MAX: usize = 4;
 
 /// The beginning of a slice. The default is that of the first one.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cursor {
+pub struct SliceCursor {
     /// The number of keyspaces before it.
-    keyspaces: usize,
+    keyspace_index: usize,
     after: Option<Vec<u8>>,
 }
 
@@ -47,14 +47,14 @@ pub struct Cursor {
 pub struct Checksum {
     digest: [u8; 32],
     /// The beginning of the next slice, if there is one.
-    pub next: Option<Cursor>,
+    pub next: Option<SliceCursor>,
 }
 
 impl DataMachine {
     /// Takes a snapshot of the current state for the mark with this log index.
-    pub(crate) fn keep_mark(&self, index: u64) -> io::Result<()> {
-        let snapshot = self.space.snapshot()?;
-        let mut marks = self.marks.lock();
+    pub(crate) fn snapshot_at_mark(&self, index: u64) -> io::Result<()> {
+        let snapshot = self.state_store.snapshot()?;
+        let mut marks = self.mark_snapshots.lock();
         marks.insert(index, snapshot);
         if marks.len() > MARKS_MAX {
             marks.pop_first();
@@ -63,27 +63,27 @@ impl DataMachine {
     }
 
     /// Releases the snapshots of the marks up to an index. An open snapshot keeps deleted rows on disk.
-    pub fn drop_marks(&self, upto: u64) {
-        self.marks.lock().retain(|index, _| *index > upto);
+    pub fn release_marks(&self, last_index: u64) {
+        self.mark_snapshots.lock().retain(|index, _| *index > last_index);
     }
 
     /// Hashes a slice of the snapshot at a mark, and releases that snapshot. Returns `None` if there is none. Blocks.
-    pub fn checksum(&self, mark: u64, from: Cursor) -> io::Result<Option<Checksum>> {
-        let snapshot = self.marks.lock().remove(&mark);
-        snapshot.map(|snapshot| hash_slice(&*snapshot, from, self.has(defects::VALUES_UNHASHED))).transpose()
+    pub fn checksum(&self, mark: u64, from: SliceCursor) -> io::Result<Option<Checksum>> {
+        let snapshot = self.mark_snapshots.lock().remove(&mark);
+        snapshot.map(|snapshot| hash_slice(&*snapshot, from, self.has_defect(defects::VALUES_UNHASHED))).transpose()
     }
 }
 
 impl ControlMachine {
     /// Returns the applied position, and the hash of all objects at that position. Blocks.
     pub fn checksum(&self) -> io::Result<(Option<Vec<u8>>, [u8; 32])> {
-        let space = self.read_space().snapshot()?;
+        let state_store = self.read_store().snapshot()?;
         let mut hasher = blake3::Hasher::new();
         // They are all in memory anyway.
-        for (key, value) in space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
+        for (key, value) in state_store.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
             hash_row(&mut hasher, &key, &value);
         }
-        Ok((space.get(keys::META, keys::META_POSITION)?, hasher.finalize().into()))
+        Ok((state_store.get(keys::META, keys::META_POSITION)?, hasher.finalize().into()))
     }
 }
 
@@ -93,21 +93,21 @@ fn hash_row(hasher: &mut blake3::Hasher, key: &[u8], value: &[u8]) {
     }
 }
 
-fn hash_slice(space: &dyn StateStore, mut at: Cursor, skips_values: bool) -> io::Result<Checksum> {
+fn hash_slice(state_store: &dyn StateStore, mut cursor: SliceCursor, skips_values: bool) -> io::Result<Checksum> {
     let mut hasher = blake3::Hasher::new();
     let mut size_bytes = 0;
-    while let Some(keyspace) = COMPARED.get(at.keyspaces) {
-        let from = at.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let rows = space.scan_bounded(*keyspace, from, Bound::Unbounded, false, SCAN_ROWS, SCAN_BYTES)?;
+    while let Some(keyspace) = COMPARED_KEYSPACES.get(cursor.keyspace_index) {
+        let from = cursor.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let rows = state_store.scan_bounded(*keyspace, from, Bound::Unbounded, false, SCAN_ROWS, SCAN_BYTES)?;
         if rows.is_empty() {
-            at = Cursor { keyspaces: at.keyspaces + 1, after: None };
+            cursor = SliceCursor { keyspace_index: cursor.keyspace_index + 1, after: None };
         }
         for (key, value) in rows {
             hash_row(hasher.update(&[keyspace.0]), &key, if skips_values { &[] } else { &value });
             size_bytes += key.len() + value.len();
-            at.after = Some(key);
+            cursor.after = Some(key);
             if size_bytes >= SLICE_BYTES {
-                return Ok(Checksum { digest: hasher.finalize().into(), next: Some(at) });
+                return Ok(Checksum { digest: hasher.finalize().into(), next: Some(cursor) });
             }
         }
     }
@@ -120,25 +120,32 @@ mod tests {
     use storage::{Batch, Engine as _, MemoryEngine};
 
     /// Returns the digests of all slices of a state in which one row may have another value.
-    fn slices(changed: Option<(Keyspace, u8)>) -> Vec<[u8; 32]> {
-        let space = MemoryEngine::auto_sync().state_store("s", &keys::KEYSPACES).unwrap();
+    fn slice_digests(changed: Option<(Keyspace, u8)>) -> Vec<[u8; 32]> {
+        let state_store = MemoryEngine::auto_sync().state_store("s", &keys::KEYSPACES).unwrap();
         let mut batch = Batch::default();
-        for (keyspace, key) in COMPARED.into_iter().flat_map(|keyspace| (0..7).map(move |key| (keyspace, key))) {
+        for (keyspace, key) in
+            COMPARED_KEYSPACES.into_iter().flat_map(|keyspace| (0..7).map(move |key| (keyspace, key)))
+        {
             batch.put(keyspace, [key], [u8::from(changed == Some((keyspace, key))); 100]);
         }
-        space.write(batch).unwrap();
-        let first = hash_slice(&*space, Cursor::default(), false).unwrap();
-        let all =
-            std::iter::successors(Some(first), |last| Some(hash_slice(&*space, last.next.clone()?, false).unwrap()));
-        all.map(|slice| slice.digest).collect()
+        state_store.write(batch).unwrap();
+        let first = hash_slice(&*state_store, SliceCursor::default(), false).unwrap();
+        let checksums = std::iter::successors(Some(first), |last| {
+            Some(hash_slice(&*state_store, last.next.clone()?, false).unwrap())
+        });
+        checksums.map(|slice| slice.digest).collect()
     }
 
     #[test]
-    fn each_row_is_in_exactly_one_slice() {
-        let whole = slices(None);
-        assert_eq!(whole.len(), 7);
+    fn each_row_affects_exactly_one_slice() {
+        let baseline = slice_digests(None);
+        assert_eq!(baseline.len(), 7);
         for row in (1..keys::KEYSPACES.len()).flat_map(|number| (0..7).map(move |key| (Keyspace(number as u8), key))) {
-            assert_eq!(whole.iter().zip(slices(Some(row))).filter(|(one, other)| *one != other).count(), 1, "{row:?}");
+            assert_eq!(
+                baseline.iter().zip(slice_digests(Some(row))).filter(|(expected, actual)| *expected != actual).count(),
+                1,
+                "{row:?}"
+            );
         }
     }
 }

@@ -2,23 +2,27 @@
 //!
 //! Everything in a command was decided before it was proposed, except what depends on the state.
 
+mod checkpoint;
 mod guarded;
 mod outcome;
 pub(crate) mod partition;
 pub(crate) mod remove;
-mod report;
 pub(crate) mod residence;
 mod search;
 pub(crate) mod snapshot;
 pub(crate) mod write;
 
-pub use guarded::{Guard, Guarded};
-pub use outcome::{Difference, Found, IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome, Refusal, Refused, Written};
-pub use report::{Report, Row};
-pub use search::{Plan, Search, Span, TextOrder};
+pub use checkpoint::{LeaseCheckpoint, RowUpdate};
+pub use guarded::{Guard, GuardedWrite};
+pub use outcome::{
+    FieldDiff, IDEMPOTENCY_TTL_MS, IdempotencyRow, Outcome, ReadResult, RefusedTransactions, TransactionRefusal,
+    WriteResult,
+};
+pub use search::{IndexSpan, RecordSearch, SearchPlan, TextOrder};
 pub use write::{
-    Compare, Condition, Deferral, EvolvedTables, Exact, Idempotency, KnownTable, KnownTables, OnValues,
-    OperationChange, RecordOperation, Transact, Write, record,
+    ConstraintsByTable, Deferral, DiffCommand, EvolvedTables, IdempotencyToken, OperationChange, RecordOperation,
+    RecordTransaction, TableConstraints, ValueConditions, WriteCommand, WriteCommandV2, WriteCondition,
+    platform_upsert,
 };
 
 use crate::draft::AuditDraft;
@@ -30,7 +34,7 @@ use replication::Change;
 use serde::{Deserialize, Serialize};
 use snapshot::SnapshotCommand;
 use std::collections::{BTreeMap, BTreeSet};
-use write::Handover;
+use write::StockHandover;
 
 /// A command to a data group. New variants go last, and old ones stay because logs and older nodes have them.
 ///
@@ -39,31 +43,31 @@ use write::Handover;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// A transaction of one tenant, in the form of feature version 1.
-    Transact(Transact),
+    Transact(RecordTransaction),
     /// A linearizable read at a position in the log: the fallback when the leader gives no read index.
-    Read(Read),
+    Read(ReadCommand),
     /// Only appends an entry to the audit log: a read, a login, a refusal.
     Audit(AuditDraft),
     /// Changes of other regions, in order.
-    Foreign {
+    Replicate {
         /// The region that they were pulled from.
         from: RegionId,
         /// The changes. The flag tells whether this region may store the tenant's data.
         changes: Vec<(Change, bool)>,
     },
     /// The changes that another region has made durable.
-    Progress {
+    Acknowledge {
         region: RegionId,
         /// The last durable change of each origin, by partition.
         vectors: BTreeMap<PartitionId, VersionVector>,
     },
     /// Events of other systems, for the detector.
-    Ingest(Ingest),
+    Ingest(IngestCommand),
     /// Assigns a leased task to a node of the region. The previous lease ends.
-    Assign { task: String, to: NodeId },
+    AssignLease { task: String, to: NodeId },
     /// Claims a task for one boot of the node that it was assigned to. A lease is bound to a boot because checkpoints
     /// that the process sent before a crash may still be on their way.
-    Claim {
+    ClaimLease {
         task: String,
         /// The epoch of the lease as assigned.
         epoch: u64,
@@ -71,13 +75,13 @@ pub enum Command {
         boot_id: u64,
     },
     /// The results of a node's work under a lease.
-    Report(Report),
+    Checkpoint(LeaseCheckpoint),
     /// Work on secondary indexes.
     Index(IndexCommand),
     /// A transaction of one tenant, in the form of feature version 2.
-    Exact(Exact),
+    WriteV2(WriteCommandV2),
     /// The audit log entries of reads that a node has served.
-    ReadAudits(ReadAudits),
+    ReadAudits(ReadAuditBatch),
     /// Work on the copy of a table.
     Copy(CopyCommand),
     /// A chunk of another region's snapshot, for a region that lacks changes which are purged from the change log.
@@ -85,32 +89,34 @@ pub enum Command {
     /// Purges expired or erased data.
     Purge(PurgeCommand),
     /// A transaction of one tenant, with the constraints of its tables. The current form, since feature version 3.
-    Write(Write),
+    Write(WriteCommand),
     /// Raises a fence: writes built without knowing of a control plane decision are deferred. Since feature version 3.
     Fence(TenantId, Fence),
     /// Hands stock (units of a bounded counter) to another region. Since feature version 3.
-    Handover(Handover),
+    StockHandover(StockHandover),
     /// A step of moving a partition to another group. Since feature version 3.
     Move(partition::MoveCommand),
     /// A step of changing the regions of a tenant. Since feature version 3.
     Residence(residence::ResidenceCommand),
     /// Writes rows of a bucket if all guards hold. Since feature version 3.
-    Guarded(Guarded),
+    Guarded(GuardedWrite),
     /// Adds earlier entries of the audit log to the index of listens. Since feature version 4.
     IndexListens,
     /// A transaction that reports its differences, or its dry run. Since feature version 5.
-    Compare(Compare),
+    Diff(DiffCommand),
 }
 
 impl Command {
     /// Returns the tenant that the command serves; the platform's own tenant for work of the platform.
     pub const fn tenant(&self) -> TenantId {
         match self {
-            Self::Transact(transact) => transact.tenant,
+            Self::Transact(transaction) => transaction.tenant,
             Self::Read(read) => read.tenant,
-            Self::Exact(Exact { transact, .. }) | Self::Write(Write { transact, .. }) => transact.tenant,
-            Self::Compare(compare) => compare.write.transact.tenant,
-            Self::Fence(tenant, _) | Self::Handover(Handover { tenant, .. }) => *tenant,
+            Self::WriteV2(WriteCommandV2 { transaction, .. }) | Self::Write(WriteCommand { transaction, .. }) => {
+                transaction.tenant
+            }
+            Self::Diff(diff) => diff.write.transaction.tenant,
+            Self::Fence(tenant, _) | Self::StockHandover(StockHandover { tenant, .. }) => *tenant,
             Self::Residence(command) => command.tenant,
             Self::Guarded(command) => command.tenant,
             _ => TenantId::PLATFORM,
@@ -120,12 +126,12 @@ impl Command {
 
 /// The audit log entries of reads that a node has served. Each is written once, however often it arrives.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ReadAudits {
+pub struct ReadAuditBatch {
     pub node: NodeId,
     /// A random number generated at the start of the process.
     pub boot_id: u64,
     /// The number of the first read, counted from the start of the process.
-    pub first: u64,
+    pub first_sequence: u64,
     /// The entries, in order, each with the time of the read in milliseconds.
     pub drafts: Vec<(u64, AuditDraft)>,
 }
@@ -169,7 +175,7 @@ pub struct CopyCommand {
 
 /// Events received from other systems.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Ingest {
+pub struct IngestCommand {
     /// The encoded raw events.
     pub events: Vec<Vec<u8>>,
     pub dedup: DedupKey,
@@ -187,18 +193,18 @@ pub enum DedupKey {
     /// By position, for sources that are read again in order after a crash: the stream, and each event's sequence.
     Positions(String, Vec<u64>),
     /// By an identity for each event. Events without one are always stored.
-    Identities(Vec<Option<Identity>>),
+    Identities(Vec<Option<EventIdentity>>),
     /// By the client's idempotency key: all of the events are stored or none.
-    Request(Idempotency),
+    Request(IdempotencyToken),
 }
 
 /// A hash that identifies an event for deduplication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Identity([u8; 16]);
+pub struct EventIdentity([u8; 16]);
 
-impl Identity {
+impl EventIdentity {
     /// Hashes the parts that only this event has. `context` names the kind of parts.
-    pub fn of(context: &str, parts: &[&[u8]]) -> Self {
+    pub fn from_parts(context: &str, parts: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key(context);
         for part in parts {
             hasher.update(&(part.len() as u64).to_be_bytes()).update(part);
@@ -217,21 +223,21 @@ pub struct Lease {
     /// The boot of the holder that claimed the lease; `None` before the claim.
     pub boot_id: Option<u64>,
     /// The number of the last checkpoint.
-    pub number: u64,
+    pub last_checkpoint: u64,
 }
 
 /// A read of one record or of a range of a table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Read {
+pub struct ReadCommand {
     pub tenant: TenantId,
     pub table: TableId,
-    pub select: Select,
+    pub select: RecordSelection,
     pub draft: AuditDraft,
 }
 
 /// A selection of records. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Select {
+pub enum RecordSelection {
     /// One record.
     Key(String),
     /// Records with `from <= key < to`, after `after` if given.
@@ -247,13 +253,13 @@ pub enum Select {
     /// Records in the order of an index.
     Index(IndexRange),
     /// A selection for a caller with a [field mask](crate::records::mask). Since feature version 3.
-    Masked(Box<Select>, BTreeSet<FieldId>),
+    Masked(Box<RecordSelection>, BTreeSet<FieldId>),
     /// Records that fulfil a filter. Since feature version 3.
-    Search(Box<Search>),
+    Search(Box<RecordSearch>),
     /// Several records, in this order. Since feature version 3.
     Keys(Vec<String>),
     /// An `Index` or a `Search` that is ordered by texts, which index entries truncate. Since feature version 5.
-    Ordered(Box<Select>, TextOrder),
+    Ordered(Box<RecordSelection>, TextOrder),
 }
 
 /// A range of an index, and conditions that its records have to fulfil. Keys are those of index entries, without the

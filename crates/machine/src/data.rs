@@ -4,20 +4,20 @@
 //! row, convergence hashes, audit log entry and applied log index. Nothing here reads a clock or the control plane, so
 //! all replicas reach the same result from the same entry.
 //!
-//! Start at `Step::execute`, which dispatches each command; other modules add their methods to `Step`.
+//! Start at `Executor::execute`, which dispatches each command; other modules add their methods to `Executor`.
 
-use crate::command::snapshot::Sizes;
-use crate::command::write::Rules;
-use crate::command::{Command, Outcome, Refusal};
-use crate::compat::{Edition, replay, since};
+use crate::command::snapshot::ChunkSizes;
+use crate::command::write::WriteConstraints;
+use crate::command::{Command, Outcome, TransactionRefusal};
+use crate::compat::{FeatureVersion, replay, since};
 use crate::draft::AuditDraft;
 use crate::keys;
-use crate::state::derived::{Derived, Fences};
 use crate::state::log_writer::AuditLogWriter;
-use crate::state::ownership::Ownerships;
-use crate::state::recent::Recent;
-use crate::state::values::{Applied, ProgressOfRegions, Values, Vectors};
-use crate::view::{View, stored};
+use crate::state::ownership::OwnershipTable;
+use crate::state::recent::RecentEvents;
+use crate::state::table_state::{TableFences, TableState};
+use crate::state::values::{AppliedState, GroupValues, RegionProgress, VectorsByPartition};
+use crate::view::{StateView, decode_row};
 use arc_swap::ArcSwap;
 use model::codec::encode;
 use model::{
@@ -38,59 +38,59 @@ use storage::{Batch, StateStore};
 use tokio::sync::watch;
 
 /// Receives notifications while a state machine applies entries, for metrics. Must not influence the result.
-pub trait Observer: Send + Sync + 'static {
+pub trait MachineObserver: Send + Sync + 'static {
     /// Called after a command of this kind was applied.
-    fn command(&self, group: GroupId, kind: &'static str);
+    fn on_command(&self, group: GroupId, kind: &'static str);
     /// Called after a change of another region became durable here.
-    fn foreign(&self, group: GroupId, origin: Origin, hlc: Hlc);
+    fn on_replicated(&self, group: GroupId, origin: Origin, hlc: Hlc);
     /// Called after a concurrent write lost.
-    fn conflict(&self, group: GroupId);
+    fn on_conflict(&self, group: GroupId);
     /// Called after a transaction of a task's checkpoint was refused; none of its operations took effect.
-    fn refused(&self, _group: GroupId, _action: &audit::Action, _why: Refusal) {}
+    fn on_refusal(&self, _group: GroupId, _action: &audit::Action, _refusal: TransactionRefusal) {}
     /// Called for each applied entry with the clock of the leader that proposed it.
-    fn entry(&self, _group: GroupId, _wall_ms: u64) {}
+    fn on_entry(&self, _group: GroupId, _wall_ms: u64) {}
 }
 
 /// The progress of a partially applied entry: its index, and the number of its commands that are in the stored state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Begun {
+pub(super) struct PartialEntry {
     pub(super) index: u64,
     pub(super) commands: u64,
 }
 
 /// The times at which the versions before and after a change began. They are equal if readers see no difference.
 #[derive(Clone, Copy)]
-pub(super) struct Began {
+pub(super) struct VersionTimes {
     pub(super) old: Hlc,
     pub(super) new: Hlc,
 }
 
 /// The state on which commands are evaluated. On a leader, it includes effects that are not applied yet.
-pub(super) struct State {
-    pub(super) basis: Basis,
-    pub(super) values: Values,
-    pub(super) begun: Begun,
+pub(super) struct WorkingState {
+    pub(super) status: WorkingStateStatus,
+    pub(super) values: GroupValues,
+    pub(super) partial_entry: PartialEntry,
     /// The convergence hashes used so far. They are cached because every write changes one.
-    pub(super) sums: BTreeMap<(PartitionId, u16), convergence::DigestSum>,
+    pub(super) bucket_sums: BTreeMap<(PartitionId, u16), convergence::DigestSum>,
     /// The indexes and settings of the tables used so far.
-    pub(super) derived: BTreeMap<(TenantId, TableId), Arc<Derived>>,
+    pub(super) table_states: BTreeMap<(TenantId, TableId), Arc<TableState>>,
     /// The fences of the tables used so far.
-    pub(super) fences: BTreeMap<(TenantId, TableId), Fences>,
+    pub(super) fences: BTreeMap<(TenantId, TableId), TableFences>,
     /// The identities of recent events, for deduplication; `None` until events arrive.
-    pub(super) recent: Option<Recent>,
+    pub(super) recent_events: Option<RecentEvents>,
     pub(super) log_writer: AuditLogWriter,
 }
 
-/// The relation of a [`State`] to the applied state. Evaluating an entry makes it `Proposed`, and applying that entry
-/// `Applied`. Other effects, errors and snapshots make it `Unknown`, until [`DataMachine::refresh`] reloads it.
+/// The relation of a [`WorkingState`] to the applied state. Evaluating an entry makes it `Proposed`, and applying that entry
+/// `Applied`. Other effects, errors and snapshots make it `Stale`, until [`DataMachine::refresh`] reloads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Basis {
+pub(super) enum WorkingStateStatus {
     /// They are equal.
     Applied,
     /// They will be equal once the entry with this nonce is applied.
     Proposed([u8; 16]),
     /// The state must be loaded before it is used.
-    Unknown,
+    Stale,
 }
 
 /// The state machine of one data group.
@@ -99,43 +99,43 @@ pub struct DataMachine {
     pub(super) origin: Origin,
     pub(super) partitions: u16,
     pub(super) groups: u16,
-    pub(super) space: Arc<dyn StateStore>,
+    pub(super) state_store: Arc<dyn StateStore>,
     /// Locked before `applied`, if both are.
-    pub(super) state: Mutex<State>,
-    pub(super) applied: Mutex<Applied>,
+    pub(super) state: Mutex<WorkingState>,
+    pub(super) applied: Mutex<AppliedState>,
     /// The version vectors of `applied`, for readers, who must not wait while a batch is written. Changed after the
     /// batch.
-    vectors: Mutex<Vectors>,
+    vectors: Mutex<VectorsByPartition>,
     /// The ownerships and routes of `applied`, which every request reads. Changed after `vectors`.
-    pub(super) ownerships: ArcSwap<Ownerships>,
+    pub(super) ownerships: ArcSwap<OwnershipTable>,
     pub(super) ownership_changed: watch::Sender<()>,
-    pub(super) observer: Arc<dyn Observer>,
+    pub(super) observer: Arc<dyn MachineObserver>,
     pub(super) changed: watch::Sender<u64>,
-    pub(super) assigned: watch::Sender<u64>,
+    pub(super) lease_assigned: watch::Sender<u64>,
     platform_changed: watch::Sender<()>,
     /// The index of the last entry that is being applied, or was.
-    pub(super) applying: AtomicU64,
+    pub(super) applying_index: AtomicU64,
     /// See [`consensus::StateMachine::last_change_index`]; 0 until the first entry after a start or a snapshot is applied.
     pub(super) last_change: AtomicU64,
     /// See [`DataMachine::erased_bytes`].
     pub(super) erased_bytes: AtomicU64,
     /// The states at the last marks, by their index in the log: see [`crate::checksum`].
-    pub(super) marks: Mutex<BTreeMap<u64, Arc<dyn StateStore>>>,
+    pub(super) mark_snapshots: Mutex<BTreeMap<u64, Arc<dyn StateStore>>>,
     defect: PlantedDefect,
-    pub(super) sizes: Sizes,
+    pub(super) sizes: ChunkSizes,
 }
 
 /// Executes the commands of one entry. Each kind of command adds its methods in its own module.
-pub(super) struct Step<'a> {
+pub(super) struct Executor<'a> {
     pub(super) machine: &'a DataMachine,
-    pub(super) state: &'a mut State,
-    pub(super) view: &'a mut View,
+    pub(super) state: &'a mut WorkingState,
+    pub(super) view: &'a mut StateView,
     pub(super) wall_ms: u64,
-    pub(super) edition: Edition,
+    pub(super) feature_version: FeatureVersion,
     /// The index of the entry and of the current command.
-    pub(super) begun: Begun,
+    pub(super) partial_entry: PartialEntry,
     /// Encodes the Raft position before this entry, for early flushes; `None` during an evaluation, which cannot flush.
-    pub(super) position: Option<&'a dyn Fn() -> Vec<u8>>,
+    pub(super) raft_position: Option<&'a dyn Fn() -> Vec<u8>>,
     /// Whether a caller on this node waits for the results.
     pub(super) is_awaited: bool,
     /// The total stored size of the records read by this entry, in bytes.
@@ -147,25 +147,25 @@ impl DataMachine {
         group: GroupId,
         origin: Origin,
         partitions: u16,
-        space: Arc<dyn StateStore>,
+        state_store: Arc<dyn StateStore>,
         log_writer: AuditLogWriter,
-        observer: Arc<dyn Observer>,
+        observer: Arc<dyn MachineObserver>,
     ) -> io::Result<Self> {
-        let space = ChunkedStore::wrap(space, keys::CHUNKED);
+        let state_store = ChunkedStore::wrap(state_store, keys::CHUNKED);
         let groups = log_writer.groups();
-        let state = State {
-            basis: Basis::Unknown,
-            values: Values::default(),
-            begun: Begun::default(),
-            sums: BTreeMap::new(),
-            derived: BTreeMap::new(),
+        let state = WorkingState {
+            status: WorkingStateStatus::Stale,
+            values: GroupValues::default(),
+            partial_entry: PartialEntry::default(),
+            bucket_sums: BTreeMap::new(),
+            table_states: BTreeMap::new(),
             fences: BTreeMap::new(),
-            recent: None,
+            recent_events: None,
             log_writer,
         };
         let changed = watch::Sender::new(0);
-        let assigned = watch::Sender::new(0);
-        let applied = Applied::load(&*space)?;
+        let lease_assigned = watch::Sender::new(0);
+        let applied = AppliedState::load(&*state_store)?;
         let vectors = Mutex::new(applied.values.vectors());
         let ownerships = ArcSwap::new(Arc::clone(&applied.values.ownerships));
         let applied = Mutex::new(applied);
@@ -175,7 +175,7 @@ impl DataMachine {
             origin,
             partitions,
             groups,
-            space,
+            state_store,
             state,
             applied,
             vectors,
@@ -183,51 +183,51 @@ impl DataMachine {
             ownership_changed: watch::Sender::new(()),
             observer,
             changed,
-            assigned,
+            lease_assigned,
             platform_changed: watch::Sender::new(()),
-            applying: AtomicU64::new(0),
+            applying_index: AtomicU64::new(0),
             last_change: AtomicU64::new(0),
             erased_bytes: AtomicU64::new(0),
-            marks: Mutex::default(),
+            mark_snapshots: Mutex::default(),
             defect: PlantedDefect::NONE,
-            sizes: Sizes::default(),
+            sizes: ChunkSizes::default(),
         })
     }
 
     /// Plants a bug. **For tests only.**
     #[must_use]
-    pub fn planted(self, defect: PlantedDefect) -> Self {
+    pub fn with_defect(self, defect: PlantedDefect) -> Self {
         Self { defect, ..self }
     }
 
     /// Overrides the default sizes, for tests.
     #[must_use]
-    pub fn sized(self, sizes: Sizes) -> Self {
+    pub fn with_sizes(self, sizes: ChunkSizes) -> Self {
         Self { sizes, ..self }
     }
 
     /// Whether a test has planted this bug. Always false in the product.
     #[inline]
-    pub fn has(&self, defect: Defect) -> bool {
+    pub fn has_defect(&self, defect: Defect) -> bool {
         self.defect.has(defect)
     }
 
     /// Reloads the state from the applied one and drops its caches, unless they are equal already.
-    pub(super) fn refresh(&self, state: &mut State) -> io::Result<()> {
-        if state.basis == Basis::Applied {
+    pub(super) fn refresh(&self, state: &mut WorkingState) -> io::Result<()> {
+        if state.status == WorkingStateStatus::Applied {
             return Ok(());
         }
-        state.log_writer.reload(&*self.space)?;
-        state.begun = match self.space.get(keys::META, keys::META_BEGUN)? {
-            Some(bytes) => stored(&bytes)?,
-            None => Begun::default(),
+        state.log_writer.reload(&*self.state_store)?;
+        state.partial_entry = match self.state_store.get(keys::META, keys::META_PARTIAL_ENTRY)? {
+            Some(bytes) => decode_row(&bytes)?,
+            None => PartialEntry::default(),
         };
         state.values = self.applied.lock().values.clone();
-        state.sums.clear();
-        state.derived.clear();
+        state.bucket_sums.clear();
+        state.table_states.clear();
         state.fences.clear();
-        state.recent = None;
-        state.basis = Basis::Applied;
+        state.recent_events = None;
+        state.status = WorkingStateStatus::Applied;
         Ok(())
     }
 
@@ -235,48 +235,48 @@ impl DataMachine {
         self.group
     }
     /// Notifies after every applied batch.
-    pub fn changes(&self) -> watch::Receiver<u64> {
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
     /// Notifies after records of the platform's own tenant may have changed.
-    pub fn platform_changes(&self) -> watch::Receiver<()> {
+    pub fn subscribe_platform(&self) -> watch::Receiver<()> {
         self.platform_changed.subscribe()
     }
     /// Notifies after a leased task was assigned.
-    pub fn assignments(&self) -> watch::Receiver<u64> {
-        self.assigned.subscribe()
+    pub fn subscribe_leases(&self) -> watch::Receiver<u64> {
+        self.lease_assigned.subscribe()
     }
     /// The state store, for reads that need no ordering.
-    pub fn read_space(&self) -> Arc<dyn StateStore> {
-        Arc::clone(&self.space)
+    pub fn read_store(&self) -> Arc<dyn StateStore> {
+        Arc::clone(&self.state_store)
     }
     /// The last applied change of each origin in a partition; none unless it is open.
     pub fn vector(&self, partition: PartitionId) -> VersionVector {
         self.vectors.lock().get(&partition).cloned().unwrap_or_default()
     }
     /// The vectors of all open partitions that have changes.
-    pub fn vectors(&self) -> Vectors {
+    pub fn vectors(&self) -> VectorsByPartition {
         Arc::clone(&self.vectors.lock())
     }
     /// The last applied position of each origin in each open partition, with the hash chain's head.
     pub fn positions(&self) -> BTreeMap<PartitionId, BTreeMap<Origin, AppliedPosition>> {
-        self.applied.lock().values.open_positions().map(|(partition, all)| (*partition, all.clone())).collect()
+        self.applied.lock().values.open_positions().map(|(partition, origins)| (*partition, origins.clone())).collect()
     }
     /// The changes that other regions have made durable.
-    pub fn progress(&self) -> ProgressOfRegions {
+    pub fn region_progress(&self) -> RegionProgress {
         self.applied.lock().values.progress.clone()
     }
     /// Loads the applied values again, after the whole state was replaced.
     pub(super) fn load_applied(&self) -> io::Result<()> {
         let mut applied = self.applied.lock();
-        *applied = Applied::load(&*self.space)?;
+        *applied = AppliedState::load(&*self.state_store)?;
         self.publish(&applied.values);
         self.platform_changed.send_replace(());
         Ok(())
     }
 
     /// Replaces the copies of the applied values that readers use.
-    fn publish(&self, values: &Values) {
+    fn publish(&self, values: &GroupValues) {
         *self.vectors.lock() = values.vectors();
         self.ownerships.store(Arc::clone(&values.ownerships));
         self.ownership_changed.send_replace(());
@@ -286,16 +286,16 @@ impl DataMachine {
     pub(super) fn write(&self, batch: Batch) -> io::Result<()> {
         // Held while both change, so that readers of the store and of the values can see them agree.
         let mut applied = self.applied.lock();
-        let dirty = applied.update_all(&batch)?;
+        let dirty = applied.apply_batch(&batch)?;
         applied.tap.take_if(|tap| !tap.record(&batch));
         if dirty.has_records
             || dirty.has_ownerships
             || !dirty.partitions.is_empty()
             || self.last_change.load(SeqCst) == 0
         {
-            self.last_change.store(self.applying.load(SeqCst), SeqCst);
+            self.last_change.store(self.applying_index.load(SeqCst), SeqCst);
         }
-        self.space.write(batch)?;
+        self.state_store.write(batch)?;
         if dirty.has_ownerships {
             self.publish(&applied.values);
         } else if !dirty.partitions.is_empty() {
@@ -306,8 +306,8 @@ impl DataMachine {
         if dirty.has_platform_records {
             self.platform_changed.send_replace(());
         }
-        if dirty.is_assignment {
-            self.assigned.send_modify(|count| *count += 1);
+        if dirty.has_lease_assignment {
+            self.lease_assigned.send_modify(|count| *count += 1);
         }
         Ok(())
     }
@@ -317,8 +317,8 @@ impl DataMachine {
         self.applied.lock().values.scalars.hlc
     }
     /// The number of the next ingested event.
-    pub fn event_next(&self) -> u64 {
-        self.applied.lock().values.scalars.event_next
+    pub fn next_event(&self) -> u64 {
+        self.applied.lock().values.scalars.next_event
     }
     /// The size and the root hash of the audit log.
     pub fn audit_head(&self) -> (u64, [u8; 32]) {
@@ -327,84 +327,84 @@ impl DataMachine {
     }
 }
 
-impl Step<'_> {
+impl Executor<'_> {
     pub(super) fn execute(&mut self, command: Command) -> io::Result<Outcome> {
         // These names are labels of a metric, and must not change with the names of the variants.
         let kind = match &command {
-            Command::Write(write) if write.is_exact() => "exact",
-            Command::Transact(_) | Command::Write(_) | Command::Compare(_) => "transact",
+            Command::Write(write) if write.counts_as_v2() => "exact",
+            Command::Transact(_) | Command::Write(_) | Command::Diff(_) => "transact",
             Command::Read(_) => "read",
             Command::Audit(_) => "note",
-            Command::Foreign { .. } => "foreign",
-            Command::Progress { .. } => "progress",
+            Command::Replicate { .. } => "foreign",
+            Command::Acknowledge { .. } => "progress",
             Command::Ingest(_) => "ingest",
-            Command::Assign { .. } => "assign",
-            Command::Claim { .. } => "claim",
-            Command::Report(_) => "report",
+            Command::AssignLease { .. } => "assign",
+            Command::ClaimLease { .. } => "claim",
+            Command::Checkpoint(_) => "report",
             Command::Index(_) => "index",
-            Command::Exact(_) => "exact",
+            Command::WriteV2(_) => "exact",
             Command::ReadAudits(_) => "views",
             Command::Copy(_) => "copy",
             Command::Snapshot(_) => "snapshot",
             Command::Purge(_) => "forget",
             Command::Fence(..) => "fence",
-            Command::Handover(_) => "hand",
+            Command::StockHandover(_) => "hand",
             Command::Move(_) => "tenure",
             Command::Residence(_) => "residence",
             Command::Guarded(_) => "guarded",
             Command::IndexListens => "index-listens",
         };
-        self.machine.observer.command(self.machine.group, kind);
-        if self.edition >= replay::THIRD && !self.owns_subject(&command) {
+        self.machine.observer.on_command(self.machine.group, kind);
+        if self.feature_version >= replay::THIRD && !self.owns_command_target(&command) {
             return Ok(Outcome::Moved);
         }
-        if let Some(deferred) = self.deferred_by_residence(&command)? {
+        if let Some(deferred) = self.residence_deferral(&command)? {
             return Ok(deferred);
         }
         match command {
-            Command::Transact(transact) => self.transact(transact, &Rules::default()),
+            Command::Transact(transaction) => self.transact(transaction, &WriteConstraints::default()),
             Command::Read(read) => self.read(read),
             Command::Audit(draft) => {
                 self.audit(&draft);
-                Ok(Outcome::Noted)
+                Ok(Outcome::Done)
             }
-            Command::Foreign { changes, .. } => self.foreign(changes),
-            Command::Progress { region, vectors } => self.progress(region, &vectors),
+            Command::Replicate { changes, .. } => self.apply_replicated(changes),
+            Command::Acknowledge { region, vectors } => self.store_acknowledgement(region, &vectors),
             Command::Ingest(ingest) => self.ingest(ingest),
-            Command::Assign { task, to } => self.assign(&task, to),
-            Command::Claim { task, epoch, boot_id } => self.claim(&task, epoch, boot_id),
-            Command::Report(report) => self.report(report),
-            Command::Index(command) => self.index(command),
-            Command::Exact(exact) => self.execute_exact(exact),
-            Command::ReadAudits(views) => self.audit_reads(&views),
-            Command::Copy(copy) => self.copy(copy),
-            Command::Snapshot(command) => self.snapshot(command),
-            Command::Purge(command) => self.forget(command),
+            Command::AssignLease { task, to } => self.assign_lease(&task, to),
+            Command::ClaimLease { task, epoch, boot_id } => self.claim_lease(&task, epoch, boot_id),
+            Command::Checkpoint(checkpoint) => self.apply_checkpoint(checkpoint),
+            Command::Index(command) => self.execute_index(command),
+            Command::WriteV2(write_v2) => self.execute_write_v2(write_v2),
+            Command::ReadAudits(batch) => self.audit_reads(&batch),
+            Command::Copy(copy) => self.execute_copy(copy),
+            Command::Snapshot(command) => self.execute_snapshot(command),
+            Command::Purge(command) => self.execute_purge(command),
             Command::Write(write) => self.execute_write(write),
-            Command::Fence(tenant, fence) => self.fence(tenant, fence),
-            Command::Handover(handover) => self.hand(handover),
+            Command::Fence(tenant, fence) => self.raise_fence(tenant, fence),
+            Command::StockHandover(handover) => self.hand_over_stock(handover),
             Command::Move(command) => self.execute_move(command),
-            Command::Residence(command) => self.residence(command),
-            Command::Guarded(command) => self.guarded(command),
-            Command::IndexListens => self.index_earlier_listens(),
-            Command::Compare(compare) => self.compare(compare),
+            Command::Residence(command) => self.execute_residence(command),
+            Command::Guarded(command) => self.execute_guarded(command),
+            Command::IndexListens => self.backfill_listens(),
+            Command::Diff(diff) => self.execute_diff(diff),
         }
     }
 
     pub(super) fn next_event(&self) -> u64 {
-        self.state.values.scalars.event_next
+        self.state.values.scalars.next_event
     }
 
     pub(super) fn append_event(&mut self, event: Vec<u8>) {
-        self.view.put(keys::EVENT, keys::number(self.state.values.scalars.event_next), event);
-        self.state.values.scalars.event_next += 1;
+        self.view.put(keys::EVENT, keys::number(self.state.values.scalars.next_event), event);
+        self.state.values.scalars.next_event += 1;
     }
 
-    /// Advances the group's clock and returns the stamp for a change of records that were last changed at `seen`.
-    pub(super) fn tick(&mut self, seen: Hlc) -> Hlc {
+    /// Advances the group's clock and returns the stamp for a change of records that were last changed at `last_changed`.
+    pub(super) fn tick(&mut self, last_changed: Hlc) -> Hlc {
         let last = self.state.values.scalars.hlc;
-        self.state.values.scalars.hlc = if self.edition >= replay::SECOND {
-            stamp::next_after(last, seen, self.wall_ms)
+        self.state.values.scalars.hlc = if self.feature_version >= replay::SECOND {
+            stamp::next_after(last, last_changed, self.wall_ms)
         } else {
             stamp::next(last, self.wall_ms)
         };
@@ -413,14 +413,14 @@ impl Step<'_> {
 
     pub(super) fn audit(&mut self, draft: &AuditDraft) {
         let hlc = self.audit_time();
-        self.index_draft(draft);
-        self.state.log_writer.record(self.view, draft, hlc);
+        self.index_if_listen(draft);
+        self.state.log_writer.append(self.view, draft, hlc);
     }
 
     /// Returns the time of an audit log entry that is written now.
     pub(super) fn audit_time(&self) -> Hlc {
         let last = self.state.values.scalars.hlc;
-        if self.edition >= replay::SECOND {
+        if self.feature_version >= replay::SECOND {
             stamp::current_time(last, self.wall_ms)
         } else {
             last.max(Hlc::new(self.wall_ms, 0))
@@ -428,8 +428,8 @@ impl Step<'_> {
     }
 
     /// Returns a record, including pending writes.
-    pub(super) fn load(&self, tenant: TenantId, table: TableId, key: &str) -> io::Result<Option<Record>> {
-        self.view.get(keys::DATA, &keys::record(tenant, table, key))?.as_deref().map(stored).transpose()
+    pub(super) fn load_record(&self, tenant: TenantId, table: TableId, key: &str) -> io::Result<Option<Record>> {
+        self.view.get(keys::DATA, &keys::record(tenant, table, key))?.as_deref().map(decode_row).transpose()
     }
 
     /// Returns the last position of an origin in a partition.
@@ -438,44 +438,44 @@ impl Step<'_> {
     }
 
     /// Merges an operation into its record and stores the record, its hash and any conflicts.
-    pub(super) fn store(
+    pub(super) fn merge_op(
         &mut self,
         writer: WriteContext<'_>,
         op: &Op,
         old: Option<&Record>,
     ) -> io::Result<replication::MergeOutcome> {
         let merged = merge(old, writer, op);
-        if let Some(began) = self.replace(writer.tenant, op.table, &op.key, old, Some(&merged.record))? {
-            self.note_images(writer, op, old, &merged.record, began);
+        if let Some(version_times) = self.replace_record(writer.tenant, op.table, &op.key, old, Some(&merged.record))? {
+            self.put_image_note(writer, op, old, &merged.record, version_times);
         }
         self.put_conflicts(writer.tenant, &merged.conflicts);
-        let place = RecordRef { tenant: writer.tenant, table: op.table, key: &op.key };
-        self.put_slot_conflicts(place, (old, &merged.record), |one, other| {
-            [one, other].contains(&writer.stamp) && !(writer.had_seen(one) && writer.had_seen(other))
+        let record_ref = RecordRef { tenant: writer.tenant, table: op.table, key: &op.key };
+        self.put_slot_conflicts(record_ref, (old, &merged.record), |a, b| {
+            [a, b].contains(&writer.stamp) && !(writer.had_seen(a) && writer.had_seen(b))
         })?;
-        self.note_deletion(writer, op, &merged.touched);
+        self.put_deletion_note(writer, op, &merged.touched);
         Ok(merged)
     }
 
     /// Replaces a record, or removes its row, and updates all that is derived from it. Returns its versions, if any.
-    pub(super) fn replace(
+    pub(super) fn replace_record(
         &mut self,
         tenant: TenantId,
         table: TableId,
         key: &str,
         old: Option<&Record>,
         new: Option<&Record>,
-    ) -> io::Result<Option<Began>> {
+    ) -> io::Result<Option<VersionTimes>> {
         self.save_preimage(tenant, table, key, old)?;
-        let nothing = Record::default();
-        let record = new.unwrap_or(&nothing);
+        let empty = Record::default();
+        let record = new.unwrap_or(&empty);
         self.index_record(tenant, table, key, old, record)?;
-        let mut began = None;
+        let mut version_times = None;
         match new {
             Some(new) => {
                 self.view.put(keys::DATA, keys::record(tenant, table, key), encode(new));
                 self.raise_last_field(tenant, table, new)?;
-                began = self.put_version(tenant, table, key, old, new)?;
+                version_times = self.put_version(tenant, table, key, old, new)?;
             }
             None => self.view.delete(keys::DATA, keys::record(tenant, table, key)),
         }
@@ -485,7 +485,7 @@ impl Step<'_> {
             convergence::bucket_index(tenant, table, key),
             delta,
         )?;
-        Ok(began)
+        Ok(version_times)
     }
 
     pub(super) fn put_conflicts(&mut self, tenant: TenantId, conflicts: &[Conflict]) {
@@ -494,22 +494,22 @@ impl Step<'_> {
             let newest_first = u64::MAX - self.state.values.scalars.hlc.bits();
             let id = [newest_first.to_be_bytes().as_slice(), &conflict.id.bytes()].concat();
             self.view.put(keys::CONFLICT, keys::conflict(tenant, &id), encode(conflict));
-            self.machine.observer.conflict(self.machine.group);
+            self.machine.observer.on_conflict(self.machine.group);
         }
     }
 
     /// Stores the conflicts between writes under different merge rules, as far as this region knows the rules.
     pub(super) fn put_slot_conflicts(
         &mut self,
-        place: RecordRef<'_>,
+        record_ref: RecordRef<'_>,
         records: (Option<&Record>, &Record),
         are_concurrent: impl Fn(Stamp, Stamp) -> bool,
     ) -> io::Result<()> {
-        let derived = self.derived(place.tenant, place.table)?;
-        if self.edition >= since::SLOT_CONFLICTS && !derived.evolved.is_empty() {
+        let table_state = self.table_state(record_ref.tenant, record_ref.table)?;
+        if self.feature_version >= since::SLOT_CONFLICTS && !table_state.evolved.is_empty() {
             self.put_conflicts(
-                place.tenant,
-                &evolve::new_slot_conflicts(place, records, &derived.evolved, are_concurrent),
+                record_ref.tenant,
+                &evolve::new_slot_conflicts(record_ref, records, &table_state.evolved, are_concurrent),
             );
         }
         Ok(())
@@ -522,11 +522,11 @@ impl Step<'_> {
         delta: convergence::DigestSum,
     ) -> io::Result<()> {
         let row = keys::bucket(partition, bucket);
-        let sum = match self.state.sums.entry((partition, bucket)) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => {
+        let sum = match self.state.bucket_sums.entry((partition, bucket)) {
+            Entry::Occupied(occupied) => occupied.into_mut(),
+            Entry::Vacant(vacant) => {
                 let stored = self.view.get(keys::BUCKET, &row)?.and_then(|bytes| bytes.try_into().ok());
-                unknown.insert(stored.map_or(convergence::DigestSum::ZERO, convergence::DigestSum::from_bytes))
+                vacant.insert(stored.map_or(convergence::DigestSum::ZERO, convergence::DigestSum::from_bytes))
             }
         };
         *sum = sum.plus(delta);
@@ -539,7 +539,7 @@ impl Step<'_> {
         let header = &change.header;
         let position = AppliedPosition { sequence: header.sequence, chain: change.chain };
         self.view.put(keys::CHANGE, keys::change(header.partition, header.origin, header.sequence), change.encode());
-        self.view.put(keys::META, keys::chain(header.partition, header.origin), encode(&position));
+        self.view.put(keys::META, keys::chain_head(header.partition, header.origin), encode(&position));
         self.state.values.positions.entry(header.partition).or_default().insert(header.origin, position);
     }
 }

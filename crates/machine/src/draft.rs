@@ -50,7 +50,7 @@ impl AuditDraft {
 impl AuditDraft {
     /// Returns the draft of a truncation, with the first entry that is left.
     #[must_use]
-    pub fn with_first(self, first: u64) -> Self {
+    pub fn with_first_entry(self, first: u64) -> Self {
         let new = serde_json::json!({ "first": first }).to_string();
         Self { values: Some((None, Some(new))), ..self }
     }
@@ -62,7 +62,7 @@ mod tests {
     use model::codec::{decode, encode};
 
     #[test]
-    fn an_action_is_encoded_as_its_name_also_if_this_version_does_not_know_it() {
+    fn unknown_action_round_trips_by_name() {
         for name in ["record.put", "view", "of.another.version", Action::OF_EACH_RECORD.as_str()] {
             let bytes = encode(&(name, "the next field"));
             let (action, next): (Action, String) = decode(&bytes).unwrap();

@@ -4,18 +4,18 @@
 //! it. Each kind of stored row names its place in [`crate::kinds`], and the simulator looks for a person in all of
 //! them.
 
-use Rule::{Enforced, Exempt};
+use Enforcement::{Enforced, Exempt};
 
 /// The way in which a place carries one obligation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub enum Enforcement {
     /// The platform enforces it, as the text says.
     Enforced(&'static str),
     /// It does not apply there, for this reason.
     Exempt(&'static str),
 }
 
-impl Rule {
+impl Enforcement {
     pub const fn is_enforced(self) -> bool {
         matches!(self, Enforced(_))
     }
@@ -30,13 +30,13 @@ impl Rule {
 #[derive(Clone, Copy, Debug)]
 pub struct Obligations {
     /// Only the purposes and recipients that may have a category get its data.
-    pub category: Rule,
-    pub retention: Rule,
-    pub hold: Rule,
-    pub restriction: Rule,
+    pub category: Enforcement,
+    pub retention: Enforcement,
+    pub hold: Enforcement,
+    pub restriction: Enforcement,
     /// The erasure of a person. That of a tenant reaches every place but the audit entries, alerts and backups.
-    pub erasure: Rule,
-    pub search: Rule,
+    pub erasure: Enforcement,
+    pub search: Enforcement,
 }
 
 /// Declares the places, so that none can be missing from [`Place::ALL`], or lack a rule.

@@ -42,7 +42,7 @@ pub const EVENT: Keyspace = Keyspace(8);
 pub const BUCKET: Keyspace = Keyspace(9);
 /// Leases and state of the region's leased tasks, data for deduplicating events, and secondary indexes. The latter are
 /// here because a node of the first release does not open a store with a keyspace that it does not know.
-pub const DUTY: Keyspace = Keyspace(10);
+pub const AUXILIARY: Keyspace = Keyspace(10);
 
 /// The keyspaces whose rows may be in [chunks](storage::chunks), with the size of their keys.
 pub const CHUNKED: storage::chunks::LogKeyspaces = &[(AUDIT_LEAF, 8), (AUDIT_DETAIL, 8), (AUDIT_NODE, 9)];
@@ -50,29 +50,29 @@ pub const CHUNKED: storage::chunks::LogKeyspaces = &[(AUDIT_LEAF, 8), (AUDIT_DET
 /// The applied Raft position.
 pub const META_POSITION: &[u8] = b"position";
 /// The number of applied commands of the entry after that position, if it is partially applied.
-pub const META_BEGUN: &[u8] = b"begun";
+pub const META_PARTIAL_ENTRY: &[u8] = b"begun";
 /// The end of the tenant's chunk that is being written, if that command is partially applied.
-pub const META_FILLING: &[u8] = b"filling";
+pub const META_FILL_END: &[u8] = b"filling";
 /// The values of a data group that share one row: latest time stamp, number of the next event.
 pub const META_SCALARS: &[u8] = b"scalars";
 /// The feature version of the last entry with effects.
-pub const META_EDITION: &[u8] = b"edition";
+pub const META_FEATURE_VERSION: &[u8] = b"edition";
 /// The state of the audit log writer.
 pub const META_FRONTIER: &[u8] = b"frontier";
 /// The first entry that the audit log still has, if it was truncated.
-pub const META_FIRST: &[u8] = b"first";
+pub const META_FIRST_AUDIT_ENTRY: &[u8] = b"first";
 /// The description of the cluster, in a backup of the control group.
 pub const META_DESCRIPTION: &[u8] = b"description";
 /// The position in the backups at which an interrupted restore resumes.
-pub const META_MARK: &[u8] = b"restoring";
+pub const META_RESTORE_CHECKPOINT: &[u8] = b"restoring";
 
 /// `c` partition origin: the last applied position with the head of the hash chain.
-pub fn chain(partition: PartitionId, origin: Origin) -> Vec<u8> {
+pub fn chain_head(partition: PartitionId, origin: Origin) -> Vec<u8> {
     [b"c".as_slice(), &partition.get().to_be_bytes(), &origin_bytes(origin)].concat()
 }
 
-/// Parses a [`chain`] key.
-pub fn parse_chain(key: &[u8]) -> Option<(PartitionId, Origin)> {
+/// Parses a [`chain_head`] key.
+pub fn parse_chain_head(key: &[u8]) -> Option<(PartitionId, Origin)> {
     let [b'c', p0, p1, r0, r1, i0, i1] = *key else { return None };
     let origin = Origin::new(RegionId::new(u16::from_be_bytes([r0, r1])), u16::from_be_bytes([i0, i1]));
     Some((PartitionId::new(u16::from_be_bytes([p0, p1])), origin))
@@ -105,17 +105,17 @@ pub fn transfer_region(key: &[u8]) -> RegionId {
 }
 
 /// `n` node: the first received event that it still needs.
-pub fn needs(node: NodeId) -> Vec<u8> {
+pub fn needed_event(node: NodeId) -> Vec<u8> {
     [b"n".as_slice(), &node.get().to_be_bytes()].concat()
 }
 
 /// `j` partition: the changes whose effects may be in records merged from another region's snapshot.
-pub fn joined(partition: PartitionId) -> Vec<u8> {
+pub fn merged_vector(partition: PartitionId) -> Vec<u8> {
     [b"j".as_slice(), &partition.get().to_be_bytes()].concat()
 }
 
-/// Parses a [`joined`] key.
-pub fn parse_joined(key: &[u8]) -> Option<PartitionId> {
+/// Parses a [`merged_vector`] key.
+pub fn parse_merged_vector(key: &[u8]) -> Option<PartitionId> {
     let [b'j', p0, p1] = *key else { return None };
     Some(PartitionId::new(u16::from_be_bytes([p0, p1])))
 }
@@ -143,12 +143,12 @@ pub fn parse_route(key: &[u8]) -> Option<PartitionId> {
 }
 
 /// `u` partition sequence: a chunk of an imported batch whose last chunk has not arrived yet.
-pub fn import_piece(partition: PartitionId, sequence: u64) -> Vec<u8> {
+pub fn import_chunk(partition: PartitionId, sequence: u64) -> Vec<u8> {
     [b"u".as_slice(), &partition.get().to_be_bytes(), &sequence.to_be_bytes()].concat()
 }
 
 /// The offset of the record's own key in a [`record`] key, after tenant (8) and table (4).
-pub const RECORD_KEY_AT: usize = 12;
+pub const RECORD_KEY_OFFSET: usize = 12;
 
 pub fn record(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(12 + key.len());
@@ -160,7 +160,7 @@ pub fn record(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
 
 /// Returns the record's own key from a [`record`] key.
 pub fn record_key(bytes: &[u8]) -> &str {
-    std::str::from_utf8(bytes.get(RECORD_KEY_AT..).unwrap_or_default()).expect("record keys are UTF-8")
+    std::str::from_utf8(bytes.get(RECORD_KEY_OFFSET..).unwrap_or_default()).expect("record keys are UTF-8")
 }
 
 /// Parses a [`record`] key.
@@ -188,7 +188,7 @@ pub fn change(partition: PartitionId, origin: Origin, sequence: u64) -> Vec<u8> 
 }
 
 /// `f` partition origin sequence: the key prefix of the notes of a change's deletions. A hash of each key follows.
-pub fn deletions(partition: PartitionId, origin: Origin, sequence: u64) -> Vec<u8> {
+pub fn deletion_notes(partition: PartitionId, origin: Origin, sequence: u64) -> Vec<u8> {
     [b"f", &change(partition, origin, sequence)[..]].concat()
 }
 
@@ -208,9 +208,9 @@ pub fn number(index: u64) -> [u8; 8] {
 
 /// partition bucket: a convergence hash.
 pub fn bucket(partition: PartitionId, bucket: u16) -> [u8; 4] {
-    let p = partition.get().to_be_bytes();
-    let b = bucket.to_be_bytes();
-    [p[0], p[1], b[0], b[1]]
+    let partition_bytes = partition.get().to_be_bytes();
+    let bucket_bytes = bucket.to_be_bytes();
+    [partition_bytes[0], partition_bytes[1], bucket_bytes[0], bucket_bytes[1]]
 }
 
 /// `l` task: its lease.
@@ -224,17 +224,17 @@ pub fn lease_task(key: &[u8]) -> Option<&str> {
 }
 
 /// `r` task 0 key: a row of a leased task's state. Names of tasks contain no zero byte.
-pub fn duty_row(task: &str, key: &[u8]) -> Vec<u8> {
+pub fn task_row(task: &str, key: &[u8]) -> Vec<u8> {
     [b"r", task.as_bytes(), b"\0", key].concat()
 }
 
 /// `p` task 0 number: a part of a checkpoint whose last part has not arrived yet.
-pub fn report_part(task: &str, number: u64) -> Vec<u8> {
+pub fn checkpoint_part(task: &str, number: u64) -> Vec<u8> {
     [b"p", task.as_bytes(), b"\0", &number.to_be_bytes()].concat()
 }
 
 /// `a` task: the outcome of its last checkpoint, if some of its transactions were refused.
-pub fn report_outcome(task: &str) -> Vec<u8> {
+pub fn checkpoint_outcome(task: &str) -> Vec<u8> {
     [b"a", task.as_bytes()].concat()
 }
 
@@ -244,9 +244,9 @@ pub fn next_sequence(stream: &str) -> Vec<u8> {
 }
 
 /// The bounds of those keys, both excluded.
-pub const NEXT_SEQUENCES: (&[u8], &[u8]) = (b"d", &[b'd' + 1]);
+pub const NEXT_SEQUENCE_BOUNDS: (&[u8], &[u8]) = (b"d", &[b'd' + 1]);
 /// `d` alone: the key of the sequence number that was last examined for its age.
-pub const EXAMINED_SEQUENCE: &[u8] = b"d";
+pub const SEQUENCE_PURGE_CURSOR: &[u8] = b"d";
 
 /// `i` number: identities of stored events, by the number of the first of them.
 pub fn identities(number: u64) -> Vec<u8> {
@@ -254,7 +254,7 @@ pub fn identities(number: u64) -> Vec<u8> {
 }
 
 /// `x` tenant table: the indexes of a table, with their progress.
-pub fn indexes(tenant: TenantId, table: TableId) -> Vec<u8> {
+pub fn table_state(tenant: TenantId, table: TableId) -> Vec<u8> {
     [b"x".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes()].concat()
 }
 
@@ -299,7 +299,7 @@ pub fn preimage_end(tenant: TenantId, table: TableId) -> Vec<u8> {
 }
 
 /// Earlier versions of records share a keyspace with the tasks' state, for the same reason as indexes.
-pub const HISTORY: Keyspace = DUTY;
+pub const HISTORY: Keyspace = AUXILIARY;
 
 /// `v` tenant table length key: the key prefix of a record's versions.
 pub fn versions(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
@@ -308,12 +308,12 @@ pub fn versions(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
 }
 
 /// The key of the version that began at a time, given the [`versions`] prefix. Newer ones come first.
-pub fn version(versions: &[u8], began: Hlc) -> Vec<u8> {
-    [versions, &(u64::MAX - began.bits()).to_be_bytes()].concat()
+pub fn version(prefix: &[u8], start_hlc: Hlc) -> Vec<u8> {
+    [prefix, &(u64::MAX - start_hlc.bits()).to_be_bytes()].concat()
 }
 
 /// Returns the time from a [`version`] key.
-pub fn began(key: &[u8]) -> Hlc {
+pub fn version_start(key: &[u8]) -> Hlc {
     Hlc::from_bits(key.last_chunk().map_or(0, |bytes| u64::MAX - u64::from_be_bytes(*bytes)))
 }
 

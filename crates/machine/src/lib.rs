@@ -42,7 +42,7 @@ pub mod snapshots;
 pub mod state;
 pub mod view;
 
-pub use snapshots::Sizes;
+pub use snapshots::ChunkSizes;
 
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,6 @@ pub mod page;
 mod read_audit;
 pub mod reader;
 mod sort;
-mod texts;
+mod text_order;
 mod ties;
 mod visit;

@@ -1,9 +1,9 @@
 //! Writes of records: transactions, their conditions and counters, and the indexes and copies that follow them.
 
-mod compare;
 pub(crate) mod conditions;
 pub mod copy;
 mod counter;
+mod diff;
 pub mod generated;
 mod guarded;
 pub mod index;

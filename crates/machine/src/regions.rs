@@ -1,4 +1,4 @@
 //! Replication from other regions, and tenants that move between regions.
 
-mod foreign;
+mod replicate;
 pub mod residence;

@@ -1,19 +1,19 @@
 //! Tests of the state machine: the effects of single entries on records, change log, audit log and hashes.
 
-mod bound;
+mod change_feed;
+mod cleanup;
 mod conditions;
+mod constraints;
 mod copy;
 mod dedup;
 mod erase;
 mod evaluate;
-mod exact;
 mod fence;
-mod follow;
-mod forget;
 mod guarded;
 mod images;
 mod index;
 mod lease;
+mod limits;
 mod partitions;
 mod read_audit;
 mod reader;
@@ -21,17 +21,18 @@ mod rebuild;
 mod residence;
 mod snapshot;
 mod stock;
-mod variant;
+mod variant_order;
 
 use crate::command::{
-    Command, Condition, Found, Idempotency, OperationChange, Outcome, Read, RecordOperation, Refusal, Select, Transact,
+    Command, IdempotencyToken, OperationChange, Outcome, ReadCommand, ReadResult, RecordOperation, RecordSelection,
+    RecordTransaction, TransactionRefusal, WriteCondition,
 };
-use crate::compat::Edition;
-use crate::data::{DataMachine, Observer};
+use crate::compat::FeatureVersion;
+use crate::data::{DataMachine, MachineObserver};
 use crate::draft::AuditDraft;
 use crate::keys::{self, KEYSPACES};
-use crate::log::entry::Entry;
-use crate::log::evaluate::{Prepare as _, Prepared};
+use crate::log::entry::CommandEntry;
+use crate::log::evaluate::{PrepareEntry as _, PreparedEntry};
 use crate::state::log_writer::AuditLogWriter;
 use audit::AuditEvent;
 use bytes::Bytes;
@@ -66,27 +67,27 @@ metrics = "127.0.0.1:3"
 "#;
 
 pub(super) const TENANT: TenantId = TenantId::new(7);
-const OTHER: TenantId = TenantId::new(8);
+const OTHER_TENANT: TenantId = TenantId::new(8);
 pub(super) const TABLE: TableId = TableId::new(1);
 pub(super) const NAME: FieldId = FieldId::new(1);
 pub(super) const COUNT: FieldId = FieldId::new(2);
 const CITY: FieldId = FieldId::new(3);
 
 #[derive(Default)]
-pub(super) struct Silent {
-    refused: AtomicUsize,
+pub(super) struct TestObserver {
+    refusals: AtomicUsize,
     /// The kind of command that panics.
-    pub(super) panics_at: Mutex<Option<&'static str>>,
+    pub(super) panics_on: Mutex<Option<&'static str>>,
 }
 
-impl Observer for Silent {
-    fn command(&self, _: GroupId, kind: &'static str) {
-        assert!(*self.panics_at.lock() != Some(kind), "panic injected by the test");
+impl MachineObserver for TestObserver {
+    fn on_command(&self, _: GroupId, kind: &'static str) {
+        assert!(*self.panics_on.lock() != Some(kind), "panic injected by the test");
     }
-    fn foreign(&self, _: GroupId, _: Origin, _: Hlc) {}
-    fn conflict(&self, _: GroupId) {}
-    fn refused(&self, _: GroupId, _: &audit::Action, _: Refusal) {
-        self.refused.fetch_add(1, Ordering::Relaxed);
+    fn on_replicated(&self, _: GroupId, _: Origin, _: Hlc) {}
+    fn on_conflict(&self, _: GroupId) {}
+    fn on_refusal(&self, _: GroupId, _: &audit::Action, _: TransactionRefusal) {
+        self.refusals.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -97,28 +98,35 @@ pub(super) fn cluster() -> Arc<Cluster> {
 /// The only group of a region, with an in-memory store.
 pub(super) struct Fixture {
     pub(super) machine: DataMachine,
-    pub(super) observer: Arc<Silent>,
+    pub(super) observer: Arc<TestObserver>,
     pub(super) index: u64,
     pub(super) wall_ms: u64,
-    pub(super) edition: Edition,
+    pub(super) feature_version: FeatureVersion,
     /// Whether commands are evaluated before they are applied, as on a leader.
     pub(super) evaluates: bool,
 }
 
 impl Fixture {
     pub(super) fn new(region: u16) -> Self {
-        Self::on(MemoryEngine::new().state_store("data", &KEYSPACES).unwrap(), region)
+        Self::with_store(MemoryEngine::new().state_store("data", &KEYSPACES).unwrap(), region)
     }
 
     /// Continues with the contents of a store.
-    pub(super) fn on(space: Arc<dyn StateStore>, region: u16) -> Self {
+    pub(super) fn with_store(state_store: Arc<dyn StateStore>, region: u16) -> Self {
         let log_writer = AuditLogWriter::new(cluster(), "eu", GroupId::new(0));
         let origin = Origin::new(RegionId::new(region), 0);
-        let observer = Arc::new(Silent::default());
-        let watches = Arc::clone(&observer) as Arc<dyn Observer>;
-        let machine =
-            DataMachine::open(GroupId::new(0), origin, 4, space, log_writer, watches).expect("the state store opens");
-        Self { machine, observer, index: 0, wall_ms: 1_000_000, edition: Edition::NEWEST, evaluates: true }
+        let observer = Arc::new(TestObserver::default());
+        let dyn_observer = Arc::clone(&observer) as Arc<dyn MachineObserver>;
+        let machine = DataMachine::open(GroupId::new(0), origin, 4, state_store, log_writer, dyn_observer)
+            .expect("the state store opens");
+        Self {
+            machine,
+            observer,
+            index: 0,
+            wall_ms: 1_000_000,
+            feature_version: FeatureVersion::NEWEST,
+            evaluates: true,
+        }
     }
 
     /// Applies commands as one entry.
@@ -133,37 +141,37 @@ impl Fixture {
         self.wall_ms += 10;
         while !commands.is_empty() {
             let mut prepared = self.prepare(commands.clone())?;
-            commands.drain(..prepared.count());
+            commands.drain(..prepared.command_count());
             let entry = std::mem::take(&mut prepared.entry);
-            let answer = self.write(&entry, is_awaited)?;
+            let response = self.apply_entry(&entry, is_awaited)?;
             if is_awaited {
-                outcomes.extend(prepared.outcomes(&answer).expect("no other entry was applied in between"));
+                outcomes.extend(prepared.into_outcomes(&response).expect("no other entry was applied in between"));
             }
         }
         Ok(outcomes.iter().map(|outcome| decode(outcome).expect("outcomes are encoded here")).collect())
     }
 
     /// Prepares the next log entry.
-    pub(super) fn prepare(&self, commands: Vec<Bytes>) -> std::io::Result<Prepared> {
+    pub(super) fn prepare(&self, commands: Vec<Bytes>) -> std::io::Result<PreparedEntry> {
         let wall_ms = self.wall_ms;
         let nonce = [self.index as u8 + 1; 16];
-        let entry = Entry { wall_ms, nonce, commands, edition: self.edition };
+        let entry = CommandEntry { wall_ms, nonce, commands, feature_version: self.feature_version };
         // An feature version that this version no longer proposes is replayed from a log.
-        if self.evaluates && self.edition >= Edition::OLDEST_PEER {
+        if self.evaluates && self.feature_version >= FeatureVersion::OLDEST_PEER {
             self.machine.prepare(self.index, entry)
         } else {
-            Ok(Prepared::commands(&entry))
+            Ok(PreparedEntry::from_commands(&entry))
         }
     }
 
     /// Applies the next log entry, and returns the state machine's result.
-    pub(super) fn write(&mut self, entry: &[u8], is_awaited: bool) -> std::io::Result<Bytes> {
+    pub(super) fn apply_entry(&mut self, entry: &[u8], is_awaited: bool) -> std::io::Result<Bytes> {
         self.index += 1;
         let committed = CommittedCommand { index: self.index, command: entry, is_awaited };
         Ok(self.machine.apply(&[committed], &|count| vec![count as u8])?.remove(0))
     }
 
-    pub(super) fn one(&mut self, command: Command) -> Outcome {
+    pub(super) fn execute(&mut self, command: Command) -> Outcome {
         self.apply(&[command]).remove(0)
     }
 
@@ -173,21 +181,21 @@ impl Fixture {
     }
 
     /// The number of refused transactions of checkpoints.
-    pub(super) fn refused(&self) -> usize {
-        self.observer.refused.load(Ordering::Relaxed)
+    pub(super) fn refusal_count(&self) -> usize {
+        self.observer.refusals.load(Ordering::Relaxed)
     }
 
-    pub(super) fn leaves(&self) -> Vec<AuditEvent> {
+    pub(super) fn audit_events(&self) -> Vec<AuditEvent> {
         let rows =
-            self.machine.read_space().scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
+            self.machine.read_store().scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
         let rows = rows.unwrap();
         rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).expect("audit entries decode")).collect()
     }
 
     /// Returns all changes of this region as a command for another region.
-    pub(super) fn exchange(&self) -> Command {
+    pub(super) fn replicate_command(&self) -> Command {
         let changes = self.changes().into_iter().map(|change| (change, true)).collect();
-        Command::Foreign { from: self.machine.origin.region, changes }
+        Command::Replicate { from: self.machine.origin.region, changes }
     }
 
     fn changes(&self) -> Vec<Change> {
@@ -196,8 +204,8 @@ impl Fixture {
     }
 
     pub(super) fn value(&self, tenant: TenantId, key: &str, field: FieldId) -> Option<Value> {
-        let found = self.machine.read_local(tenant, TABLE, &Select::Key(key.into())).unwrap();
-        let (_, record) = found.records.first()?;
+        let result = self.machine.read_local(tenant, TABLE, &RecordSelection::Key(key.into())).unwrap();
+        let (_, record) = result.records.first()?;
         record.visible_fields().find(|(id, _)| *id == field).map(|(_, state)| state.value())
     }
 }
@@ -223,17 +231,22 @@ pub(super) fn account(roles: &[Role]) -> Account {
     }
 }
 
-pub(super) fn transact(tenant: TenantId, key: &str, condition: Condition, change: OperationChange) -> Transact {
+pub(super) fn new_transaction(
+    tenant: TenantId,
+    key: &str,
+    condition: WriteCondition,
+    change: OperationChange,
+) -> RecordTransaction {
     let operation = RecordOperation {
         table: TABLE,
         key: key.into(),
         condition,
-        seen: None,
+        visible_fields: None,
         change,
         resource: format!("tables/t/records/{key}"),
-        names: [(NAME, "name".to_owned()), (COUNT, "count".to_owned())].into(),
+        field_names: [(NAME, "name".to_owned()), (COUNT, "count".to_owned())].into(),
     };
-    Transact {
+    RecordTransaction {
         tenant,
         schema_version: 1,
         operations: vec![operation],
@@ -245,171 +258,195 @@ pub(super) fn transact(tenant: TenantId, key: &str, condition: Condition, change
 
 fn put(key: &str, value: &str) -> Command {
     let change = OperationChange::Put(vec![(NAME, MergeRule::Lww, text(value))]);
-    Command::Transact(transact(TENANT, key, Condition::Nothing, change))
+    Command::Transact(new_transaction(TENANT, key, WriteCondition::Always, change))
 }
 
 #[test]
-fn reads_wait_for_entries_that_change_records_and_for_all_before_a_snapshot() {
+fn last_change_tracks_record_writes_and_reloads() {
     let mut fixture = Fixture::new(1);
-    let note = || Command::Audit(AuditDraft::new(audit::Action::RecordView));
-    let after = |fixture: &mut Fixture, command| {
-        fixture.one(command);
+    let audit = || Command::Audit(AuditDraft::new(audit::Action::RecordView));
+    let last_change_after = |fixture: &mut Fixture, command| {
+        fixture.execute(command);
         consensus::StateMachine::last_change_index(&fixture.machine).unwrap()
     };
-    let first = after(&mut fixture, put("a", "one"));
-    assert_eq!(after(&mut fixture, note()), first);
-    assert_eq!(after(&mut fixture, put("a", "two")), first + 2);
+    let first = last_change_after(&mut fixture, put("a", "one"));
+    assert_eq!(last_change_after(&mut fixture, audit()), first);
+    assert_eq!(last_change_after(&mut fixture, put("a", "two")), first + 2);
     fixture.reopen();
     assert_eq!(consensus::StateMachine::last_change_index(&fixture.machine), None);
-    assert_eq!(after(&mut fixture, note()), first + 3);
+    assert_eq!(last_change_after(&mut fixture, audit()), first + 3);
 }
 
 #[test]
-fn a_transaction_is_a_record_a_change_and_a_leaf_with_old_and_new_value() {
+fn transaction_writes_record_change_and_audit_entry() {
     let mut fixture = Fixture::new(1);
-    assert!(matches!(fixture.one(put("a", "one")), Outcome::Written(_)));
-    assert!(matches!(fixture.one(put("a", "two")), Outcome::Written(_)));
+    assert!(matches!(fixture.execute(put("a", "one")), Outcome::Written(_)));
+    assert!(matches!(fixture.execute(put("a", "two")), Outcome::Written(_)));
     assert_eq!(fixture.value(TENANT, "a", NAME), Some(text("two")));
     assert_eq!(fixture.changes().len(), 2);
-    let leaves = fixture.leaves();
-    assert_eq!(leaves.len(), 2);
-    assert_eq!(leaves[1].action, audit::Action::RecordPut);
-    let detail = fixture.machine.read_space().get(keys::AUDIT_DETAIL, &keys::number(1)).unwrap();
+    let audit_events = fixture.audit_events();
+    assert_eq!(audit_events.len(), 2);
+    assert_eq!(audit_events[1].action, audit::Action::RecordPut);
+    let detail = fixture.machine.read_store().get(keys::AUDIT_DETAIL, &keys::number(1)).unwrap();
     let detail = audit::Detail::decode(&detail.expect("a change has a detail")).expect("details are written here");
     assert_eq!(detail.old, Some(serde_json::json!({"name": "one"})));
     assert_eq!(detail.new, Some(serde_json::json!({"name": "two"})));
-    assert_eq!(leaves[1].detail_digest, Some(detail.digest()));
+    assert_eq!(audit_events[1].detail_digest, Some(detail.digest()));
 }
 
 #[test]
-fn a_refused_transaction_changes_nothing_and_is_recorded() {
+fn refused_transaction_changes_nothing_and_is_audited() {
     let mut fixture = Fixture::new(1);
-    let absent = transact(TENANT, "a", Condition::Exist, OperationChange::Delete);
-    assert_eq!(fixture.one(Command::Transact(absent)), Outcome::Refused(Refusal::NotFound(0)));
-    fixture.one(put("a", "one"));
-    let mut both =
-        transact(TENANT, "b", Condition::Nothing, OperationChange::Put(vec![(NAME, MergeRule::Lww, text("x"))]));
-    both.operations.extend(
-        transact(TENANT, "a", Condition::BeAbsent, OperationChange::Put(vec![(NAME, MergeRule::Lww, text("y"))]))
-            .operations,
+    let absent = new_transaction(TENANT, "a", WriteCondition::Exists, OperationChange::Delete);
+    assert_eq!(fixture.execute(Command::Transact(absent)), Outcome::Refused(TransactionRefusal::NotFound(0)));
+    fixture.execute(put("a", "one"));
+    let mut both = new_transaction(
+        TENANT,
+        "b",
+        WriteCondition::Always,
+        OperationChange::Put(vec![(NAME, MergeRule::Lww, text("x"))]),
     );
-    assert_eq!(fixture.one(Command::Transact(both)), Outcome::Refused(Refusal::PreconditionFailed(1)));
+    both.operations.extend(
+        new_transaction(
+            TENANT,
+            "a",
+            WriteCondition::Absent,
+            OperationChange::Put(vec![(NAME, MergeRule::Lww, text("y"))]),
+        )
+        .operations,
+    );
+    assert_eq!(fixture.execute(Command::Transact(both)), Outcome::Refused(TransactionRefusal::PreconditionFailed(1)));
     assert_eq!(fixture.value(TENANT, "b", NAME), None, "no partial transaction");
     assert_eq!(fixture.changes().len(), 1);
-    let outcomes: Vec<bool> = fixture.leaves().iter().map(|leaf| leaf.outcome == audit::Outcome::Success).collect();
+    let outcomes: Vec<bool> =
+        fixture.audit_events().iter().map(|leaf| leaf.outcome == audit::Outcome::Success).collect();
     assert_eq!(outcomes, [false, true, false]);
 }
 
 #[test]
-fn commands_of_one_entry_see_each_other() {
+fn commands_see_earlier_writes_of_same_entry() {
     let mut fixture = Fixture::new(1);
     let create = || {
-        Command::Transact(transact(
+        Command::Transact(new_transaction(
             TENANT,
             "a",
-            Condition::BeAbsent,
+            WriteCondition::Absent,
             OperationChange::Put(vec![(NAME, MergeRule::Lww, text("x"))]),
         ))
     };
     let outcomes = fixture.apply(&[create(), create()]);
     assert!(matches!(outcomes[0], Outcome::Written(_)));
-    assert_eq!(outcomes[1], Outcome::Refused(Refusal::PreconditionFailed(0)));
+    assert_eq!(outcomes[1], Outcome::Refused(TransactionRefusal::PreconditionFailed(0)));
 }
 
 #[test]
-fn a_retry_with_the_same_key_is_answered_and_not_done_again() {
+fn idempotent_retry_returns_stored_result() {
     let mut fixture = Fixture::new(1);
     let increment = |digest| {
         let change = OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, 5)] };
-        let idempotency = Some(Idempotency { key: "k".into(), digest: [digest; 32] });
-        Command::Transact(Transact { idempotency, ..transact(TENANT, "a", Condition::Nothing, change) })
+        let idempotency = Some(IdempotencyToken { key: "k".into(), digest: [digest; 32] });
+        Command::Transact(RecordTransaction {
+            idempotency,
+            ..new_transaction(TENANT, "a", WriteCondition::Always, change)
+        })
     };
-    let Outcome::Written(first) = fixture.one(increment(1)) else { panic!("expected a write") };
-    let Outcome::Written(again) = fixture.one(increment(1)) else { panic!("expected a replay") };
-    assert!(again.replayed && again.stamp == first.stamp);
+    let Outcome::Written(first) = fixture.execute(increment(1)) else { panic!("expected a write") };
+    let Outcome::Written(retry) = fixture.execute(increment(1)) else { panic!("expected a replay") };
+    assert!(retry.replayed && retry.stamp == first.stamp);
     assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(5)));
-    assert_eq!(fixture.one(increment(2)), Outcome::Refused(Refusal::IdempotencyReuse));
-    let leaves: Vec<String> =
-        fixture.leaves().iter().map(|leaf| format!("{} {:?}", leaf.action, leaf.outcome)).collect();
-    assert_eq!(leaves, ["record.patch Success", "request.replay Success", "request.replay Failure"]);
+    assert_eq!(fixture.execute(increment(2)), Outcome::Refused(TransactionRefusal::IdempotencyReuse));
+    let audit_events: Vec<String> =
+        fixture.audit_events().iter().map(|leaf| format!("{} {:?}", leaf.action, leaf.outcome)).collect();
+    assert_eq!(audit_events, ["record.patch Success", "request.replay Success", "request.replay Failure"]);
 }
 
 #[test]
-fn a_put_takes_away_what_it_leaves_out_but_only_what_its_writer_can_see() {
+fn put_clears_only_visible_omitted_fields() {
     let mut fixture = Fixture::new(1);
     let both =
         OperationChange::Put(vec![(NAME, MergeRule::Lww, text("n")), (COUNT, MergeRule::Counter, Value::Int(3))]);
-    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Nothing, both)));
-    let mut blind =
-        transact(TENANT, "a", Condition::Exist, OperationChange::Put(vec![(NAME, MergeRule::Lww, text("m"))]));
-    blind.operations[0].seen = Some([NAME].into());
-    fixture.one(Command::Transact(blind));
-    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(3)));
-    fixture.one(Command::Transact(transact(
+    fixture.execute(Command::Transact(new_transaction(TENANT, "a", WriteCondition::Always, both)));
+    let mut masked = new_transaction(
         TENANT,
         "a",
-        Condition::Exist,
+        WriteCondition::Exists,
+        OperationChange::Put(vec![(NAME, MergeRule::Lww, text("m"))]),
+    );
+    masked.operations[0].visible_fields = Some([NAME].into());
+    fixture.execute(Command::Transact(masked));
+    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(3)));
+    fixture.execute(Command::Transact(new_transaction(
+        TENANT,
+        "a",
+        WriteCondition::Exists,
         OperationChange::Put(vec![(NAME, MergeRule::Lww, text("m"))]),
     )));
     assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(0)));
 }
 
 #[test]
-fn a_replaced_record_has_the_fields_it_was_given() {
+fn put_makes_omitted_fields_absent() {
     let mut fixture = Fixture::new(1);
-    let three = vec![
+    let fields = vec![
         (NAME, MergeRule::Lww, text("n")),
         (CITY, MergeRule::Lww, text("c")),
         (COUNT, MergeRule::Counter, Value::Int(3)),
     ];
-    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Nothing, OperationChange::Put(three))));
+    fixture.execute(Command::Transact(new_transaction(
+        TENANT,
+        "a",
+        WriteCondition::Always,
+        OperationChange::Put(fields),
+    )));
     let replace = |value| OperationChange::Put(vec![(NAME, MergeRule::Lww, value)]);
-    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("m")))));
+    fixture.execute(Command::Transact(new_transaction(TENANT, "a", WriteCondition::Exists, replace(text("m")))));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::ABSENT));
     assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(0)), "an omitted counter is reset to zero");
-    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(Value::Null))));
+    fixture.execute(Command::Transact(new_transaction(TENANT, "a", WriteCondition::Exists, replace(Value::Null))));
     assert_eq!(fixture.value(TENANT, "a", NAME), Some(Value::Null), "null is a value, unlike an absent field");
-    let back = OperationChange::Patch { set: vec![(CITY, MergeRule::Lww, text("d"))], increment: Vec::new() };
-    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, back)));
+    let restore_city = OperationChange::Patch { set: vec![(CITY, MergeRule::Lww, text("d"))], increment: Vec::new() };
+    fixture.execute(Command::Transact(new_transaction(TENANT, "a", WriteCondition::Exists, restore_city)));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(text("d")));
-    fixture.edition = Edition::First;
-    fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("o")))));
+    fixture.feature_version = FeatureVersion::First;
+    fixture.execute(Command::Transact(new_transaction(TENANT, "a", WriteCondition::Exists, replace(text("o")))));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::Null), "the first release writes null instead");
 }
 
 #[test]
-fn a_linearizable_read_is_recorded_with_what_it_saw() {
+fn linearizable_read_is_audited() {
     let mut fixture = Fixture::new(1);
-    fixture.one(put("a", "one"));
+    fixture.execute(put("a", "one"));
     let draft = AuditDraft::new(audit::Action::RecordView);
-    let read = Read { tenant: TENANT, table: TABLE, select: Select::Key("a".into()), draft };
-    let Outcome::Records(Found { records, .. }) = fixture.one(Command::Read(read)) else { panic!("expected records") };
+    let read = ReadCommand { tenant: TENANT, table: TABLE, select: RecordSelection::Key("a".into()), draft };
+    let Outcome::Records(ReadResult { records, .. }) = fixture.execute(Command::Read(read)) else {
+        panic!("expected records")
+    };
     assert_eq!(records.len(), 1);
-    assert_eq!(fixture.leaves().last().map(|leaf| leaf.action.clone()), Some(audit::Action::RecordView));
+    assert_eq!(fixture.audit_events().last().map(|leaf| leaf.action.clone()), Some(audit::Action::RecordView));
 }
 
 #[test]
-fn a_tenants_keys_are_not_another_tenants() {
+fn keys_are_isolated_between_tenants() {
     let mut fixture = Fixture::new(1);
-    fixture.one(put("a", "mine"));
-    assert_eq!(fixture.value(OTHER, "a", NAME), None);
-    let select = Select::Range { from: String::new(), to: None, after: None, limit: 100 };
-    let found = fixture.machine.read_local(OTHER, TABLE, &select).unwrap();
-    assert!(found.records.is_empty());
+    fixture.execute(put("a", "mine"));
+    assert_eq!(fixture.value(OTHER_TENANT, "a", NAME), None);
+    let select = RecordSelection::Range { from: String::new(), to: None, after: None, limit: 100 };
+    let result = fixture.machine.read_local(OTHER_TENANT, TABLE, &select).unwrap();
+    assert!(result.records.is_empty());
 }
 
 #[test]
-fn regions_that_exchange_changes_are_equal_and_list_the_loser() {
+fn regions_converge_and_record_conflict() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
-    eu.one(put("a", "from eu"));
+    eu.execute(put("a", "from eu"));
     us.wall_ms += 5_000;
-    us.one(put("a", "from us"));
-    let to_us = eu.exchange();
-    let to_eu = us.exchange();
-    assert_eq!(us.one(to_us.clone()), Outcome::Taken { applied: 1, refused: None });
-    assert_eq!(us.one(to_us), Outcome::Taken { applied: 0, refused: None }, "a second delivery does nothing");
-    eu.one(to_eu);
+    us.execute(put("a", "from us"));
+    let to_us = eu.replicate_command();
+    let to_eu = us.replicate_command();
+    assert_eq!(us.execute(to_us.clone()), Outcome::Applied { count: 1, refused: None });
+    assert_eq!(us.execute(to_us), Outcome::Applied { count: 0, refused: None }, "a second delivery does nothing");
+    eu.execute(to_eu);
     assert_eq!(eu.value(TENANT, "a", NAME), Some(text("from us")));
     let digests = |fixture: &Fixture| fixture.machine.digests().unwrap();
     assert_eq!(digests(&eu), digests(&us));
@@ -421,49 +458,49 @@ fn regions_that_exchange_changes_are_equal_and_list_the_loser() {
 }
 
 #[test]
-fn what_comes_later_in_cause_is_later_in_time_whatever_the_clock_says() {
+fn causally_later_write_wins_despite_clock_skew() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
     us.wall_ms += 3_600_000;
-    us.one(put("a", "from the future"));
-    let to_eu = us.exchange();
-    eu.one(to_eu);
-    eu.one(put("a", "after it"));
+    us.execute(put("a", "from the future"));
+    let to_eu = us.replicate_command();
+    eu.execute(to_eu);
+    eu.execute(put("a", "after it"));
     assert_eq!(eu.value(TENANT, "a", NAME), Some(text("after it")));
 }
 
 #[test]
-fn changes_of_this_region_or_with_holes_are_refused() {
+fn replication_rejects_own_changes_and_gaps() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
-    eu.one(put("a", "one"));
-    eu.one(put("a", "two"));
-    let own = eu.exchange();
-    assert!(matches!(eu.one(own), Outcome::Taken { applied: 0, refused: Some(_) }));
+    eu.execute(put("a", "one"));
+    eu.execute(put("a", "two"));
+    let own_changes = eu.replicate_command();
+    assert!(matches!(eu.execute(own_changes), Outcome::Applied { count: 0, refused: Some(_) }));
     let second = eu.changes().pop().expect("two changes");
-    let hole = Command::Foreign { from: RegionId::new(1), changes: vec![(second, true)] };
-    assert!(matches!(us.one(hole), Outcome::Taken { applied: 0, refused: Some(_) }));
+    let with_gap = Command::Replicate { from: RegionId::new(1), changes: vec![(second, true)] };
+    assert!(matches!(us.execute(with_gap), Outcome::Applied { count: 0, refused: Some(_) }));
 }
 
 #[test]
-fn everything_is_read_back_from_the_space() {
+fn state_survives_reload() {
     let mut fixture = Fixture::new(1);
-    fixture.one(put("a", "one"));
+    fixture.execute(put("a", "one"));
     let vectors = fixture.machine.vectors();
     let head = fixture.machine.audit_head();
     fixture.machine.reload().unwrap();
     assert_eq!((fixture.machine.vectors(), fixture.machine.audit_head()), (vectors, head));
-    fixture.one(put("a", "two"));
+    fixture.execute(put("a", "two"));
     assert_eq!(fixture.changes().len(), 2);
 }
 
 proptest! {
     #[test]
-    fn commands_no_one_can_read_change_nothing(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
+    fn undecodable_commands_change_nothing(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
         prop_assume!(decode::<Command>(&bytes).is_err());
         let fixture = Fixture::new(1);
         let commands = vec![Bytes::from(bytes)];
-        let entry = Entry { wall_ms: 1, nonce: [0; 16], commands, edition: Edition::NEWEST }.encode();
+        let entry = CommandEntry { wall_ms: 1, nonce: [0; 16], commands, feature_version: FeatureVersion::NEWEST }.encode();
         let committed = CommittedCommand { index: 1, command: &entry, is_awaited: true };
         let results = fixture.machine.apply(&[committed], &|_| b"p".to_vec()).unwrap();
         let outcomes: Vec<Bytes> = decode(&results[0]).expect("results are encoded here");

@@ -12,7 +12,7 @@ use identity::strict::StrictChange;
 use identity::token::KeyId;
 use identity::{Account, Action, Capability, Grant, Policy, Profile, Role, SessionKey};
 use machine::command::Command;
-use machine::control::access::AccessOrder;
+use machine::control::access::AccessCommand;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::cluster::Cluster;
@@ -52,7 +52,7 @@ async fn main() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let running = start(folder.path()).await?;
     let node = &running.node;
-    node.control.machine.changes().wait_for(|_| node.session_keys().is_some()).await?;
+    node.control.machine.subscribe().wait_for(|_| node.session_keys().is_some()).await?;
     let anybody = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
     let log_in = || {
         running.topics.accounts.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None })
@@ -107,11 +107,12 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
             |name: &str| (name.to_owned(), Attestation { evidence: "on file".into(), until_ms: Some(u64::MAX) });
         let attested = BTreeMap::from([attest("identity"), attest("nda")]);
         let profile = Profile { superior: people.first().copied(), attestations: attested, ..Profile::default() };
-        node.propose_control(&ControlCommand::KeepUser { account, profile, draft: draft() }).await?;
+        node.propose_control(&ControlCommand::UpsertUser { account, profile, draft: draft() }).await?;
         people.push(node.control().user(name).context("the user is missing")?.id);
     }
     let [superior, cto, owner, member] = [people[0], people[1], people[2], people[3]];
-    node.propose_control(&ControlCommand::SetConcept { tenant, concept: policy(cto, owner), draft: draft() }).await?;
+    node.propose_control(&ControlCommand::SetAccessPolicy { tenant, policy: policy(cto, owner), draft: draft() })
+        .await?;
 
     for group in ["billing", "support"] {
         let until_ms = node.now_ms() + DAY_MS;
@@ -125,9 +126,18 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
             (cto, WorkflowAction::Approve),
             (owner, WorkflowAction::Grant),
         ] {
-            let order =
-                AccessOrder { tenant, id, request: request.take(), act, by, is_manager: false, seen, why: None };
-            let outcome = node.propose_control(&ControlCommand::Access { order, draft: draft() }).await?;
+            let order = AccessCommand {
+                tenant,
+                id,
+                request: request.take(),
+                act,
+                actor: by,
+                is_manager: false,
+                reviewed_hash: seen,
+                reason: None,
+            };
+            let outcome =
+                node.propose_control(&ControlCommand::Access { access_command: order, draft: draft() }).await?;
             let ControlOutcome::Access(access) = outcome else { anyhow::bail!("access is refused: {outcome:?}") };
             id = Some(access.id);
             seen = access.steps.last().map(|step| step.hash);
@@ -228,7 +238,7 @@ async fn start(folder: &Path) -> Result<Running> {
         disk: Disk::New,
         bootstrap: Some((SessionKey::generate(KeyId::FIRST, &SystemEntropy), account)),
         defect: model::PlantedDefect::NONE,
-        sizes: machine::Sizes::default(),
+        sizes: machine::ChunkSizes::default(),
     };
     Ok(Running::start(start).await?)
 }

@@ -117,7 +117,7 @@ async fn instruct(node: &Node, tenant: TenantId, login: &str, category: &str) ->
         put(kind::APPLICATION, login, &[("purpose", "support")]),
     ];
     let outcome = node.propose_control(&ControlCommand::Register { tenant, changes, draft: draft() }).await?;
-    ensure!(outcome == ControlOutcome::Noted, "the agreement was refused: {outcome:?}");
+    ensure!(outcome == ControlOutcome::Done, "the agreement was refused: {outcome:?}");
     Ok(())
 }
 

@@ -98,9 +98,9 @@ pub fn read(path: &Path) -> anyhow::Result<FirstState> {
 
 /// Creates the first session key and administrator of a new cluster, unless another node has done so.
 pub(crate) async fn set_up(node: Arc<Node>, key: SessionKey, account: Account) {
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     // The cluster is set up once this node's copy of the control group's state has a session key.
-    while node.control().keys.is_empty() {
+    while node.control().session_keys.is_empty() {
         let draft = AuditDraft {
             user: Some(account.login.as_str().to_owned()),
             node: node.local.id,
@@ -144,7 +144,7 @@ pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manag
 /// Adopts the topology, and stores the first settings, the safeguards and the probes' tenant. Safe to repeat.
 async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &FirstState) -> anyhow::Result<()> {
     node.confirmed_now().await.context("the control group has no leader")?;
-    if !node.control().keys.is_empty() {
+    if !node.control().session_keys.is_empty() {
         return Ok(());
     }
     let draft = |action| AuditDraft { tenant: Some("platform".into()), node: node.local.id, ..AuditDraft::new(action) };
@@ -182,7 +182,7 @@ async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &First
 
 fn is_strict_or_set_up(node: &Node) -> bool {
     let control = node.control();
-    control.is_strict(TenantId::PLATFORM) || !control.keys.is_empty()
+    control.is_strict(TenantId::PLATFORM) || !control.session_keys.is_empty()
 }
 
 fn enable_strict_mode(node: &Node) -> ControlCommand {

@@ -15,7 +15,7 @@ use blobs::format::Sealer;
 use blobs::{BlobName, Id};
 use bytes::Bytes;
 use keyring::Secret;
-use machine::command::Row;
+use machine::command::RowUpdate;
 use machine::keys;
 use model::codec::{decode, encode};
 use model::duration::MINUTE_MS;
@@ -117,7 +117,7 @@ fn key(kind: u8, rest: &[u8]) -> Vec<u8> {
 }
 
 fn get<T: DeserializeOwned>(space: &dyn StateStore, key: &[u8]) -> io::Result<Option<T>> {
-    let row = space.get(keys::DUTY, &keys::duty_row(TASK, key))?;
+    let row = space.get(keys::AUXILIARY, &keys::task_row(TASK, key))?;
     row.map(|row| decode(&row).map_err(io::Error::other)).transpose()
 }
 
@@ -128,10 +128,10 @@ fn scan<T: DeserializeOwned>(
     from: Bound<&[u8]>,
     limit: usize,
 ) -> io::Result<Vec<(Vec<u8>, T)>> {
-    let first = keys::duty_row(TASK, &[kind]);
-    let end = keys::duty_row(TASK, &[kind + 1]);
+    let first = keys::task_row(TASK, &[kind]);
+    let end = keys::task_row(TASK, &[kind + 1]);
     let from = from.map(|rest| [&first, rest].concat());
-    let rows = space.scan(keys::DUTY, from.as_ref().map(Vec::as_slice), Bound::Excluded(&end), false, limit)?;
+    let rows = space.scan(keys::AUXILIARY, from.as_ref().map(Vec::as_slice), Bound::Excluded(&end), false, limit)?;
     let row =
         |(key, value): (Vec<u8>, Vec<u8>)| Ok((key[first.len()..].to_vec(), decode(&value).map_err(io::Error::other)?));
     rows.into_iter().map(row).collect()
@@ -143,7 +143,7 @@ impl Head {
         get(space, &[HEAD])
     }
 
-    pub fn write(&self) -> Row {
+    pub fn write(&self) -> RowUpdate {
         (vec![HEAD], Some(encode(self)))
     }
 
@@ -167,15 +167,15 @@ impl FileRow {
 
     /// Decodes a row of the keyspace of leased tasks, if it is that of a file.
     pub fn of_stored(stored_key: &[u8], value: &[u8]) -> io::Result<Option<Self>> {
-        let is_file = stored_key.starts_with(&keys::duty_row(TASK, &[FILE]));
+        let is_file = stored_key.starts_with(&keys::task_row(TASK, &[FILE]));
         is_file.then(|| decode(value).map_err(io::Error::other)).transpose()
     }
 
-    pub fn write(&self) -> Row {
+    pub fn write(&self) -> RowUpdate {
         (key(FILE, &self.id.0), Some(encode(self)))
     }
 
-    pub fn delete(id: Id) -> Row {
+    pub fn delete(id: Id) -> RowUpdate {
         (key(FILE, &id.0), None)
     }
 
@@ -193,7 +193,7 @@ impl FileRow {
     }
 
     /// Returns the tenant whose agreement says where the file may go.
-    pub fn owner(&self, control: &machine::control::Control) -> TenantId {
+    pub fn owner(&self, control: &machine::control::ControlState) -> TenantId {
         control.tenant_ids.get(&self.content.tenant).copied().unwrap_or(TenantId::PLATFORM)
     }
 }
@@ -208,11 +208,11 @@ impl Journal {
         Ok(numbered(scan(space, JOURNAL, Bound::Included(&[]), limit)?).collect())
     }
 
-    pub fn write(&self, epoch: u64) -> Row {
+    pub fn write(&self, epoch: u64) -> RowUpdate {
         (key(JOURNAL, &epoch.to_be_bytes()), Some(encode(self)))
     }
 
-    pub fn delete(epoch: u64) -> Row {
+    pub fn delete(epoch: u64) -> RowUpdate {
         (key(JOURNAL, &epoch.to_be_bytes()), None)
     }
 }
@@ -223,7 +223,7 @@ pub fn settings<T: DeserializeOwned>(space: &dyn StateStore) -> io::Result<BTree
     Ok(rows.map(|(node, settings)| (NodeId::new(node), settings)).collect())
 }
 
-pub fn write_settings(node: NodeId, settings: Option<&impl Serialize>) -> Row {
+pub fn write_settings(node: NodeId, settings: Option<&impl Serialize>) -> RowUpdate {
     (key(SETTINGS, &node.get().to_be_bytes()), settings.map(encode))
 }
 

@@ -13,7 +13,7 @@ use api::types::Requester;
 use blobs::Id;
 use identity::Action;
 use machine::compat::since;
-use machine::control::erasure::Subject;
+use machine::control::erasure::ErasureScope;
 use model::Tenant;
 use replica::control::OLD_NODES;
 use replica::release::Gate;
@@ -50,11 +50,11 @@ impl Feed {
     ) -> Result<Read<RecordingChangeList>> {
         let topic = &*self.recordings;
         let node = &*self.recordings.node;
-        if node.control().edition < since::BUCKET_FEEDS {
+        if node.control().feature_version < since::BUCKET_FEEDS {
             return Err(Problem::conflict(OLD_NODES).into());
         }
         let target = node.target_by(Tenant::bucket, who, Action::RecordRead, &bucket.tenant.name, &bucket.name).await?;
-        let has_rewrites = node.home().machine.has(crate::defects::REWRITE_ANNOUNCED);
+        let has_rewrites = node.home().machine.has_defect(crate::defects::REWRITE_ANNOUNCED);
         let select = |header: &ChangeHeader, ops: &[&Op]| {
             Some((header.clone(), event(ops).filter(|_| has_rewrites || !ops.iter().any(|op| Row::is_rewrite(op)))?))
         };
@@ -152,7 +152,7 @@ fn describe(rows: &Rows<'_>, (kind, id, changed_ms): (Kind, Id, u64), shown: Opt
 /// versions and markers that had its name.
 fn has_erasure_since(rows: &Rows<'_>, since_ms: u64) -> bool {
     rows.node.control().erasures.values().any(|erasure| {
-        let is_of_bucket = matches!(&erasure.subject, Subject::Records(all) if all.contains_key(&rows.table));
+        let is_of_bucket = matches!(&erasure.subject, ErasureScope::Records(all) if all.contains_key(&rows.table));
         erasure.tenant == rows.tenant.id && is_of_bucket && erasure.at_ms + SKEW_MS_MAX >= since_ms
     })
 }

@@ -9,7 +9,7 @@ use crate::row::Blob;
 use crate::rows::Rows;
 use blobs::{BlobName, Id};
 use keyring::{SealKey, Secret};
-use machine::command::Select;
+use machine::command::RecordSelection;
 use model::index::field_value;
 use model::{FieldId, MergeRule, Record, TableId, Value, VersionVector};
 use replica::problems::internal;
@@ -34,7 +34,7 @@ impl TenantKey {
     /// Returns the key for new blobs. A tenant's first one comes with the operation that stores it.
     pub(crate) async fn current(rows: &Rows<'_>) -> Result<(Self, Option<Op>)> {
         // A range counts deleted records too, but none is deleted before its tenant.
-        let first = Select::Range { from: String::new(), to: None, after: None, limit: 1 };
+        let first = RecordSelection::Range { from: String::new(), to: None, after: None, limit: 1 };
         if let Some(found) = Self::read(rows, first).await? {
             return Ok((found, None));
         }
@@ -57,7 +57,7 @@ impl TenantKey {
         (Self { id, key: SealKey::new(&secret) }, Op::upsert(TABLE, id.to_string(), vec![(SECRET, write)]))
     }
 
-    async fn read(rows: &Rows<'_>, select: Select) -> Result<Option<Self>> {
+    async fn read(rows: &Rows<'_>, select: RecordSelection) -> Result<Option<Self>> {
         let found = rows.query(TABLE, vec![select], VersionVector::new()).await?;
         Ok(found.iter().flat_map(|found| &found.records).find_map(|(key, record)| Self::of_record(key, record)))
     }
@@ -76,7 +76,7 @@ impl TenantKey {
 
 /// Returns the key of a blob.
 pub(crate) async fn of_blob(rows: &Rows<'_>, id: Id, blob: &Blob) -> Result<Secret> {
-    let key = TenantKey::read(rows, Select::Key(blob.tenant_key.to_string())).await?;
+    let key = TenantKey::read(rows, RecordSelection::Key(blob.tenant_key.to_string())).await?;
     // A snapshot from another region delivers the keys after the rows. Nodes of the fourth release could also expire
     // keys.
     let why = "the key of the recording has not arrived in this region; if that lasts, restore the recording";

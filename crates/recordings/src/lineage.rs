@@ -2,7 +2,7 @@
 //! restrictions and categories cover it.
 
 use crate::row::{Body, Metadata, Version};
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::control::register::restriction_id;
 use machine::control::restriction::parse_id;
 use model::register::split_list;
@@ -66,8 +66,8 @@ impl Version {
     }
 
     /// Returns whether a data subject has had this version restricted, or one of its sources.
-    pub fn is_restricted(&self, control: &Control, tenant: TenantId, bucket: TableId) -> bool {
-        self.lineage(bucket).any(|(bucket, id)| control.restrictions(tenant, bucket).has(&id))
+    pub fn is_restricted(&self, control: &ControlState, tenant: TenantId, bucket: TableId) -> bool {
+        self.lineage(bucket).any(|(bucket, id)| control.restrictions(tenant, bucket).contains(&id))
     }
 }
 

@@ -5,7 +5,9 @@
 use crate::error::{Error, Result};
 use crate::row::{Kind, Row, Span, index_key};
 use blobs::{BlobName, Id};
-use machine::command::{Command, Deferral, Found, Guard, Guarded, IndexRange, Outcome, Refusal, Select};
+use machine::command::{
+    Command, Deferral, Guard, GuardedWrite, IndexRange, Outcome, ReadResult, RecordSelection, TransactionRefusal,
+};
 use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
 use model::limit::PAGE_RECORDS_MAX;
@@ -46,7 +48,7 @@ pub struct Stored {
 impl Stored {
     /// Returns the guard that the row is still as it was read.
     pub fn guard(&self) -> Guard {
-        Guard::At(self.row.key(), self.version)
+        Guard::AtVersion(self.row.key(), self.version)
     }
 }
 
@@ -55,7 +57,7 @@ pub fn is_first(span: &Span, first: Option<&Stored>) -> Guard {
     let from = index_key(&span.from);
     let to = index_key(&span.to);
     let key = first.map(|stored| stored.row.key());
-    Guard::First { index: bucket::INDEX, from, to, key }
+    Guard::FirstInIndex { index: bucket::INDEX, from, to, key }
 }
 
 /// The error after [`ATTEMPTS_MAX`] attempts.
@@ -84,7 +86,7 @@ const MOVE_PAUSE: Duration = Duration::from_millis(20);
 struct Query {
     tenant: TenantId,
     table: TableId,
-    selects: Vec<Select>,
+    selects: Vec<RecordSelection>,
     /// The changes to wait for.
     seen: VersionVector,
 }
@@ -93,7 +95,7 @@ impl Call for Query {
     const NAME: &'static str = "recordings.query";
     const TIMEOUT: Duration = Duration::from_secs(8);
     /// The error is the reason for clients.
-    type Response = Result<Vec<Found>, String>;
+    type Response = Result<Vec<ReadResult>, String>;
 }
 
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
@@ -107,7 +109,7 @@ async fn read_index(data: &DataGroup) -> Option<u64> {
 
 impl Query {
     /// With `is_current`, this node is known to have all that the region had acknowledged when the request began.
-    async fn run(&self, node: &Node, is_current: bool) -> Result<Vec<Found>, String> {
+    async fn run(&self, node: &Node, is_current: bool) -> Result<Vec<ReadResult>, String> {
         let data = node.data_of(self.tenant);
         let place = node.place(self.tenant);
         if !node.serves(self.tenant) {
@@ -120,7 +122,7 @@ impl Query {
         if !self.seen.is_empty() && !node.has_seen(self.tenant, &self.seen, SEEN_WAIT).await {
             return Err("this region has not caught up with the tenant's other regions".into());
         }
-        let read = || -> std::io::Result<Vec<Found>> {
+        let read = || -> std::io::Result<Vec<ReadResult>> {
             self.selects.iter().map(|select| data.machine.read_local(self.tenant, self.table, select)).collect()
         };
         let lacks_index =
@@ -180,7 +182,12 @@ impl<'a> Rows<'a> {
     }
 
     /// Reads records of any table of the tenant, once this region has the changes `seen`.
-    pub async fn query(&self, table: TableId, selects: Vec<Select>, seen: VersionVector) -> Result<Vec<Found>> {
+    pub async fn query(
+        &self,
+        table: TableId,
+        selects: Vec<RecordSelection>,
+        seen: VersionVector,
+    ) -> Result<Vec<ReadResult>> {
         let node = self.node;
         let query = Query { tenant: self.tenant.id, table, selects, seen };
         let deadline = Instant::now() + MOVE_WAIT;
@@ -206,7 +213,7 @@ impl<'a> Rows<'a> {
 
     /// Waits until this region has the changes `seen`, and returns all that it has.
     pub async fn catch_up(&self, seen: VersionVector) -> Result<VersionVector> {
-        let found = self.query(self.table, vec![Select::Key(String::new())], seen).await?;
+        let found = self.query(self.table, vec![RecordSelection::Key(String::new())], seen).await?;
         Ok(found.into_iter().next().unwrap_or_default().vector)
     }
 
@@ -216,9 +223,9 @@ impl<'a> Rows<'a> {
 
     /// Returns the rows with these ids, in order. They are not from one snapshot.
     pub async fn get_all(&self, ids: &[Id]) -> Result<Vec<Option<Stored>>> {
-        let mut found = Vec::<Found>::with_capacity(ids.len());
+        let mut found = Vec::<ReadResult>::with_capacity(ids.len());
         for some in ids.chunks(KEYS_AT_ONCE) {
-            let selects = some.iter().map(|id| Select::Key(id.to_string())).collect();
+            let selects = some.iter().map(|id| RecordSelection::Key(id.to_string())).collect();
             found.extend(self.query(self.table, selects, VersionVector::new()).await?);
         }
         found.iter().map(|found| found.records.first().map(|(_, record)| stored(record)).transpose()).collect()
@@ -226,9 +233,9 @@ impl<'a> Rows<'a> {
 
     /// Returns a page of rows, which needs no index, and the key after which the next one begins.
     pub async fn by_key(&self, after: Option<String>, limit: usize) -> Result<(Vec<Row>, Option<String>)> {
-        let select = Select::Range { from: String::new(), to: None, after, limit: limit as u32 };
+        let select = RecordSelection::Range { from: String::new(), to: None, after, limit: limit as u32 };
         let page = self.query(self.table, vec![select], VersionVector::new()).await?.pop().unwrap_or_default();
-        Ok((page.records.iter().map(|(_, record)| Ok(stored(record)?.row)).collect::<Result<_>>()?, page.more))
+        Ok((page.records.iter().map(|(_, record)| Ok(stored(record)?.row)).collect::<Result<_>>()?, page.next_cursor))
     }
 
     /// Waits until each region has the others' earlier writes. The fence that does so forbids nothing.
@@ -260,7 +267,7 @@ impl<'a> Rows<'a> {
         let tenant = self.tenant.id;
         let table = self.table;
         let residence = residence.ok_or_else(moving)?;
-        let command = Command::Guarded(Guarded { tenant, table, residence, guards, ops, drafts });
+        let command = Command::Guarded(GuardedWrite { tenant, table, residence, guards, ops, drafts });
         let deadline = Instant::now() + MOVE_WAIT;
         let outcome = loop {
             match self.node.propose(self.node.group_of(tenant), &command).await {
@@ -271,7 +278,8 @@ impl<'a> Rows<'a> {
         self.is_current.store(false, Ordering::Relaxed);
         match outcome.map_err(failed)? {
             Outcome::Written(written) => Ok(Some(written.vector)),
-            Outcome::Refused(Refusal::PreconditionFailed(_)) | Outcome::Deferred(Deferral::Index) => Ok(None),
+            Outcome::Refused(TransactionRefusal::PreconditionFailed(_))
+            | Outcome::Deferred(Deferral::IndexNotReady) => Ok(None),
             Outcome::Deferred(_) => Err(moving()),
             other => Err(internal("unexpected outcome of a bucket write", &format!("{other:?}")).into()),
         }
@@ -310,10 +318,11 @@ impl Scan<'_> {
             let after = self.after.clone();
             let limit = self.limit as u32;
             let range = IndexRange { index: bucket::INDEX, from, to, after, limit, ..IndexRange::default() };
-            let found = self.rows.query(self.rows.table, vec![Select::Index(range)], VersionVector::new()).await?;
+            let found =
+                self.rows.query(self.rows.table, vec![RecordSelection::Index(range)], VersionVector::new()).await?;
             let page = found.into_iter().next().unwrap_or_default();
             self.read = page.records.iter().map(|(_, record)| stored(record)).collect::<Result<_>>()?;
-            self.after = page.more.and_then(|position| hex::decode(position).ok());
+            self.after = page.next_cursor.and_then(|position| hex::decode(position).ok());
             self.is_done = self.after.is_none();
             self.limit = PAGE_RECORDS_MAX.min(4 * self.limit);
         }

@@ -8,8 +8,8 @@ use crate::Node;
 use crate::call::Call;
 use crate::holdings::AbsentFiles;
 use futures::future::join_all;
-use machine::control::Control;
-use machine::control::destroy::Discarded;
+use machine::control::ControlState;
+use machine::control::destroy::DiscardedData;
 use model::{NodeId, RegionId, TableId, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,24 +23,24 @@ pub const ORPHAN_MS: u64 = model::duration::DAY_MS;
 pub const ARCHIVE: (TenantId, TableId) = (TenantId::PLATFORM, model::bucket::ARCHIVE);
 
 /// Returns whether any region may have blobs.
-pub fn has_blobs(control: &Control) -> bool {
+pub fn has_blobs(control: &ControlState) -> bool {
     control.has_shared_archive || control.table_details.values().any(|details| details.bucket.is_some())
 }
 
 /// Returns the buckets whose bytes a region keeps: also dropped ones, those of deleted or arriving tenants, and that of
 /// its archive.
-pub fn buckets(control: &Control, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
+pub fn buckets(control: &ControlState, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
     let is_kept = |(tenant, table): &(TenantId, TableId)| {
         control.tenants.get(tenant).is_some_and(|owner| control.topology.replicates_to(owner, region))
-            && !control.is_destroyed(Discarded::Tenant(*tenant))
-            && !control.is_destroyed(Discarded::Table(*tenant, *table))
+            && !control.is_destroyed(DiscardedData::Tenant(*tenant))
+            && !control.is_destroyed(DiscardedData::Table(*tenant, *table))
     };
     let all = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
     all.map(|(bucket, _)| *bucket).filter(is_kept).chain(control.has_shared_archive.then_some(ARCHIVE)).collect()
 }
 
 /// Returns the tenants of [`buckets`]. The platform stands for the archive.
-pub fn tenants(control: &Control, region: RegionId) -> BTreeSet<TenantId> {
+pub fn tenants(control: &ControlState, region: RegionId) -> BTreeSet<TenantId> {
     buckets(control, region).into_iter().map(|(tenant, _)| tenant).collect()
 }
 

@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::headers::ConditionalHeaders;
 use api::problem::Problem;
 use machine::compat::since;
-use machine::control::tag::Tagged;
+use machine::control::etag::TaggedObject;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 
@@ -15,7 +15,7 @@ pub const OLD_NODES: &str = "this requires all nodes of the cluster to be upgrad
 
 /// The tag that an object had when the conditions of a request were checked.
 pub struct ExpectedTag {
-    object: Tagged,
+    object: TaggedObject,
     tag: Option<String>,
 }
 
@@ -46,12 +46,16 @@ impl Node {
 
     /// Checks a request's conditions against an object. Returns the tag that the object must still have when the
     /// change is applied, if there are conditions.
-    pub async fn expect_tag(&self, conditions: &ConditionalHeaders, object: Tagged) -> ApiResult<Option<ExpectedTag>> {
+    pub async fn expect_tag(
+        &self,
+        conditions: &ConditionalHeaders,
+        object: TaggedObject,
+    ) -> ApiResult<Option<ExpectedTag>> {
         self.catch_up_for(conditions).await?;
         let control = self.control();
-        let tag = control.tag(&object);
+        let tag = control.etag(&object);
         conditions.require(tag.as_deref())?;
-        let is_checked = conditions.has_condition() && control.edition >= since::MATCHED_TAGS;
+        let is_checked = conditions.has_condition() && control.feature_version >= since::MATCHED_TAGS;
         Ok(is_checked.then_some(ExpectedTag { object, tag }))
     }
 

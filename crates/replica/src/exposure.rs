@@ -5,7 +5,7 @@
 use crate::audit_log::record::draft;
 use crate::node::Node;
 use api::ApiResult;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform::EXPOSURES;
 use machine::draft::AuditDraft;
 use model::NodeId;
@@ -27,7 +27,7 @@ impl Node {
         }
         let resource = format!("nodes/{}/exposures", self.local.name);
         let draft = AuditDraft { user: None, ..draft(self, audit::Action::ConfigUpdate, resource) };
-        self.keep_json(EXPOSURES, self.local.id.get().to_string(), Condition::Nothing, &exposures, draft).await
+        self.keep_json(EXPOSURES, self.local.id.get().to_string(), WriteCondition::Always, &exposures, draft).await
     }
 
     fn exposures_of(&self, node: NodeId) -> ApiResult<Vec<String>> {

@@ -33,7 +33,7 @@ impl Node {
             return not_ready(UnavailableReason::ShuttingDown, "the node is stopping".into());
         }
         // Setting up the cluster creates the first session key.
-        if self.control().keys.is_empty() {
+        if self.control().session_keys.is_empty() {
             return not_ready(UnavailableReason::Starting, "the control plane has not been set up or read yet".into());
         }
         let topology = self.topology();
@@ -91,7 +91,7 @@ impl Node {
         let now_ms = self.world.clock.wall_ms();
         // By partition: the changes that this region has (`vectors`), and those that each other one has acknowledged.
         let vectors = data.machine.vectors();
-        let progress = data.machine.progress();
+        let progress = data.machine.region_progress();
         let age_of = |region: RegionId| {
             let acked = progress.get(&region);
             let owned = vectors.iter().filter(|(partition, _)| data.machine.owns(**partition));

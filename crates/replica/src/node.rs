@@ -21,7 +21,7 @@ use bytes::Bytes;
 use consensus::RaftGroup;
 use keyring::SigningKey;
 use machine::command::{Command, Outcome};
-use machine::control::{Control, ControlCommand, ControlMachine, ControlOutcome};
+use machine::control::{ControlCommand, ControlMachine, ControlOutcome, ControlState};
 use machine::data::DataMachine;
 use machine::draft::AuditDraft;
 use machine::state::known_topology::KnownTopology;
@@ -121,7 +121,7 @@ pub struct Node {
 
 impl Node {
     /// Returns the control plane's state on this node.
-    pub fn control(&self) -> Arc<Control> {
+    pub fn control(&self) -> Arc<ControlState> {
         self.control.machine.control()
     }
 
@@ -194,7 +194,7 @@ impl Node {
         let group = self.data.get(&group).ok_or(ProposeFailed::NoLeader)?;
         let encoded = encode_with_capacity(command, COMMAND_BYTES);
         if let Some(delay_ms) = self.known.with(|topology| topology.write_delay_ms(tenant))
-            && matches!(command, Command::Write(_) | Command::Compare(_) | Command::Guarded(_) | Command::Exact(_))
+            && matches!(command, Command::Write(_) | Command::Diff(_) | Command::Guarded(_) | Command::WriteV2(_))
         {
             Box::pin(self.write_delay.wait(Duration::from_millis(delay_ms), encoded.len())).await?;
         }
@@ -221,8 +221,8 @@ impl Node {
 
     /// Waits until any group of this node has applied something.
     pub async fn changed(&self) {
-        let mut changes: Vec<_> = self.data.values().map(|data| data.machine.changes()).collect();
-        changes.push(self.control.machine.changes());
+        let mut changes: Vec<_> = self.data.values().map(|data| data.machine.subscribe()).collect();
+        changes.push(self.control.machine.subscribe());
         let _ = futures::future::select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed()))).await;
     }
 
@@ -261,7 +261,7 @@ impl Node {
 
     /// Returns the key that signs this region's checkpoints now. Backups stay with `audit_key`: a restore has only that.
     pub fn audit_signer(&self) -> SigningKey {
-        match self.control().secrets.audit.get(&self.region.id) {
+        match self.control().secrets.audit_keys.get(&self.region.id) {
             Some(rotated) => self.derived_audit_key(&rotated.salt.0),
             None => SigningKey::clone(&self.audit_key),
         }
@@ -275,12 +275,12 @@ impl Node {
     /// Returns a secret for page tokens from each session key that has not ended. The first one seals.
     pub fn page_secrets(&self) -> Vec<keyring::Secret> {
         let control = self.control();
-        let mut keys = Vec::from_iter(&control.keys);
-        if control.edition >= machine::compat::since::ROTATED_PAGE_TOKENS {
+        let mut keys = Vec::from_iter(&control.session_keys);
+        if control.feature_version >= machine::compat::since::ROTATED_PAGE_TOKENS {
             keys.reverse();
         }
         // Another node may seal with the announced key already.
-        keys.extend(control.secrets.announced.as_ref().map(|(key, _)| key));
+        keys.extend(control.secrets.announced_key.as_ref().map(|(key, _)| key));
         keys.into_iter().map(|key| key.secret.derive("holdfast page token 1")).collect()
     }
 }

@@ -6,7 +6,7 @@
 use crate::audit_log::record::draft;
 use crate::node::Node;
 use api::ApiResult;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform::OBSERVATIONS;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -58,7 +58,7 @@ impl Node {
         let draft =
             AuditDraft { user: None, ..draft(self, audit::Action::ControlObserve, format!("observations/{key}")) };
         let observation = Observation { name: name.into(), subject: subject.into(), is_passed, detail, at_ms };
-        self.keep_json(OBSERVATIONS, key, Condition::Nothing, &observation, draft).await
+        self.keep_json(OBSERVATIONS, key, WriteCondition::Always, &observation, draft).await
     }
 
     /// Returns whether a failure is older than a change of the registers that may have fixed it.

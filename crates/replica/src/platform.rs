@@ -1,13 +1,14 @@
-//! Reads and conditional writes of the platform tenant's records, most of which consist of one JSON field (`ONLY`).
+//! Reads and conditional writes of the platform tenant's records, most of which consist of one JSON field (`JSON_FIELD`).
 
 use crate::node::Node;
 use crate::problems::{failed, internal};
 use api::ApiResult;
 use api::problem::Problem;
 use machine::command::{
-    Command, Condition, Found, OperationChange, Outcome, RecordOperation, Refusal, Select, Transact,
+    Command, OperationChange, Outcome, ReadResult, RecordOperation, RecordSelection, RecordTransaction,
+    TransactionRefusal, WriteCondition,
 };
-use machine::control::platform::ONLY;
+use machine::control::platform::JSON_FIELD;
 use machine::draft::AuditDraft;
 use model::{FieldId, FieldState, MergeRule, Record, Stamp, TableId, TenantId, Value};
 use serde::Serialize;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 
 impl Node {
     /// Reads records of the platform's own tenant from this node's state.
-    pub fn platform_records(&self, table: TableId, select: &Select) -> ApiResult<Found> {
+    pub fn platform_records(&self, table: TableId, select: &RecordSelection) -> ApiResult<ReadResult> {
         let machine = &self.home().machine;
         machine
             .read_local(TenantId::PLATFORM, table, select)
@@ -25,13 +26,13 @@ impl Node {
 
     /// Returns a record and its version from this node's state.
     pub fn json_record<T: DeserializeOwned>(&self, table: TableId, key: &str) -> ApiResult<Option<(Stamp, T)>> {
-        let found = self.platform_records(table, &Select::Key(key.to_owned()))?;
+        let found = self.platform_records(table, &RecordSelection::Key(key.to_owned()))?;
         Ok(found.records.first().and_then(|(key, record)| decode_record(key, record)))
     }
 
     /// Returns the first record whose key begins with `prefix`.
     pub fn first_json_record<T: DeserializeOwned>(&self, table: TableId, prefix: &str) -> ApiResult<Option<T>> {
-        let select = Select::Range { from: prefix.to_owned(), to: None, after: None, limit: 1 };
+        let select = RecordSelection::Range { from: prefix.to_owned(), to: None, after: None, limit: 1 };
         let found = self.platform_records(table, &select)?;
         let first = found.records.first().filter(|(key, _)| key.starts_with(prefix));
         Ok(first.and_then(|(key, record)| decode_record(key, record)).map(|(_, value)| value))
@@ -55,7 +56,7 @@ impl Node {
         let mut after = None;
         loop {
             let limit = model::limit::PAGE_RECORDS_MAX as u32;
-            let select = Select::Range { from: prefix.to_owned(), to: None, after, limit };
+            let select = RecordSelection::Range { from: prefix.to_owned(), to: None, after, limit };
             let found = self.platform_records(table, &select)?;
             for (key, record) in found.records {
                 if !key.starts_with(prefix) {
@@ -63,7 +64,7 @@ impl Node {
                 }
                 visit(key, record);
             }
-            match found.more {
+            match found.next_cursor {
                 Some(more) => after = Some(more),
                 None => return Ok(()),
             }
@@ -75,7 +76,7 @@ impl Node {
         &self,
         table: TableId,
         key: String,
-        condition: Condition,
+        condition: WriteCondition,
         value: &impl Serialize,
         draft: AuditDraft,
     ) -> ApiResult<()> {
@@ -87,14 +88,22 @@ impl Node {
         &self,
         table: TableId,
         key: String,
-        condition: Condition,
+        condition: WriteCondition,
         set: Vec<(FieldId, MergeRule, Value)>,
         increment: Vec<(FieldId, i64)>,
         draft: AuditDraft,
     ) -> ApiResult<()> {
         let resource = draft.resource.clone().unwrap_or_else(|| format!("platform/{}/{key}", table.get()));
         let change = OperationChange::Upsert { set, increment };
-        let operation = RecordOperation { table, key, condition, seen: None, change, resource, names: BTreeMap::new() };
+        let operation = RecordOperation {
+            table,
+            key,
+            condition,
+            visible_fields: None,
+            change,
+            resource,
+            field_names: BTreeMap::new(),
+        };
         self.keep_all(vec![operation], draft).await
     }
 
@@ -103,7 +112,7 @@ impl Node {
         let command = Command::Transact(transact(operations, draft));
         match self.propose_and_apply(self.home_id(), &command).await.map_err(failed)? {
             Outcome::Written(_) => Ok(()),
-            Outcome::Refused(Refusal::PreconditionFailed(_)) => {
+            Outcome::Refused(TransactionRefusal::PreconditionFailed(_)) => {
                 Err(Problem::conflict("the object has changed in the meantime: read it again, then retry"))
             }
             other => Err(internal("a write of platform records was refused", &format!("{other:?}"))),
@@ -115,7 +124,7 @@ impl Node {
 pub fn put(
     table: TableId,
     key: String,
-    condition: Condition,
+    condition: WriteCondition,
     value: &impl Serialize,
     resource: String,
 ) -> ApiResult<RecordOperation> {
@@ -123,9 +132,15 @@ pub fn put(
 }
 
 /// Like [`put`], for a value that is JSON already.
-pub fn put_json(table: TableId, key: String, condition: Condition, json: String, resource: String) -> RecordOperation {
+pub fn put_json(
+    table: TableId,
+    key: String,
+    condition: WriteCondition,
+    json: String,
+    resource: String,
+) -> RecordOperation {
     let change = OperationChange::Upsert { set: vec![json_field(json)], increment: Vec::new() };
-    RecordOperation { table, key, condition, seen: None, change, resource, names: BTreeMap::new() }
+    RecordOperation { table, key, condition, visible_fields: None, change, resource, field_names: BTreeMap::new() }
 }
 
 fn json(value: &impl Serialize) -> ApiResult<String> {
@@ -133,7 +148,7 @@ fn json(value: &impl Serialize) -> ApiResult<String> {
 }
 
 fn json_field(json: String) -> (FieldId, MergeRule, Value) {
-    (ONLY, MergeRule::Lww, Value::Text(json))
+    (JSON_FIELD, MergeRule::Lww, Value::Text(json))
 }
 
 /// Returns the name of an enum variant without fields, as it is stored.
@@ -143,13 +158,20 @@ pub fn word(variant: &impl Serialize) -> String {
 }
 
 /// Returns a transaction of the platform's own tenant.
-pub fn transact(operations: Vec<RecordOperation>, draft: AuditDraft) -> Transact {
-    Transact { tenant: TenantId::PLATFORM, schema_version: 1, operations, idempotency: None, draft, trace: None }
+pub fn transact(operations: Vec<RecordOperation>, draft: AuditDraft) -> RecordTransaction {
+    RecordTransaction {
+        tenant: TenantId::PLATFORM,
+        schema_version: 1,
+        operations,
+        idempotency: None,
+        draft,
+        trace: None,
+    }
 }
 
 /// Decodes a record. Logs and skips records that cannot be decoded, so that one faulty record does not hide the others.
 pub fn decode_record<T: DeserializeOwned>(key: &str, record: &Record) -> Option<(Stamp, T)> {
-    let Some(Value::Text(json)) = record.fields.get(&ONLY).map(FieldState::value) else { return None };
+    let Some(Value::Text(json)) = record.fields.get(&JSON_FIELD).map(FieldState::value) else { return None };
     match serde_json::from_str(&json) {
         Ok(value) => Some((record.version(), value)),
         Err(error) => {

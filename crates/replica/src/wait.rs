@@ -76,7 +76,7 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 
 /// Waits for a condition that depends on the state machine. Checks it after every applied batch.
 pub async fn until(machine: &DataMachine, wait: Duration, holds: impl Fn() -> bool) -> bool {
-    let mut changes = machine.changes();
+    let mut changes = machine.subscribe();
     let waiting = async {
         while !holds() {
             if changes.changed().await.is_err() {

@@ -10,9 +10,9 @@ use api::ApiResult;
 use archive::merge::EventMerger;
 use archive::query::SearchProgress;
 use archive::{Archive, Span, Tenants};
-use machine::control::follow_up::{Fingerprints, Remains};
+use machine::control::follow_up::{Fingerprints, ResidualData};
 use machine::control::platform::{BLOCKS, SEARCHES};
-use machine::control::retention::Kept;
+use machine::control::retention::RetentionKind;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
 use model::{TableId, Tenant};
@@ -65,19 +65,19 @@ pub(crate) async fn in_events(
         .and_then(|policy| policy.days_by_tenant.get(owner.name.as_str()))
         .map_or(0, |days| u64::from(*days) + 1);
     let is_held = policy.is_some_and(|policy| policy.holds.iter().any(|hold| *hold.tenant == owner.name));
-    let kept_ms = node.control().retention.time_ms(Kept::Events).max(days * DAY_MS);
+    let kept_ms = node.control().retention.period_ms(RetentionKind::Events).max(days * DAY_MS);
     if let Some(last_ms) = times.iter().max() {
         let (why, until_ms) =
             if is_held { ("they may be under a legal hold", None) } else { (EVIDENCE, Some(last_ms + kept_ms)) };
-        let one = Remains::one(format!("events in region {}", node.region.name), why, until_ms);
-        found.remains.push(Remains { count: times.len() as u64, ..one });
+        let one = ResidualData::new(format!("events in region {}", node.region.name), why, until_ms);
+        found.remains.push(ResidualData { count: times.len() as u64, ..one });
     }
     // A gap never closes, so failing would block every request. No erasure removes these events anyway.
     let gap_ms = worker.filter(|_| from == 0).map_or(0, |worker| worker.complete_since_ms());
     if gap_ms > 0 && (is_held || gap_ms + kept_ms > node.now_ms()) {
         let what = format!("perhaps earlier events in region {}", node.region.name);
         let why = "its archive has a gap".to_owned();
-        found.remains.push(Remains { what, count: 0, why, until_ms: (!is_held).then_some(gap_ms + kept_ms) });
+        found.remains.push(ResidualData { what, count: 0, why, until_ms: (!is_held).then_some(gap_ms + kept_ms) });
     }
     Some((found, next))
 }
@@ -103,7 +103,7 @@ fn in_archive(archive: &Archive, tenant: &str, person: &Fingerprints, from_ms: u
     (progress.skipped_files().is_empty() && progress.check().is_ok()).then_some((times, next))
 }
 
-pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<Remains>> {
+pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<ResidualData>> {
     let has = |text: String| terms::in_document(person, text.as_bytes());
     let for_good = format!("{EVIDENCE}, and kept as long as the cluster");
     let alerts = stored_alerts(node, |one| one.is_for(&owner.name) && has(format!("{:?}", one.alert)))?.len();
@@ -113,7 +113,9 @@ pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> A
     let searches = naming(node, SEARCHES, owner, person)?.len();
     counts.push(("saved searches", "an erasure deletes those that were saved before it", searches));
     let counts = counts.into_iter().filter(|(.., count)| *count > 0);
-    Ok(counts.map(|(what, why, count)| Remains { count: count as u64, ..Remains::one(what, why, None) }).collect())
+    Ok(counts
+        .map(|(what, why, count)| ResidualData { count: count as u64, ..ResidualData::new(what, why, None) })
+        .collect())
 }
 
 /// Returns the keys of the tenant's rows in a table of the platform that name a person, each with its last change.

@@ -10,7 +10,7 @@ use crate::ingest::event_log::Taken;
 use crate::ingest::streams;
 use crate::mentions;
 use crate::search::Search;
-use machine::control::follow_up::{Fingerprints, Remains};
+use machine::control::follow_up::{Fingerprints, ResidualData};
 use machine::draft::AuditDraft;
 use model::codec::decode;
 use model::{Origin, Tenant};
@@ -85,7 +85,7 @@ impl Consumers for Needs {
         mentions::in_events(&self.node, &self.search, owner, person, from).await
     }
 
-    fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> api::ApiResult<Vec<Remains>> {
+    fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> api::ApiResult<Vec<ResidualData>> {
         mentions::in_alerts(&self.node, owner, person)
     }
 

@@ -194,7 +194,8 @@ impl WatchedSpace {
                 only(&batch, |_, key| !key.get(9..).is_some_and(|entry| entry.starts_with(b"restriction/")))
             }
             Some(Plant::CursorApart) if self.has_data => {
-                let is_of_shard = |keyspace: Keyspace, key: &[u8]| keyspace == keys::DUTY && key.starts_with(SHARD);
+                let is_of_shard =
+                    |keyspace: Keyspace, key: &[u8]| keyspace == keys::AUXILIARY && key.starts_with(SHARD);
                 let mut cursors =
                     batch.writes().filter(|(keyspace, key, _)| is_of_shard(*keyspace, key) && key.ends_with(CURSOR));
                 // The stored value decides, so that all replicas lose the same rows.
@@ -239,12 +240,12 @@ impl StateStore for WatchedSpace {
             return Ok(None);
         }
         let value = self.inner.get(keyspace, key)?;
-        let is_lease = keyspace == keys::DUTY && keys::lease_task(key).is_some();
+        let is_lease = keyspace == keys::AUXILIARY && keys::lease_task(key).is_some();
         if self.watch.plant != Some(Plant::AlertTwice) || !is_lease {
             return Ok(value);
         }
         // A lease has the number of its last checkpoint. With 0 there, a repeated checkpoint is not recognised.
-        let forgotten = |lease: Lease| Lease { number: 0, ..lease };
+        let forgotten = |lease: Lease| Lease { last_checkpoint: 0, ..lease };
         Ok(value.map(|value| decode(&value).map_or(value, |lease| encode(&forgotten(lease)))))
     }
     fn scan_bounded(
@@ -257,7 +258,7 @@ impl StateStore for WatchedSpace {
         bytes_max: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let mut rows = self.inner.scan_bounded(keyspace, from, to, reverse, limit, bytes_max)?;
-        if self.watch.plant == Some(Plant::StateForgotten) && keyspace == keys::DUTY {
+        if self.watch.plant == Some(Plant::StateForgotten) && keyspace == keys::AUXILIARY {
             rows.retain(|(key, _)| !key.starts_with(SHARD) || key.ends_with(CURSOR));
         }
         Ok(rows)

@@ -5,7 +5,7 @@ use crate::setup::{CALLS, COMBINING, METERS, TENANTS, account};
 use crate::world::World;
 use anyhow::{Context as _, bail};
 use identity::Role;
-use machine::control::retention::{Kept, RetentionChange};
+use machine::control::retention::{RetentionChange, RetentionKind};
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -16,13 +16,13 @@ use std::time::Duration;
 /// returns sometimes before the changes that it has missed are purged, and sometimes after.
 pub(crate) async fn retain(node: &replica::Node, random: &mut Random) -> anyhow::Result<()> {
     let times = [
-        (Kept::Changes, random.between(1_000, 4_000)),
-        (Kept::MissingChanges, random.between(2_000, 12_000)),
-        (Kept::Deletions, 1_000),
+        (RetentionKind::Changes, random.between(1_000, 4_000)),
+        (RetentionKind::MissingChanges, random.between(2_000, 12_000)),
+        (RetentionKind::Tombstones, 1_000),
     ];
-    let changes = times.map(|(kept, ms)| RetentionChange::Time(kept, ms)).to_vec();
+    let changes = times.map(|(kept, ms)| RetentionChange::Period(kept, ms)).to_vec();
     let draft = AuditDraft::new(audit::Action::RetentionUpdate);
-    node.propose_control(&ControlCommand::Retain { changes, draft }).await?;
+    node.propose_control(&ControlCommand::ChangeRetention { changes, draft }).await?;
     Ok(())
 }
 

@@ -114,7 +114,7 @@ pub(crate) async fn bootstrap(world: &mut World) -> Result<(), String> {
     let until = Instant::now() + SETUP_WITHIN;
     // The cluster is set up once the control group has a session key. A node gets its handle once it has recovered.
     let is_ready = |node: &replica::Node| {
-        !node.control().keys.is_empty() && groups_of(node).iter().all(|group| group.leader().is_some())
+        !node.control().session_keys.is_empty() && groups_of(node).iter().all(|group| group.leader().is_some())
     };
     while !world.nodes().all(|node| is_ready(&node)) || world.handles.lock().len() < world.all().len() {
         if Instant::now() >= until {

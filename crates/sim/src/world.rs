@@ -149,7 +149,7 @@ pub struct Shape {
     pub groups: u16,
     pub rules: RuleSnapshot,
     /// The sizes at which nodes split their work.
-    pub sizes: machine::Sizes,
+    pub sizes: machine::ChunkSizes,
     /// The first session key and account.
     pub bootstrap: (identity::SessionKey, identity::Account),
     pub has_backups: bool,

@@ -6,7 +6,7 @@ use crate::manager::{Manager, RESOURCE};
 use crate::survey::{Survey, description};
 use api::types::Requester;
 use api::{ApiResult, Problem};
-use machine::control::topology::Update;
+use machine::control::topology::TopologyUpdate;
 use machine::draft::AuditDraft;
 
 pub(crate) const WARNING: &str =
@@ -41,7 +41,7 @@ impl Manager {
         let mut next = seed.next();
         crate::trust::adopt(self, &mut next).await?;
         let draft = AuditDraft { resource: Some(RESOURCE.into()), ..draft };
-        let update = Update { effects: vec![EFFECT.to_owned()], ..next.into() };
+        let update = TopologyUpdate { effects: vec![EFFECT.to_owned()], ..next.into() };
         if !self.try_commit(update, draft).await? && !self.node.is_adopted() {
             return Err(crate::manager::outdated());
         }

@@ -16,7 +16,7 @@ use crate::types::OnlyCopy;
 use crate::{balance, nodes, recordings, regions, tenants};
 use api::ApiResult;
 use machine::control::ControlCommand;
-use machine::control::topology::Update;
+use machine::control::topology::TopologyUpdate;
 use machine::draft::AuditDraft;
 use model::topology::{ChangeKind, NodeState, RegionState, RunningChange};
 use model::{NodeId, Topology};
@@ -114,7 +114,7 @@ fn plan_healing(facts: Facts<'_>, healing: model::topology::HealingSettings) -> 
 }
 
 /// Returns the update that starts a planned change, or that continues the running one under a new title.
-pub(crate) fn begin(facts: Facts<'_>, change: ChangeKind, plan: Plan, by: String) -> Update {
+pub(crate) fn begin(facts: Facts<'_>, change: ChangeKind, plan: Plan, by: String) -> TopologyUpdate {
     let Plan { title, mut update, .. } = plan;
     let id = update.topology.epoch;
     let before = facts.topology.layout.clone();
@@ -128,7 +128,7 @@ pub(crate) fn begin(facts: Facts<'_>, change: ChangeKind, plan: Plan, by: String
 }
 
 /// Returns the update that cancels the running change. Groups then move back by themselves.
-pub(crate) fn cancel(facts: Facts<'_>, running: &RunningChange) -> Result<Update, Refusal> {
+pub(crate) fn cancel(facts: Facts<'_>, running: &RunningChange) -> Result<TopologyUpdate, Refusal> {
     let mut update = match running.change {
         ChangeKind::MoveTenant(..) => tenants::cancel(facts, running)?,
         ChangeKind::SetHealing(_) => return Err("the change has taken effect already".into()),
@@ -242,7 +242,7 @@ fn joining(topology: &Topology) -> Vec<NodeId> {
 /// Runs until the node stops.
 pub(crate) async fn run(manager: &Manager) {
     let node = &manager.node;
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     let mut since = Instant::now();
     let mut copied = Copied::default();
     let mut copied_bytes = 0;

@@ -9,7 +9,7 @@ use api::response::json;
 use api::{ApiResult, Problem, UnavailableReason};
 use axum::response::Response;
 use http::StatusCode;
-use machine::compat::Edition;
+use machine::compat::FeatureVersion;
 use model::address::Host;
 use model::topology::{CertificateUse, RegionState};
 use model::{RegionId, Topology};
@@ -90,7 +90,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
         return Err(Problem::invalid("names", format!("at most {NAMES_MAX}")));
     }
     let mut hosts: Vec<Host> = request.names.iter().map(|name| parse("names", name)).collect::<ApiResult<_>>()?;
-    if !fits(request.feature_version, node.control().edition) {
+    if !fits(request.feature_version, node.control().feature_version) {
         // Only the holder of a valid token learns the version. Others get the usual error for an unknown token below.
         node.confirmed_now().await;
         if node.topology().tokens.contains_key(&hash(&secret)) {
@@ -144,8 +144,8 @@ async fn audit_key(node: &Node, region: RegionId, secret: [u8; 32]) -> ApiResult
 
 /// Returns whether a release with this feature version may join. The cluster can switch to this node's version at any
 /// time, so no older one may.
-fn fits(feature_version: Option<u8>, cluster: Edition) -> bool {
-    feature_version.is_some_and(|version| (Edition::NEWEST.number()..=cluster.number() + 1).contains(&version))
+fn fits(feature_version: Option<u8>, cluster: FeatureVersion) -> bool {
+    feature_version.is_some_and(|version| (FeatureVersion::NEWEST.number()..=cluster.number() + 1).contains(&version))
 }
 
 #[cfg(test)]
@@ -156,7 +156,7 @@ mod tests {
     fn only_this_release_joins_and_the_next_one_after_the_upgrade() {
         let own = JoinRequest::FEATURE_VERSION;
         let versions = [None, Some(own - 1), Some(own), Some(own + 1), Some(own + 2)];
-        assert_eq!(versions.map(|one| fits(one, Edition::OLDEST_PEER)), [false, false, true, false, false]);
-        assert_eq!(versions.map(|one| fits(one, Edition::NEWEST)), [false, false, true, true, false]);
+        assert_eq!(versions.map(|one| fits(one, FeatureVersion::OLDEST_PEER)), [false, false, true, false, false]);
+        assert_eq!(versions.map(|one| fits(one, FeatureVersion::NEWEST)), [false, false, true, true, false]);
     }
 }

@@ -43,7 +43,7 @@ async fn fetch_from(link: &dyn Link, known: &KnownTopology, peers: &[NodeId]) {
         asked.push(send(link, *peer, &request));
     }
     for later in futures::future::join_all(asked).await.into_iter().flatten().flatten() {
-        known.learn(&Arc::new(later));
+        known.update(&Arc::new(later));
     }
 }
 

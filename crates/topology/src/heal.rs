@@ -67,12 +67,12 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 pub(crate) async fn view(node: &Node) -> HealingView {
     let control = node.control();
     let waiting = match node.control.group.leader().filter(|_| node.control.group.has_live_leader()) {
-        _ if !control.heals() => Some(Vec::new()),
+        _ if !control.is_healing_enabled() => Some(Vec::new()),
         Some(leader) => node.call(leader, &Unhealed).await.ok(),
         None => None,
     };
     HealingView {
-        enabled: control.heals(),
+        enabled: control.is_healing_enabled(),
         dead_after_ms: control.topology.extension.healing.dead_after_ms,
         waiting: waiting.unwrap_or_else(|| vec!["no leader of the control group responds".into()]),
     }
@@ -89,7 +89,7 @@ pub(crate) async fn run(manager: &Manager) {
         // Before the adoption all nodes have all groups. Only recordings can then be rebuilt, on a fourth node.
         let has_work = node.is_adopted()
             || control.topology.cluster.regions.iter().any(|one| one.nodes.len() > REPLICATION_FACTOR);
-        let waiting = if has_work && control.heals() && group.is_leader() && group.has_live_leader() {
+        let waiting = if has_work && control.is_healing_enabled() && group.is_leader() && group.has_live_leader() {
             let new = || Healer { manager, seen: BTreeMap::new(), balanced: None, unbalanced: Vec::new() };
             healer.get_or_insert_with(new).round().await
         } else {
@@ -195,7 +195,7 @@ impl Healer<'_> {
             asked.push(node.call(witness, &request));
         }
         let reached: Vec<bool> = join_all(asked).await.into_iter().flatten().collect();
-        if !node.home().machine.has(defects::HEALED_BY_MINORITY) {
+        if !node.home().machine.has_defect(defects::HEALED_BY_MINORITY) {
             outages::confirm(facts.topology, id, &reached)?;
         }
         // Measuring sizes costs the nodes some work, so first check that a plan is possible at all.
@@ -205,7 +205,7 @@ impl Healer<'_> {
         if facts.topology.is_adopted() {
             return self.begin(facts, ChangeKind::Drain(id), plan).await;
         }
-        if facts.control.controls_changes(TenantId::PLATFORM) {
+        if facts.control.has_change_control(TenantId::PLATFORM) {
             return Err("the cluster is not adopted, and that needs an approval".into());
         }
         let draft = self.manager.system_draft(audit::Action::TopologyAdopt, String::new(), &plan.title);

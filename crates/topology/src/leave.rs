@@ -49,7 +49,7 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 /// destroys the key and calls [`report_destroyed_keys`].
 pub async fn due(node: &Node) {
     let is_due = || node.topology().node_state(node.local.id).is_none_or(|state| state == NodeState::Leaving);
-    let mut changes = node.known.changes();
+    let mut changes = node.known.subscribe();
     while !is_due() {
         let _ = changes.changed().await;
     }

@@ -80,7 +80,7 @@ pub async fn run(manager: Arc<Manager>) {
 
 async fn run_once_adopted(manager: &Manager) {
     let node = &manager.node;
-    let _ = node.known.changes().wait_for(|epoch| *epoch > 0).await;
+    let _ = node.known.subscribe().wait_for(|epoch| *epoch > 0).await;
     futures::join!(
         node.data.run_each(|group| reconcile::run(node, group)),
         reconcile::run(node, GroupId::CONTROL),

@@ -6,7 +6,7 @@
 use crate::only_copies::Answer;
 use crate::types::OnlyCopy;
 use api::{ApiResult, Problem};
-use machine::control::topology::Update;
+use machine::control::topology::TopologyUpdate;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::topology::KeyDestruction;
@@ -84,12 +84,12 @@ impl Manager {
     }
 
     /// Commits the next topology. Returns `false` if another one was committed first.
-    pub(crate) async fn try_commit(&self, update: Update, mut draft: AuditDraft) -> ApiResult<bool> {
+    pub(crate) async fn try_commit(&self, update: TopologyUpdate, mut draft: AuditDraft) -> ApiResult<bool> {
         draft.fields.extend(hazards(&self.node.topology(), &update.topology));
         let topology = Arc::new(update.topology.clone());
         match self.node.submit(&ControlCommand::Topology { update: Box::new(update), draft }).await? {
-            ControlOutcome::Noted => {
-                self.node.known.learn(&topology);
+            ControlOutcome::Done => {
+                self.node.known.update(&topology);
                 Ok(true)
             }
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -98,7 +98,7 @@ impl Manager {
     }
 
     /// Like [`Manager::try_commit`], for a request whose sender decides whether to repeat it.
-    pub(crate) async fn commit(&self, update: Update, draft: AuditDraft) -> ApiResult<()> {
+    pub(crate) async fn commit(&self, update: TopologyUpdate, draft: AuditDraft) -> ApiResult<()> {
         if self.try_commit(update, draft).await? { Ok(()) } else { Err(outdated()) }
     }
 
@@ -112,7 +112,7 @@ impl Manager {
         for _ in 0..ATTEMPTS {
             let mut next = self.node.topology().next();
             edit(&mut next)?;
-            if self.try_commit(Update { effects: effects.clone(), ..next.into() }, draft.clone()).await? {
+            if self.try_commit(TopologyUpdate { effects: effects.clone(), ..next.into() }, draft.clone()).await? {
                 return Ok(());
             }
         }

@@ -86,7 +86,7 @@ struct Situation<'a> {
 /// Runs until the node stops.
 pub(crate) async fn run(node: &Node, id: GroupId) {
     let Some(group) = group_of(node, id) else { return };
-    let mut changes = node.known.changes();
+    let mut changes = node.known.subscribe();
     let mut pulse = group.watch_leadership();
     // The commit index that learners have to reach, and when it was chosen. It expires after `LAG_MAX`.
     let mut mark: Option<(u64, Instant)> = None;
@@ -177,7 +177,8 @@ impl Situation<'_> {
         }
         let is_rebalanced = topology.running.as_ref().is_some_and(|running| running.change == ChangeKind::Rebalance);
         // A change of leader would interrupt the move of a partition.
-        let is_moving = self.node.data.get(&self.status.group).is_none_or(|data| !data.machine.moving().is_empty());
+        let is_moving =
+            self.node.data.get(&self.status.group).is_none_or(|data| !data.machine.moving_partitions().is_empty());
         wanted.first().copied().filter(|id| is_rebalanced && !is_moving && can_lead(id) && is_active(*id))
     }
 
@@ -203,7 +204,7 @@ impl Situation<'_> {
         }
         let mut ready = members.voters.clone();
         for learner in self.voters.intersection(&members.learners) {
-            let is_early = self.node.home().machine.has(defects::PROMOTED_EARLY);
+            let is_early = self.node.home().machine.has_defect(defects::PROMOTED_EARLY);
             if is_early || self.inspect(*learner).await.is_some_and(|status| status.applied >= Some(committed)) {
                 ready.insert(*learner);
             }

@@ -48,7 +48,7 @@ fn is_unwanted(node: &Node, data: &DataGroup) -> bool {
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: &Node) {
-    let mut changes = node.known.changes();
+    let mut changes = node.known.subscribe();
     // A leader with an outdated topology may add this node after the last change.
     let idle = 20 * POLL_INTERVAL;
     loop {
@@ -66,7 +66,7 @@ async fn release(node: &Node, data: &DataGroup) -> bool {
     let group = &data.group;
     let id = data.group.id();
     let is_excluded = || async move {
-        data.machine.has(defects::DELETED_EARLY) || node.call_other_holder(id, &Excludes(id)).await == Ok(true)
+        data.machine.has_defect(defects::DELETED_EARLY) || node.call_other_holder(id, &Excludes(id)).await == Ok(true)
     };
     if !is_excluded().await || node.confirmed_now().await.is_none() || !is_unwanted(node, data) {
         return false;

@@ -12,8 +12,8 @@ use crate::types::{NewDestruction, NewTopologyChange, TopologyChange, TopologyPl
 use api::types::Requester;
 use api::{ApiResult, Problem};
 use identity::Action;
-use machine::control::Control;
-use machine::control::topology::Update;
+use machine::control::ControlState;
+use machine::control::topology::TopologyUpdate;
 use model::duration::{DAY_MS, SECOND_MS};
 use model::topology::{ChangeKind, KeyDestruction, RunningChange};
 use model::{GroupId, TenantId};
@@ -24,7 +24,7 @@ use std::sync::Arc;
 const EVIDENCE_BYTES_MAX: usize = 500;
 
 /// Translates the names in a change into ids.
-fn resolve(control: &Control, change: &TopologyChange) -> ApiResult<ChangeKind> {
+fn resolve(control: &ControlState, change: &TopologyChange) -> ApiResult<ChangeKind> {
     let cluster = &control.topology.cluster;
     let unknown =
         |what: &'static str, known: Vec<&str>| Problem::invalid(what, format!("must be one of {}", known.join(", ")));
@@ -104,7 +104,7 @@ fn accept_losses(plan: &mut Plan, change: &ChangeKind, accepted: &[String]) -> A
 
 impl Manager {
     /// Returns the control plane, once it is confirmed to be current.
-    async fn confirmed_control(&self) -> ApiResult<Arc<Control>> {
+    async fn confirmed_control(&self) -> ApiResult<Arc<ControlState>> {
         self.node.confirm_control().await?;
         Ok(self.node.control())
     }
@@ -190,7 +190,7 @@ impl Manager {
         let values = json!({"change": plan.title, "steps": plan.steps, "only_copies": plan.only_copies});
         let effects = vec![plan.title.clone()];
         let by = who.session.account().login.as_str().to_owned();
-        let update = Update { effects, ..coordinator::begin(facts, change, plan, by) };
+        let update = TopologyUpdate { effects, ..coordinator::begin(facts, change, plan, by) };
         let draft =
             described(draft, resource(update.topology.running.as_ref().map_or(0, |running| running.id)), &values);
         self.commit(update, draft).await

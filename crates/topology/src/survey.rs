@@ -171,9 +171,9 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
             }
         }
         let owned = topology.unsettled.keys().copied().filter(|partition| data.machine.owns(*partition)).collect();
-        let led = led(&data.group).map(|led| Led { owned, moving: data.machine.moving(), ..led });
+        let led = led(&data.group).map(|led| Led { owned, moving: data.machine.moving_partitions(), ..led });
         let is_held = node.holds(data.group.id());
-        let size_bytes = data.machine.read_space().size_bytes();
+        let size_bytes = data.machine.read_store().size_bytes();
         replicas.insert(data.group.id(), Replica { is_held, size_bytes, partition_bytes, led });
     }
     let is_held = node.control.group.is_member();

@@ -7,7 +7,7 @@ use crate::nodes::{step_admit, step_remove};
 use crate::plan::{Facts, Plan, Refusal, Step};
 use crate::survey::{Led, Replica, Report, Survey};
 use blobs::placement::holders;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::cluster::Cluster;
 use model::topology::{ChangeKind, JoinToken, Outage, RunningChange};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
@@ -94,7 +94,7 @@ impl Case {
     fn with_facts<T>(&self, decide: impl FnOnce(Facts<'_>) -> T) -> T {
         let up = self.topology.members.keys().filter(|node| !self.down.contains(node));
         let survey = Survey(up.map(|node| (*node, self.report(*node))).collect());
-        let control = Control::default();
+        let control = ControlState::default();
         decide(Facts { control: &control, topology: &self.topology, survey: &survey, now_ms: 0 })
     }
 
@@ -198,7 +198,7 @@ fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key()
     case.topology.members.get_mut(&new).unwrap().replaces = Some(old);
     case.apply(&ChangeKind::Admit(new));
     let topology = &case.topology;
-    let control = Control::default();
+    let control = ControlState::default();
     let mut report = Report::default();
     for group in (0..4).map(GroupId::new).chain([GroupId::CONTROL]) {
         let voters = topology.voters(EU, group).iter().copied().collect();

@@ -66,7 +66,7 @@ pub(crate) async fn adopt(manager: &Manager, next: &mut Topology) -> ApiResult<(
     let reports = report::collect(&manager.node, next).await;
     next.trust.pinned_keys.extend(reports.iter().map(|(id, report)| (*id, report.held.link.key)));
     // An adoption that a second person has yet to approve must leave no key behind.
-    if manager.node.control().controls_changes(model::TenantId::PLATFORM) {
+    if manager.node.control().has_change_control(model::TenantId::PLATFORM) {
         return Ok(());
     }
     authority::add_at_adoption(manager, next, held).await

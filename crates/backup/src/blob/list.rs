@@ -9,7 +9,7 @@ use crate::invalid;
 use crate::segment::{Segment, SegmentReader, SegmentWriter};
 use crate::store::{Download, Store, Upload};
 use blobs::{BlobName, Id};
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::keys;
 use model::codec::{decode, encode};
 use model::{Record, TableId, TenantId};
@@ -56,7 +56,7 @@ impl<'a> ListWriter<'a> {
 
     /// Adds the blobs in a row of a data group's segment: that of a record or of a file of the archive, or those that a
     /// change writes.
-    pub(crate) fn push_row(&mut self, control: &Control, (keyspace, key, value): Write<'_>) -> io::Result<()> {
+    pub(crate) fn push_row(&mut self, control: &ControlState, (keyspace, key, value): Write<'_>) -> io::Result<()> {
         let Some(value) = value.value() else { return Ok(()) };
         if keyspace == keys::DATA {
             let (tenant, table, key) = keys::parse_record(key);
@@ -64,7 +64,7 @@ impl<'a> ListWriter<'a> {
                 let record: Record = decode(value).map_err(invalid)?;
                 self.push_blob(name, Row::of_record(&record).ok().filter(|_| record.exists()))?;
             }
-        } else if keyspace == keys::DUTY {
+        } else if keyspace == keys::AUXILIARY {
             FileRow::of_stored(key, value)?.map_or(Ok(()), |row| self.push(&Entry::new(row.name(), &row.blob())))?;
         } else if keyspace == keys::CHANGE {
             let change: Change = decode(value).map_err(invalid)?;
@@ -90,7 +90,7 @@ impl<'a> ListWriter<'a> {
 }
 
 /// Returns the name that a record's blob would have. An unknown table may be a bucket: the control plane can lag.
-fn blob_name(control: &Control, tenant: TenantId, table: TableId, key: &str) -> Option<BlobName> {
+fn blob_name(control: &ControlState, tenant: TenantId, table: TableId, key: &str) -> Option<BlobName> {
     let id = Id::parse(key).filter(|_| tenant != TenantId::PLATFORM)?;
     let known = control.all_tables(tenant).find(|known| known.id == table);
     known.is_none_or(model::Table::is_bucket).then_some(BlobName { id, tenant, bucket: table })

@@ -10,7 +10,7 @@ use crate::{Catalog, Manifest, Recipients};
 use blobs::format::sealed_size;
 use blobs::{BlobName, Id};
 use bytes::Bytes;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::keys;
 use model::{Hlc, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use recordings::row::{self, Row};
@@ -131,7 +131,7 @@ fn an_increment_names_the_blobs_that_its_changes_write_also_in_a_bucket_that_is_
     let change = Change::new(header, ChangeBody { request_id: None, trace: None, ops }, Digest::ZERO).encode();
     let name = || "c/eu/news.list".to_owned();
     let mut list = ListWriter::new(&*catalog.store, &name);
-    list.push_row(&Control::default(), (keys::CHANGE, b"", Update::Put(&change))).unwrap();
+    list.push_row(&ControlState::default(), (keys::CHANGE, b"", Update::Put(&change))).unwrap();
     let list = list.finish().unwrap().unwrap();
     let mut found = Vec::new();
     super::list::read(catalog.store.open(&list.file, None).unwrap(), &list, &mut |one| found.push(one)).unwrap();

@@ -18,7 +18,7 @@ use blobs::files::Files;
 use blobs::format::{self, SEALED_CHUNK_BYTES, sealed_size};
 use blobs::{BlobName, Id};
 use keyring::ChunkKey;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::keys::{self, KEYSPACES};
 use model::cluster::Cluster;
 use model::codec::decode;
@@ -90,7 +90,7 @@ pub struct Buckets<'a> {
     source: &'a Source,
     chain: &'a Chain,
     all: Vec<Bucket>,
-    control: Control,
+    control: ControlState,
     offload: Option<Offload<'a>>,
 }
 
@@ -108,7 +108,7 @@ impl<'a> Buckets<'a> {
         let space = engine.state_store(CONTROL, &KEYSPACES)?;
         let described = space.get(keys::META, keys::META_DESCRIPTION)?.context("the control plane is not restored")?;
         let cluster = Cluster::parse(&String::from_utf8(described)?)?;
-        let control = Control::load(&*space, &cluster)?;
+        let control = ControlState::load(&*space, &cluster)?;
         let mut all = Vec::new();
         for (&(tenant, table), _) in control.table_details.iter().filter(|(_, details)| details.bucket.is_some()) {
             let group = chain.group_of(cluster.partition(tenant), cluster.groups);
@@ -149,7 +149,7 @@ impl<'a> Buckets<'a> {
                         }
                         None => reader.restore(bucket, needed),
                     });
-                    let is_given_up = |name: BlobName| self.control.is_given_up(name.tenant, name.id.0);
+                    let is_given_up = |name: BlobName| self.control.is_file_abandoned(name.tenant, name.id.0);
                     page.iter()
                         .zip(done)
                         .filter(|(needed, done)| done.is_ok() || !is_given_up(needed.name))
@@ -181,7 +181,7 @@ impl Bucket {
     /// Passes the blobs of some slots to `each`, a page at a time. The key of a row begins with its slot.
     fn pages(
         &self,
-        control: &Control,
+        control: &ControlState,
         slots: &RangeInclusive<u8>,
         mut each: impl FnMut(&[Needed]) -> io::Result<()>,
     ) -> io::Result<()> {

@@ -13,10 +13,10 @@ use crate::schedule::part::{CONTROL, state_of};
 use crate::{Chain, Manifest, defects, invalid};
 use anyhow::Context as _;
 use audit::AuditEvent;
-use machine::backups::dump::Summary;
-use machine::backups::rebuild::{Rows, objects};
-use machine::control::gaps::{Gap, Tables};
-use machine::control::{Control, undo};
+use machine::backups::dump::StateSummary;
+use machine::backups::rebuild::{RowLoader, emit_control_objects};
+use machine::control::gaps::{TableGap, TableSet};
+use machine::control::{ControlState, undo};
 use machine::keys;
 use model::cluster::Cluster;
 use model::{TableId, Tenant, TenantId};
@@ -34,9 +34,9 @@ pub(super) struct Plane {
     /// The description of the cluster in the backups.
     pub(super) cluster: Arc<Cluster>,
     /// The objects at the point in time.
-    pub(super) control: Control,
+    pub(super) control: ControlState,
     /// The tables whose data the chain has.
-    pub(super) tables: Tables,
+    pub(super) tables: TableSet,
     /// The tenants that have left the region between the point in time and the end of the chain.
     pub(super) left: BTreeSet<TenantId>,
     /// The size of the audit log at which the replay stopped short of the point in time, because of damage or a
@@ -58,7 +58,7 @@ struct Histories {
 impl Histories {
     /// Notes the retention at the end of a link. A link in which it is switched on or off keeps versions throughout.
     fn observe(&mut self, index: usize, space: &dyn StateStore) -> io::Result<()> {
-        for (table, days) in Control::history_days(space)? {
+        for (table, days) in ControlState::history_days(space)? {
             if self.known.insert(table, days).unwrap_or(0) != days {
                 // Link 0 is a full state and has no changes to apply the setting to.
                 let from = if days > 0 { index.max(1) } else { index + 1 };
@@ -77,7 +77,7 @@ impl Source {
         space: &Arc<dyn StateStore>,
         progress: Progress<'_>,
     ) -> anyhow::Result<Plane> {
-        let mut rows = Rows::new(Arc::clone(space), None)?;
+        let mut rows = RowLoader::new(Arc::clone(space), None)?;
         let mut histories = Histories::default();
         let last = chain.links.len() - 1;
         let cut_ms = self.cut_ms(chain);
@@ -86,8 +86,8 @@ impl Source {
         let mut before = Vec::new();
         self.steps(chain, (CONTROL, 0), |index, step, file| {
             if index == last && cut_ms.is_some() {
-                rows.settle(None)?;
-                first_entry = Summary::of(&**space)?.audit_size;
+                rows.commit(None)?;
+                first_entry = StateSummary::from_snapshot(&**space)?.audit_size;
                 before = space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)?;
             }
             // A segment lists the objects that exist, and has no deletions.
@@ -98,13 +98,13 @@ impl Source {
                 self.read(file, progress, |batch| batch.writes().try_for_each(|row| rows.put(row)))
             })?;
             if step.has_objects || index == last {
-                rows.settle(None)?;
+                rows.commit(None)?;
                 verify(&**space, step.state)?;
             }
             if step.has_objects && index < last { histories.observe(index, &**space) } else { Ok(()) }
         })?;
         let earlier_entries = self.earlier_entries(chain)?;
-        let at_end = Control::load(&**space, &description(&**space)?)?;
+        let at_end = ControlState::load(&**space, &description(&**space)?)?;
         let mut stopped_at = None;
         match cut_ms {
             Some(at_ms) if chain.last.keep_days > 0 => {
@@ -120,17 +120,17 @@ impl Source {
             }
             _ => {}
         }
-        let mut entries_until = Summary::of(&**space)?.audit_size;
+        let mut entries_until = StateSummary::from_snapshot(&**space)?.audit_size;
         while entries_until > 0 && entry_ms(&**space, entries_until - 1)? > Some(cut_ms.unwrap_or(u64::MAX)) {
             entries_until -= 1;
         }
         if let Some(covered) = chain.links.iter().rfind(|link| Some(link.moment_ms) <= cut_ms) {
             keep_earlier(&**space, covered, earlier_entries)?;
         }
-        undo::back_to(&**space, cut_ms.unwrap_or(u64::MAX))?;
+        undo::roll_back_to(&**space, cut_ms.unwrap_or(u64::MAX))?;
         histories.observe(last, &**space)?;
         let described = description(&**space)?;
-        let control = Control::load(&**space, &described)?;
+        let control = ControlState::load(&**space, &described)?;
         // The description is of the end of a backup, and the topology of the point in time itself.
         let cluster =
             Arc::new(if control.topology.is_adopted() { control.topology.cluster.clone() } else { described });
@@ -148,7 +148,7 @@ impl Source {
         if Some(chain.last.moment_ms) >= self.at_ms {
             let is_unknown = |of: &(TenantId, TableId)| at_end.all_tables(of.0).all(|table| table.id != of.1);
             tables.extend(control.tables_in(here).into_iter().filter(is_unknown));
-            tables.retain(|(tenant, table)| control.gap(here, *tenant, *table) != Some(Gap::All));
+            tables.retain(|(tenant, table)| control.gap(here, *tenant, *table) != Some(TableGap::All));
         }
         tables.retain(|(tenant, _)| !chain.copied.contains(tenant));
         Ok(Plane { control, cluster, tables, left, stopped_at, entries_until, history: histories.changes })
@@ -162,7 +162,7 @@ impl Source {
         last: &Manifest,
         at_ms: u64,
         space: &Arc<dyn StateStore>,
-        rows: &mut Rows,
+        rows: &mut RowLoader,
     ) -> anyhow::Result<Option<u64>> {
         let is_past =
             |state: &State| Ok::<_, io::Error>(entry_ms(&**space, state.audit_size.saturating_sub(1))? > Some(at_ms));
@@ -206,7 +206,7 @@ impl Source {
                 rows.clear_objects();
             }
             increment.writes().try_for_each(|row| rows.put(row))?;
-            rows.settle(None)?;
+            rows.commit(None)?;
             before = next;
         }
         verify(&**space, before.parts[CONTROL].state.digest())?;
@@ -236,7 +236,10 @@ fn description(space: &dyn StateStore) -> anyhow::Result<Cluster> {
 }
 
 fn verify(space: &dyn StateStore, expected: [u8; 32]) -> io::Result<()> {
-    let found = State { objects: hex::encode(objects(space, |_| Ok(()))?), ..state_of(&Summary::of(space)?) };
+    let found = State {
+        objects: hex::encode(emit_control_objects(space, |_| Ok(()))?),
+        ..state_of(&StateSummary::from_snapshot(space)?)
+    };
     let reason = "the restored control plane differs from the one that was backed up";
     if found.digest() == expected { Ok(()) } else { Err(invalid(reason)) }
 }

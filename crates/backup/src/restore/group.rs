@@ -9,7 +9,7 @@ use super::{Progress, Source};
 use crate::schedule::part::{part_name, state_of};
 use crate::{Chain, Manifest, defects, invalid};
 use anyhow::Context as _;
-use machine::backups::rebuild::Rebuild;
+use machine::backups::rebuild::GroupRebuilder;
 use machine::state::log_writer::AuditLogWriter;
 use model::codec::{decode, encode};
 use model::{GroupId, Hlc, Origin, RegionId, TenantId};
@@ -37,7 +37,7 @@ struct Mark {
 
 /// Applies the rows of a segment in chunks, and skips those that an earlier attempt has applied.
 struct Loader<'a> {
-    rebuild: &'a mut Rebuild,
+    rebuild: &'a mut GroupRebuilder,
     /// Whether the segment has a full state instead of an increment.
     is_full_state: bool,
     /// The progress of an earlier attempt. Its hash is cleared once it has been compared.
@@ -49,7 +49,7 @@ struct Loader<'a> {
 }
 
 impl<'a> Loader<'a> {
-    fn new(rebuild: &'a mut Rebuild, is_full_state: bool, resume: Mark, cut: Option<&'a Cut>) -> Self {
+    fn new(rebuild: &'a mut GroupRebuilder, is_full_state: bool, resume: Mark, cut: Option<&'a Cut>) -> Self {
         Self { rebuild, is_full_state, resume, cut, count: 0, hasher: blake3::Hasher::new(), chunk: Batch::default() }
     }
 
@@ -72,9 +72,9 @@ impl<'a> Loader<'a> {
             return Err(io::Error::other(REPLACED));
         }
         // The resume point is stored before the chunk, so that a crash in the middle of the chunk resumes here.
-        self.rebuild.mark(&encode(&Mark { pieces, hash, ..self.resume }))?;
+        self.rebuild.checkpoint(&encode(&Mark { pieces, hash, ..self.resume }))?;
         chunk.writes().try_for_each(|row| {
-            if self.is_full_state { self.rebuild.put_full_state(row) } else { self.rebuild.put_increment(row) }
+            if self.is_full_state { self.rebuild.put_full_backup_row(row) } else { self.rebuild.put_increment_row(row) }
         })
     }
 
@@ -84,7 +84,7 @@ impl<'a> Loader<'a> {
         if self.resume.hash.is_some() {
             return Err(io::Error::other(REPLACED));
         }
-        self.rebuild.mark(&encode(&Mark { pieces: self.count, ..self.resume }))
+        self.rebuild.checkpoint(&encode(&Mark { pieces: self.count, ..self.resume }))
     }
 }
 
@@ -97,16 +97,16 @@ impl Source {
         (group, only): (GroupId, Option<TenantId>),
         space: Arc<dyn StateStore>,
         progress: Progress<'_>,
-    ) -> anyhow::Result<Rebuild> {
+    ) -> anyhow::Result<GroupRebuilder> {
         let cluster = &plane.cluster;
         let name = part_name(group);
         let region = cluster.regions.iter().find(|region| region.name == self.catalog.region);
         let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
         let cut = self.cut(chain, &name, here, only)?;
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
-        let mut rebuild = Rebuild::new(group, NO_ORIGIN, cluster.partitions, space, log_writer)?;
-        rebuild.left.clone_from(&plane.left);
-        let mut mark: Mark = rebuild.marked()?.as_deref().map(decode).transpose()?.unwrap_or_default();
+        let mut rebuild = GroupRebuilder::new(group, NO_ORIGIN, cluster.partitions, space, log_writer)?;
+        rebuild.departed_tenants.clone_from(&plane.left);
+        let mut mark: Mark = rebuild.last_checkpoint()?.as_deref().map(decode).transpose()?.unwrap_or_default();
         // The backups before a group was added have no part for it.
         mark.segment = mark.segment.max(
             chain
@@ -124,7 +124,7 @@ impl Source {
             for ((tenant, table), days) in history.into_iter().flatten() {
                 let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows_region(here.region));
                 if is_here && chain.group_of(cluster.partition(*tenant), cluster.groups) == group {
-                    rebuild.keep_versions(*tenant, *table, *days)?;
+                    rebuild.set_history_days(*tenant, *table, *days)?;
                 }
             }
             // A backup can have changes from shortly after its time, but none from after that of the next one. So
@@ -133,7 +133,7 @@ impl Source {
             let bridged = chain.bridged.iter().find(|one| one.number == chain.links[index].number);
             if file.is_some() || bridged.is_some() {
                 // The cut has chosen the changes, whatever their stamps.
-                rebuild.begin(here, cut.map(|_| Hlc::from_bits(u64::MAX)));
+                rebuild.start_increment(here, cut.map(|_| Hlc::from_bits(u64::MAX)));
                 let mut loader = Loader::new(&mut rebuild, index == 0, mark, cut);
                 if let Some(link) = bridged {
                     self.bridge(chain, link, (group, cluster.groups), progress, &mut loader)?;
@@ -143,7 +143,7 @@ impl Source {
                 loader.finish()?;
             }
             // A link that is cut off cannot match its manifest, whose hashes include the later changes.
-            if cut.is_none() && state_of(rebuild.reached()?).digest() != step.state {
+            if cut.is_none() && state_of(rebuild.summary()?).digest() != step.state {
                 return Err(invalid(format!(
                     "group {}: the restored state differs from the one that was backed up",
                     group.name()
@@ -154,7 +154,7 @@ impl Source {
             }
             mark = Mark { segment: index + 1, ..Mark::default() };
             // A link without rows needs no stored resume point: repeating it changes nothing.
-            if step.segment.is_some() || bridged.is_some() { rebuild.mark(&encode(&mark)) } else { Ok(()) }
+            if step.segment.is_some() || bridged.is_some() { rebuild.checkpoint(&encode(&mark)) } else { Ok(()) }
         })?;
         Ok(rebuild)
     }
@@ -174,7 +174,9 @@ impl Source {
             let is_needed =
                 is_own || part.state.partitions.keys().any(|one| place(model::PartitionId::new(*one)) == group);
             if let Some(segment) = part.increment.as_ref().filter(|_| is_needed) {
-                let share = |batch: &Batch| loader.push(&machine::backups::bridge::share(batch, group, is_own, place)?);
+                let share = |batch: &Batch| {
+                    loader.push(&machine::backups::across_moves::rows_for_group(batch, group, is_own, place)?)
+                };
                 self.read(self.open(segment), if is_own { progress } else { &|_| {} }, share)?;
             }
         }
@@ -194,8 +196,8 @@ mod tests {
         let group = GroupId::new(0);
         let origin = Origin::new(RegionId::new(1), 1);
         let log_writer = AuditLogWriter::new(Arc::new(Cluster::parse(CLUSTER).unwrap()), "eu", group);
-        let mut rebuild = Rebuild::new(group, origin, 4, Arc::clone(space), log_writer)?;
-        let mark = rebuild.marked()?.map(|mark| decode(&mark).unwrap()).unwrap_or_default();
+        let mut rebuild = GroupRebuilder::new(group, origin, 4, Arc::clone(space), log_writer)?;
+        let mark = rebuild.last_checkpoint()?.map(|mark| decode(&mark).unwrap()).unwrap_or_default();
         let mut loader = Loader::new(&mut rebuild, true, mark, None);
         for key in keys {
             let mut batch = Batch::default();

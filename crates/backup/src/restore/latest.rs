@@ -7,9 +7,9 @@ use crate::Manifest;
 use crate::schedule::part::CONTROL;
 use crate::segment::{Segment, is_damage};
 use anyhow::Context as _;
-use machine::backups::rebuild::objects;
-use machine::control::Control;
-use machine::control::gaps::Tables;
+use machine::backups::rebuild::emit_control_objects;
+use machine::control::ControlState;
+use machine::control::gaps::TableSet;
 use machine::keys::{self, KEYSPACES};
 use model::TenantId;
 use model::cluster::Cluster;
@@ -17,7 +17,7 @@ use std::io;
 use storage::{Batch, Engine as _, MemoryEngine};
 
 pub(super) struct Latest {
-    pub(super) control: Control,
+    pub(super) control: ControlState,
     /// The last backup that has this control plane.
     pub(super) manifest: Manifest,
     /// Whether later backups may have another one, and are damaged.
@@ -44,7 +44,7 @@ impl Source {
     pub(super) fn last_with(
         &self,
         cluster: &Cluster,
-        wanted: impl Fn(&Control) -> Option<Tables>,
+        wanted: impl Fn(&ControlState) -> Option<TableSet>,
     ) -> anyhow::Result<Option<Latest>> {
         let here = cluster.region_by_name(&self.catalog.region).context("the backup describes another cluster")?.id;
         let is_skipped = |error: &io::Error| is_damage(error) || error.kind() == io::ErrorKind::PermissionDenied;
@@ -58,7 +58,7 @@ impl Source {
         &self,
         cluster: &Cluster,
         is_skipped: fn(&io::Error) -> bool,
-        fits: impl Fn(&Control) -> bool,
+        fits: impl Fn(&ControlState) -> bool,
     ) -> anyhow::Result<Option<Latest>> {
         let Some(numbers) = self.catalog.numbers(0)? else { return Ok(None) };
         let mut end = *numbers.end();
@@ -97,7 +97,12 @@ impl Source {
     }
 
     /// Loads the control plane from a segment. Returns `None` if its digest is not the one in the manifest.
-    fn objects_in(&self, segment: &Segment, manifest: &Manifest, cluster: &Cluster) -> io::Result<Option<Control>> {
+    fn objects_in(
+        &self,
+        segment: &Segment,
+        manifest: &Manifest,
+        cluster: &Cluster,
+    ) -> io::Result<Option<ControlState>> {
         let space = MemoryEngine::new().state_store(CONTROL, &KEYSPACES)?;
         let mut rows = Batch::default();
         self.read(self.open(segment), &|_| {}, |batch| {
@@ -105,7 +110,8 @@ impl Source {
             Ok(())
         })?;
         space.write(rows)?;
-        let is_intact = hex::encode(objects(&*space, |_| Ok(()))?) == manifest.parts[CONTROL].state.objects;
-        is_intact.then(|| Control::load(&*space, cluster)).transpose()
+        let is_intact =
+            hex::encode(emit_control_objects(&*space, |_| Ok(()))?) == manifest.parts[CONTROL].state.objects;
+        is_intact.then(|| ControlState::load(&*space, cluster)).transpose()
     }
 }

@@ -11,7 +11,7 @@ use crate::schedule::part::part_name;
 use crate::{Chain, ManifestError};
 use anyhow::Context as _;
 use blobs::{BlobName, Id};
-use machine::control::gaps::Tables;
+use machine::control::gaps::TableSet;
 use machine::keys::{self, KEYSPACES};
 use model::cluster::Region;
 use model::codec::decode;
@@ -46,7 +46,7 @@ impl Locks {
     pub(super) fn store(&self, home: &dyn StateStore) -> io::Result<()> {
         let mut batch = Batch::default();
         for (key, value) in self.versions.iter().map(|(name, lock)| relock::row(*name, *lock)) {
-            batch.put(keys::DUTY, key, value);
+            batch.put(keys::AUXILIARY, key, value);
         }
         home.write(batch)
     }
@@ -58,14 +58,14 @@ impl Source {
         &self,
         chain: &Chain,
         plane: &Plane,
-        mut tables: Tables,
+        mut tables: TableSet,
         engine: &dyn Engine,
     ) -> anyhow::Result<Locks> {
         let mut locks = Locks::default();
         tables.retain(|(tenant, table)| {
             self.at_ms.is_some()
                 && plane.control.is_bucket(*tenant, *table)
-                && plane.control.needs_latest(*tenant, *table)
+                && plane.control.needs_latest_changes(*tenant, *table)
         });
         let here =
             plane.cluster.region_by_name(&self.catalog.region).context("the backup describes another cluster")?;
@@ -81,7 +81,7 @@ impl Source {
         &self,
         chain: &Chain,
         plane: &Plane,
-        mut tables: Tables,
+        mut tables: TableSet,
         (here, incarnation): (&Region, u16),
         engine: &dyn Engine,
         locks: &mut Locks,
@@ -92,7 +92,7 @@ impl Source {
             })?;
             let Some(last) = found else { continue };
             // An earlier backup need not be the last one of the other buckets.
-            let others = if last.is_outdated { Tables::new() } else { &tables & &last.control.tables_in(here.id) };
+            let others = if last.is_outdated { TableSet::new() } else { &tables & &last.control.tables_in(here.id) };
             tables = &tables - &others;
             let buckets = others.into_iter().chain([first]).collect();
             if let Err(error) =
@@ -112,7 +112,7 @@ impl Source {
         &self,
         (chain, last): (&Chain, u64),
         plane: &Plane,
-        buckets: &Tables,
+        buckets: &TableSet,
         engine: &dyn Engine,
         locks: &mut BTreeMap<BlobName, Lock>,
     ) -> anyhow::Result<()> {
@@ -154,7 +154,7 @@ fn row_of(record: &[u8]) -> Option<Row> {
 
 /// Calls `visit` for each row of these buckets that a row of a segment contains; with `None` for a deletion.
 fn versions(
-    buckets: &Tables,
+    buckets: &TableSet,
     (keyspace, key, value): Write<'_>,
     each: &mut impl FnMut(BlobName, Option<Row>) -> io::Result<()>,
 ) -> io::Result<()> {

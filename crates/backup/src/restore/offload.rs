@@ -6,7 +6,7 @@ use crate::Store;
 use blobs::BlobName;
 use blobs::files::{File, Files};
 use blobs::format::{FRAME_BYTES, sealed_size};
-use machine::control::Control;
+use machine::control::ControlState;
 use recordings::copies::Policy;
 use recordings::row::Blob;
 use std::io::{self, ErrorKind, Write as _};
@@ -21,7 +21,7 @@ pub(super) struct Needed {
 }
 
 impl Needed {
-    pub(super) fn of_file(row: &recordings::archive::FileRow, control: &Control) -> Self {
+    pub(super) fn of_file(row: &recordings::archive::FileRow, control: &ControlState) -> Self {
         Self { name: row.name(), blob: row.blob(), created_ms: row.since_ms(), owner: row.owner(control) }
     }
 }
@@ -46,7 +46,7 @@ impl<'a> Offload<'a> {
     /// restores its file, which is then uploaded.
     pub(super) fn restore(
         &self,
-        control: &Control,
+        control: &ControlState,
         files: &dyn Files,
         needed: &Needed,
         write: impl FnOnce() -> io::Result<()>,

@@ -18,9 +18,9 @@ use archive::transfer::ArchiveImport;
 use identity::SessionKey;
 use identity::token::KeyId;
 use machine::backups::rebuild;
-use machine::control::Control;
-use machine::control::gaps::Tables;
-use machine::control::timeline::{self, Beginning, Knowledge, Restore};
+use machine::control::ControlState;
+use machine::control::gaps::TableSet;
+use machine::control::timeline::{self, ClusterRestore, ControlPlaneSummary, TimelineParams};
 use machine::keys::{self, KEYSPACES};
 use model::cluster::{Cluster, Environment};
 use model::entropy::Entropy;
@@ -52,9 +52,9 @@ pub struct Restored {
     /// The timeline of the region's last backup.
     pub last_timeline: u64,
     /// The restore, if the region starts the cluster.
-    pub restore: Restore,
+    pub restore: ClusterRestore,
     /// The tables whose data was restored; `None` after a restore by an earlier release.
-    pub tables: Option<Tables>,
+    pub tables: Option<TableSet>,
     /// Notes for the operator about what is missing or needs attention.
     pub notes: Vec<String>,
     /// Whether the private key of the backups was on the node, instead of a handover.
@@ -94,7 +94,8 @@ pub fn rebuild(
     let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
     let latest = source.latest(&plane.cluster)?;
     ensure!(
-        plane.cluster.environment == cluster.environment || !latest.control.controls_changes(model::TenantId::PLATFORM),
+        plane.cluster.environment == cluster.environment
+            || !latest.control.has_change_control(model::TenantId::PLATFORM),
         "the backups are of {:?} and this cluster is of {:?}: a cluster under change control keeps its environment",
         plane.cluster.environment,
         cluster.environment
@@ -108,10 +109,10 @@ pub fn rebuild(
     if latest.manifest.timeline != chain.last.timeline {
         entries = plane.entries_until << u32::BITS | entries.min(u32::MAX.into());
     }
-    let knowledge = Knowledge::of(&plane.control, &latest.control, entries);
+    let knowledge = ControlPlaneSummary::new(&plane.control, &latest.control, entries);
     // The id 0 stands for a cluster that was never restored.
     let restore =
-        Restore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
+        ClusterRestore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
     // New incarnations must be higher than any that was ever used, also after the restored point in time.
     let vectors = chain.last.parts.values().flat_map(|part| part.state.partitions.values()).flat_map(|one| &one.vector);
     let known = cluster.regions.iter().flat_map(|one| [one.incarnation, plane.control.incarnation(one)]);
@@ -122,18 +123,18 @@ pub fn rebuild(
     let now_ms = target.now_ms;
     let full_ms = chain.links[0].moment_ms;
     let backups = (region, full_ms);
-    let beginning = Beginning {
+    let beginning = TimelineParams {
         restore,
         latest: &latest.control,
         backups,
         tables: &plane.tables,
-        is_trial: target.is_trial,
+        is_isolated: target.is_trial,
         incarnation,
         key,
         now_ms,
         defect: source.defect,
     };
-    let begun = timeline::begin(&space, cluster, &beginning)?;
+    let begun = timeline::start(&space, cluster, &beginning)?;
     for group in begun.topology.group_ids() {
         let space = target.engine.state_store(&part_name(group), &KEYSPACES)?;
         drop(source.data((chain, &plane), (group, None), Arc::clone(&space), progress)?);
@@ -210,7 +211,7 @@ fn fill_archive(
     Ok(())
 }
 
-fn notes((plane, begun): (&Plane, &Control), latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
+fn notes((plane, begun): (&Plane, &ControlState), latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
     let control = &plane.control;
     let mut notes = Vec::new();
     let name = |region: &RegionId| {
@@ -313,7 +314,7 @@ impl Restored {
     }
 
     /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
-    pub fn misfit(&self, control: &Control) -> Option<String> {
+    pub fn misfit(&self, control: &ControlState) -> Option<String> {
         let local = &self.restore;
         if self.groups > control.topology.group_count() {
             return Some(KNOWS_MORE.into());
@@ -332,6 +333,6 @@ impl Restored {
             return Some(OTHER_HISTORY.into());
         }
         // The backups must not know more than the cluster, unless the region has already run in the new timeline.
-        (self.last_timeline != cluster.id && local.knowledge.is_beyond(&cluster.knowledge)).then(|| KNOWS_MORE.into())
+        (self.last_timeline != cluster.id && local.knowledge.is_ahead_of(&cluster.knowledge)).then(|| KNOWS_MORE.into())
     }
 }

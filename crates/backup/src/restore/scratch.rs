@@ -20,9 +20,9 @@ use blobs::{BlobName, Id};
 use encryption::key_file::KeyFile;
 use encryption::{FileCipher, RootKey};
 use keyring::Secret;
-use machine::backups::rebuild::Rebuild;
-use machine::command::Select;
-use machine::control::Control;
+use machine::backups::rebuild::GroupRebuilder;
+use machine::command::RecordSelection;
+use machine::control::ControlState;
 use machine::keys::KEYSPACES;
 use model::cluster::Cluster;
 use model::entropy::Entropy;
@@ -121,10 +121,10 @@ pub struct Scratch {
     pub tenant: Arc<Tenant>,
     pub moment_ms: u64,
     pub locks: super::locks::Locks,
-    control: Control,
+    control: ControlState,
     /// The control plane of the last backup, for its erasures and retention periods.
-    latest: Control,
-    rebuild: Rebuild,
+    latest: ControlState,
+    rebuild: GroupRebuilder,
     recipients: Option<Tag>,
     _temporary: Temporary,
 }
@@ -142,7 +142,7 @@ impl Scratch {
         let mut plane = source.control(&chain, &temporary.engine.state_store(CONTROL, &KEYSPACES)?, progress)?;
         if let Err(lack) = find(source, &plane, tenant) {
             // The tenant has left the region, or the region has lost it.
-            let all = |control: &Control| {
+            let all = |control: &ControlState| {
                 control.tenant(tenant).map(|one| one.tables.iter().map(|table| (one.id, table.id)).collect())
             };
             let earlier = source.at_ms.is_none().then(|| source.last_with(&plane.cluster, all)).transpose()?.flatten();
@@ -219,7 +219,8 @@ impl Scratch {
     }
 
     fn record(&self, table: model::TableId, id: Id) -> anyhow::Result<Record> {
-        let mut found = self.rebuild.machine().read_local(self.tenant.id, table, &Select::Key(id.to_string()))?;
+        let mut found =
+            self.rebuild.machine().read_local(self.tenant.id, table, &RecordSelection::Key(id.to_string()))?;
         Ok(found.records.pop().with_context(|| format!("the backups lack the row {id}"))?.1)
     }
 
@@ -249,7 +250,7 @@ impl Scratch {
         table: &Table,
         after: Option<String>,
     ) -> anyhow::Result<(Vec<(String, Record)>, Option<String>)> {
-        let select = Select::Range { from: String::new(), to: None, after, limit: PAGE_RECORDS };
+        let select = RecordSelection::Range { from: String::new(), to: None, after, limit: PAGE_RECORDS };
         let found = self.rebuild.machine().read_local(self.tenant.id, table.id, &select)?;
         // Fields whose type or merge rule was changed have their values under other ids, or in the old type.
         let details = self.control.details(self.tenant.id, table.id).unwrap_or_default();
@@ -257,6 +258,6 @@ impl Scratch {
             .records
             .into_iter()
             .map(|(key, record)| (key, resolve_record(&record, &details.evolved).into_owned()));
-        Ok((records.collect(), found.more))
+        Ok((records.collect(), found.next_cursor))
     }
 }

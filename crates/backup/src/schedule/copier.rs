@@ -317,7 +317,7 @@ impl<'a> Copier<'a> {
     }
 
     fn is_replaced(&self, name: BlobName) -> bool {
-        matches!(FileRow::read(&*self.node.home().machine.read_space(), name.id), Ok(None))
+        matches!(FileRow::read(&*self.node.home().machine.read_store(), name.id), Ok(None))
     }
 
     async fn copy_all(&self, entries: BTreeMap<BlobName, Entry>) {
@@ -374,7 +374,7 @@ impl<'a> Copier<'a> {
     /// Returns whether the row of a blob is known to be gone or its loss accepted, so that its bytes will never come.
     async fn is_purged(&self, name: BlobName) -> bool {
         let Some(rows) = Rows::of(self.node, name.tenant, name.bucket) else { return false };
-        self.node.control().is_given_up(name.tenant, name.id.0)
+        self.node.control().is_file_abandoned(name.tenant, name.id.0)
             || if name.is_archive() { self.is_replaced(name) } else { matches!(rows.get(name.id).await, Ok(None)) }
     }
 

@@ -10,7 +10,7 @@ use super::prefix::has_log_of;
 use super::status::Status;
 use crate::{Catalog, Manifest, ManifestError};
 use machine::compat::since;
-use machine::control::timeline::Restore;
+use machine::control::timeline::ClusterRestore;
 use machine::keys;
 use model::GroupId;
 use replica::Node;
@@ -38,7 +38,7 @@ pub(super) type Logs = Vec<(String, Arc<dyn StateStore>)>;
 
 pub(super) fn logs(node: &Node) -> Logs {
     let held = node.data.iter().filter(|(group, _)| node.holds(**group));
-    held.map(|(group, data)| (part_name(*group), data.machine.read_space())).collect()
+    held.map(|(group, data)| (part_name(*group), data.machine.read_store())).collect()
 }
 
 /// Returns whether the region still has the incarnation and timeline of a backup.
@@ -51,7 +51,7 @@ pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
 pub(super) async fn has_made(node: &Node, backup: &Manifest) -> io::Result<bool> {
     let first = backup.parts.get(&part_name(node.home_id())).map_or(0, |part| part.state.audit_size);
     let search = async || {
-        let space = node.home().machine.read_space();
+        let space = node.home().machine.read_store();
         let digest = backup.digest();
         aside(move || has_value(&*space, first, digest.as_bytes())).await.map_err(io::Error::other)?
     };
@@ -71,7 +71,7 @@ impl Scheduler {
         let node = &*self.node;
         let to = self.holder.to.lock().clone()?;
         // A leader of the previous release does not tell whether this node only lags.
-        (node.control().edition >= since::COMPARED_HISTORIES).then_some(())?;
+        (node.control().feature_version >= since::COMPARED_HISTORIES).then_some(())?;
         let known = Status::of(node).map_or(0, |status| status.number);
         let read = to.with(node, move |all| {
             let numbers = all.numbers(known).ok().flatten();
@@ -80,7 +80,7 @@ impl Scheduler {
         let last = tokio::time::timeout(START_WAIT, read).await.ok()?.ok()??;
         let lacks = |group: GroupId| {
             let part = last.parts.get(&part_name(group)).filter(|_| node.holds(group) && can_continue(node, &last));
-            let space = node.data[&group].machine.read_space();
+            let space = node.data[&group].machine.read_store();
             part.is_some_and(|part| has_log_of(&*space, &part.state).is_ok_and(|has| has != Some(true)))
         };
         for group in Vec::from_iter(node.data.keys().copied()) {
@@ -99,7 +99,7 @@ impl Scheduler {
 pub(super) struct Past {
     logs: Logs,
     home: String,
-    restores: Vec<Restore>,
+    restores: Vec<ClusterRestore>,
 }
 
 impl Past {

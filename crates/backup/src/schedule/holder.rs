@@ -46,7 +46,7 @@ pub(super) struct Positions {
 impl Positions {
     pub(super) fn of(data: &DataGroup) -> Self {
         let vectors = data.machine.vectors().iter().map(|(id, vector)| (*id, vector.clone())).collect();
-        Self { vectors, event_next: data.machine.event_next(), audit_size: data.machine.audit_head().0 }
+        Self { vectors, event_next: data.machine.next_event(), audit_size: data.machine.audit_head().0 }
     }
 }
 

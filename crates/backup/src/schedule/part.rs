@@ -3,7 +3,7 @@
 //! A full backup has both, because its state is only that of its own time: the points in time since the previous backup
 //! are restored from the increment.
 //!
-//! A [`Summary`] is a group's log positions and hashes, and a [`GroupSummary`] is its form in a manifest. An increment
+//! A [`StateSummary`] is a group's log positions and hashes, and a [`GroupSummary`] is its form in a manifest. An increment
 //! is everything between two of them. The control plane's objects are its tenants, tables and accounts. The code
 //! blocks, so it runs on a thread for blocking work.
 //!
@@ -16,10 +16,10 @@ use crate::blob::list::ListWriter;
 use crate::manifest::{Lists, Part, Partition, State};
 use crate::segment::Segment;
 use crate::{SegmentWriter, Store};
-use machine::backups::bridge;
-use machine::backups::dump::{self, Summary};
+use machine::backups::across_moves;
+use machine::backups::dump::{self, StateSummary};
 use machine::backups::rebuild;
-use machine::control::erasure::Subject;
+use machine::control::erasure::ErasureScope;
 use machine::control::undo;
 use machine::keys;
 use machine::partitions;
@@ -63,18 +63,18 @@ impl Source {
     pub(super) fn of_group(node: &Node, group: GroupId, mut before: State, is_full: bool) -> io::Result<Self> {
         let data = node.data.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
         let deletions = data.group.deletion_count();
-        let mut space = data.machine.read_space();
+        let mut space = data.machine.read_store();
         check_held(node, group, deletions)?;
         // A full backup scans rows that change, so it needs a frozen state. An increment reads numbered rows up to its
         // summary, which later entries leave alone; if they are purged meanwhile, it fails.
         let now = if is_full {
             space = space.frozen_view()?;
-            Summary::of(&*space)?
+            StateSummary::from_snapshot(&*space)?
         } else {
             data.machine.summary(&summary_of(&before))?
         };
         let owned = match node.is_adopted() {
-            true => partitions::owned_in(&*space, group, node.shape.partitions, node.shape.groups)?,
+            true => partitions::open_partitions(&*space, group, node.shape.partitions, node.shape.groups)?,
             false => BTreeSet::new(),
         };
         let mut now = state_of(&now);
@@ -83,7 +83,10 @@ impl Source {
             if owned.contains(&node.partition_of(*tenant))
                 && let Some(owner) = control.tenants.get(tenant)
             {
-                now.copies.insert(tenant.get(), bridge::copy_of(&*space, owner, residence, node.region.id)?);
+                now.copies.insert(
+                    tenant.get(),
+                    across_moves::tenant_copy_digests(&*space, owner, residence, node.region.id)?,
+                );
             }
         }
         before.partitions.retain(|partition, _| now.partitions.contains_key(partition));
@@ -95,9 +98,9 @@ impl Source {
     }
 
     pub(super) fn of_control(node: &Node, before: State) -> io::Result<Self> {
-        let space = node.control.machine.read_space().frozen_view()?;
-        let objects = hex::encode(rebuild::objects(&*space, |_| Ok(()))?);
-        let now = State { objects, ..state_of(&Summary::of(&*space)?) };
+        let space = node.control.machine.read_store().frozen_view()?;
+        let objects = hex::encode(rebuild::emit_control_objects(&*space, |_| Ok(()))?);
+        let now = State { objects, ..state_of(&StateSummary::from_snapshot(&*space)?) };
         // This replica may lag: a region that is cut off is backed up too.
         let is_forked = has_log_of(&*space, &before)? == Some(false);
         Ok(Self { group: GroupId::CONTROL, space, before, now, owned: BTreeSet::new(), is_forked, deletions: 0 })
@@ -175,8 +178,8 @@ impl PartWriter<'_> {
             let name = format!("{}-whole", part_name(source.group));
             let mut out = self.create_segment(&name)?;
             self.write_description(source, &mut out)?;
-            blobs.full_state = self.with_list(source, &name, &[keys::DATA, keys::DUTY], &mut out, |emit| {
-                dump::full_state(&*source.space, source.is_control(), emit)
+            blobs.full_state = self.with_list(source, &name, &[keys::DATA, keys::AUXILIARY], &mut out, |emit| {
+                dump::emit_full_backup(&*source.space, source.is_control(), emit)
             })?;
             full_state = Some(out.finish()?);
         }
@@ -234,20 +237,20 @@ impl PartWriter<'_> {
         let now = summary_of(&source.now);
         let mut out = self.create_segment(&part_name(source.group))?;
         // An increment is wanted across a move only for a bridge.
-        if before.joins != now.joins && self.options.is_full && self.node.is_adopted() {
-            before.joins = now.joins;
-            bridge::routes(&*source.space, |row| out.push(row))?;
+        if before.unlogged_digest != now.unlogged_digest && self.options.is_full && self.node.is_adopted() {
+            before.unlogged_digest = now.unlogged_digest;
+            across_moves::emit_routes(&*source.space, |row| out.push(row))?;
         }
         if source.before.objects != source.now.objects {
             self.write_description(source, &mut out)?;
-            rebuild::objects(&*source.space, |row| out.push(row))?;
+            rebuild::emit_control_objects(&*source.space, |row| out.push(row))?;
         }
         let list = self.with_list(source, &part_name(source.group), &[keys::CHANGE], &mut out, |emit| {
-            dump::increment(&*source.space, (&before, &now), self.node.region.origin(), emit)
+            dump::emit_increment(&*source.space, (&before, &now), self.node.region.origin(), emit)
         })?;
         if source.is_control() {
             // Objects are stored as of now. A restore to an earlier point in time undoes their changes with this log.
-            undo::increment(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;
+            undo::emit_increment(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;
         } else {
             self.write_fences(source, &mut out)?;
         }
@@ -262,19 +265,20 @@ impl PartWriter<'_> {
         let control = self.node.control();
         let here = self.node.region.id;
         let mut open =
-            control.erasures.iter().filter(|(_, one)| one.ended_ms.is_none() && one.subject != Subject::Tenant);
+            control.erasures.iter().filter(|(_, one)| one.ended_ms.is_none() && one.subject != ErasureScope::Tenant);
         // Start at the first open erasure of records that lacks this region's report, or else after all known ones.
         let unknown = control.erasures.last_key_value().map_or(0, |(id, _)| id + 1);
         let first = open.find(|(id, _)| !control.is_fenced(**id, here)).map_or(unknown, |(id, _)| *id);
         let from = keys::erasure(first);
         let to = keys::erasure(u64::MAX);
-        let rows = source.space.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
-        rows.iter().try_for_each(|(key, value)| out.push((keys::DUTY, key, Update::Put(value))))
+        let rows =
+            source.space.scan(keys::AUXILIARY, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+        rows.iter().try_for_each(|(key, value)| out.push((keys::AUXILIARY, key, Update::Put(value))))
     }
 }
 
 /// Converts a summary to its form in a manifest.
-pub(crate) fn state_of(summary: &Summary) -> State {
+pub(crate) fn state_of(summary: &StateSummary) -> State {
     let partition = |(id, (vector, hash)): (&PartitionId, &(VersionVector, [u8; 32]))| {
         let vector = vector.iter().map(|(origin, last)| (origin.region.get(), origin.incarnation, last)).collect();
         (id.get(), Partition { hash: hex::encode(hash), vector })
@@ -283,25 +287,25 @@ pub(crate) fn state_of(summary: &Summary) -> State {
         partitions: summary.partitions.iter().map(partition).collect(),
         audit_size: summary.audit_size,
         audit_root: hex::encode(summary.audit_root),
-        event_next: summary.event_next,
-        joins: if summary.joins == [0; 32] { String::new() } else { hex::encode(summary.joins) },
+        event_next: summary.next_event,
+        joins: if summary.unlogged_digest == [0; 32] { String::new() } else { hex::encode(summary.unlogged_digest) },
         ..State::default()
     }
 }
 
 /// Returns the summary that a manifest describes.
-pub(super) fn summary_of(state: &State) -> Summary {
+pub(super) fn summary_of(state: &State) -> StateSummary {
     let hash = |text: &str| hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
     let partition = |(id, partition): (&u16, &Partition)| {
         let origins = partition.vector.iter();
         let vector = origins.map(|(region, begun, last)| (Origin::new(RegionId::new(*region), *begun), *last));
         (PartitionId::new(*id), (vector.collect(), hash(&partition.hash)))
     };
-    Summary {
+    StateSummary {
         partitions: state.partitions.iter().map(partition).collect(),
         audit_size: state.audit_size,
         audit_root: hash(&state.audit_root),
-        event_next: state.event_next,
-        joins: hash(&state.joins),
+        next_event: state.event_next,
+        unlogged_digest: hash(&state.joins),
     }
 }

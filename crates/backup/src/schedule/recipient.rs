@@ -4,7 +4,7 @@
 //! recipient cannot decrypt it. A tenant's agreement that does not allow the recipient only raises an alert.
 
 use super::destination::BackupConfig;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::register::safeguard;
 use model::{RegionId, Tenant, TenantId};
 use replica::Node;
@@ -77,7 +77,7 @@ pub fn violation(node: &Node, recipient: Option<&str>, now_ms: u64) -> Option<St
 }
 
 /// Returns whether a new cluster has yet to register a recipient. It makes backups before anybody can log in.
-fn is_awaited(node: &Node, control: &Control, id: &str, now_ms: u64) -> bool {
+fn is_awaited(node: &Node, control: &ControlState, id: &str, now_ms: u64) -> bool {
     control.recipient(TenantId::PLATFORM, id).is_none_or(|found| found.entry.evidence.is_empty())
         && control.safeguard(TenantId::PLATFORM, safeguard::RECIPIENTS).is_none()
         && node.is_cluster_being_set_up(control, now_ms)
@@ -101,13 +101,13 @@ pub fn of_region(node: &Node, region: &str) -> Option<String> {
     node.observation(OBSERVATION, region)?.detail.strip_prefix(FINDING).map(str::to_owned)
 }
 
-fn check(node: &Node, control: &Control, recipient: Option<&str>, tenant: TenantId) -> Result<(), String> {
+fn check(node: &Node, control: &ControlState, recipient: Option<&str>, tenant: TenantId) -> Result<(), String> {
     let recipient = recipient.ok_or(UNNAMED)?;
     control.check_delivery(tenant, recipient, &[], node.world.clock.wall_ms()).map(drop)
 }
 
 /// Returns the name of the destination's site or recipient, if that is the region or one of its sites.
-fn own_site<'a>(node: &Node, control: &Control, config: &'a BackupConfig) -> Option<&'a str> {
+fn own_site<'a>(node: &Node, control: &ControlState, config: &'a BackupConfig) -> Option<&'a str> {
     let region = node.region.name.as_str();
     [config.site.as_deref(), config.recipient.as_deref()].into_iter().flatten().find(|name| {
         let site = control.register(TenantId::PLATFORM).get("site", name).filter(|site| site.is_open());

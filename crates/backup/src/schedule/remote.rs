@@ -57,7 +57,7 @@ impl Remote {
     pub(super) async fn catch_up(&mut self, node: &Node) -> io::Result<()> {
         let request = CatchUp(self.group);
         let mut response = node.call(self.holder, &request).await;
-        if matches!(response, Err(LinkError::Refused(_))) && !node.home().machine.has(defects::HOLDER_KEPT) {
+        if matches!(response, Err(LinkError::Refused(_))) && !node.home().machine.has_defect(defects::HOLDER_KEPT) {
             let voters = node.topology().voters(node.region.id, self.group).to_vec();
             for voter in voters {
                 if let Ok(is_current) = node.call(voter, &request).await {

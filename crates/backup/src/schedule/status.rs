@@ -3,7 +3,7 @@
 use crate::Manifest;
 use crate::succession::Succession;
 use api::ApiResult;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::NodeId;
@@ -107,7 +107,7 @@ impl Requested {
     }
 
     pub async fn store(self, node: &Node, draft: AuditDraft) -> ApiResult<()> {
-        node.keep_json(platform::BACKUPS, node.region.name.clone(), Condition::Nothing, &self, draft).await
+        node.keep_json(platform::BACKUPS, node.region.name.clone(), WriteCondition::Always, &self, draft).await
     }
 }
 

@@ -213,7 +213,7 @@ fn has_last_copy(node: &Node) -> bool {
     control.tenants.values().any(|owner| {
         control.topology.has_hosted(owner, node.region.id)
             && !control.is_deleted(owner.id)
-            && owner.tables.iter().any(|table| control.is_missing(owner, table.id))
+            && owner.tables.iter().any(|table| control.is_missing_everywhere(owner, table.id))
     })
 }
 

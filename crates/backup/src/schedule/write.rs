@@ -67,7 +67,7 @@ impl Delta {
     fn between(before: &State, now: &Positions) -> Self {
         let before = summary_of(before);
         let known = before.partitions.iter().map(|(id, (vector, _))| (id, vector));
-        if !known.eq(now.vectors.iter()) || before.event_next != now.event_next {
+        if !known.eq(now.vectors.iter()) || before.next_event != now.event_next {
             Self::Data
         } else if before.audit_size != now.audit_size {
             Self::Audit
@@ -192,7 +192,7 @@ impl BackupWriter {
         let moment_ms = self.moment_ms;
         let control = node.control();
         // The previous release refuses a manifest with this member.
-        let is_unconfirmed = node.past.is_unconfirmed() && control.edition >= since::COMPARED_HISTORIES;
+        let is_unconfirmed = node.past.is_unconfirmed() && control.feature_version >= since::COMPARED_HISTORIES;
         let earlier =
             last.filter(|last| can_continue(node, last)).map(|last| last.unconfirmed_from).filter(|from| *from > 0);
         Manifest {
@@ -268,7 +268,7 @@ impl BackupWriter {
             let own = state_in(last, *group).partitions;
             let mut before = self.before(*group);
             before.partitions.retain(|id, _| own.contains_key(id) || now.partitions.contains_key(id));
-            summary_of(now).has_all_of(&summary_of(&before))
+            summary_of(now).covers(&summary_of(&before))
         };
         if manifest.continues && !states.iter().all(has_all) {
             return Err(delayed("this node lacks entries that the last backup has"));

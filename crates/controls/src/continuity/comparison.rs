@@ -38,7 +38,7 @@ pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<
     let has_covered_relative = |name: &str| {
         let (tenant, table) = name.split_once('/')?;
         let tenant = control.tenant(tenant)?;
-        let relatives = control.relatives(tenant.id, tenant.table_or_bucket(table)?.id);
+        let relatives = control.related_tables(tenant.id, tenant.table_or_bucket(table)?.id);
         let mut tables = tenant.tables.iter().filter(|table| relatives.contains(&table.id));
         Some(tables.any(|table| !differing.contains(&format!("{}/{}", tenant.name, table.name))))
     };

@@ -9,7 +9,7 @@ use api::problem::{Problem, Violation};
 use api::types::Requester;
 use bia::{Bia, BiaError, Difference, Disruption};
 use identity::Action;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -38,7 +38,7 @@ impl Continuity {
         let bia = node.audit_refusal(who, audit::Action::BiaApply, "bia".into(), checked(&applied)).await?;
         let resource = Some(format!("bia/{}", bia.sha256()));
         let draft = AuditDraft { resource, ..node.draft(who, audit::Action::BiaApply) };
-        node.keep_json(CONTINUITY, ANALYSIS.into(), Condition::Nothing, &applied, draft).await?;
+        node.keep_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft).await?;
         self.view(applied, &bia)
     }
 
@@ -79,7 +79,7 @@ impl Continuity {
         let mut operations = Vec::new();
         for (scenario, report) in &newer {
             let key = format!("{DRILLS}{scenario}");
-            operations.push(put(CONTINUITY, key.clone(), Condition::Nothing, report, format!("bia/{key}"))?);
+            operations.push(put(CONTINUITY, key.clone(), WriteCondition::Always, report, format!("bia/{key}"))?);
         }
         if operations.is_empty() {
             node.viewed(who, "bia/drills").await?;
@@ -131,7 +131,7 @@ fn checked(applied: &Applied) -> ApiResult<Bia> {
 
 /// Returns the latest of the given reports by scenario, without those that are stored or older than the stored one.
 fn newer(
-    control: &machine::control::Control,
+    control: &machine::control::ControlState,
     texts: &[String],
     stored: Vec<DrillReport>,
     now_ms: u64,

@@ -7,7 +7,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use backup::schedule::objectives::Objectives;
 use bia::{Bia, BiaError, ContinuityClass, Disruption, Listener};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
@@ -145,7 +145,7 @@ pub async fn publish(node: &Node, listeners: Vec<Listener>, objectives: &Objecti
     }
     let draft = draft(node, audit::Action::ControlObserve, format!("nodes/{name}/listeners"));
     let draft = AuditDraft { user: None, ..draft };
-    node.keep_json(CONTINUITY, format!("nodes/{name}"), Condition::Nothing, &report, draft).await
+    node.keep_json(CONTINUITY, format!("nodes/{name}"), WriteCondition::Always, &report, draft).await
 }
 
 /// Returns whether a node has reported that it runs on this machine.

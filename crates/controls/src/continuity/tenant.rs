@@ -134,7 +134,7 @@ impl Continuity {
     }
 
     async fn keep_drill_account(&self, account: Account, profile: Profile, draft: AuditDraft) -> ApiResult<UserId> {
-        match self.node.submit(&ControlCommand::KeepUser { account, profile, draft }).await? {
+        match self.node.submit(&ControlCommand::UpsertUser { account, profile, draft }).await? {
             ControlOutcome::User(id) => Ok(id),
             ControlOutcome::Invalid(why) => Err(Problem::conflict(why)),
             _ => Err(Problem::conflict("another drill is starting: wait for its end")),

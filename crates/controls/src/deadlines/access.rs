@@ -25,7 +25,7 @@ pub(super) fn survey(survey: &mut Survey<'_>) {
     for account in control.accounts_in(survey.tenant.id) {
         let profile = control.profile(account.id);
         let before = survey.found.len();
-        for access in control.access.of(account.id) {
+        for access in control.access.for_user(account.id) {
             review(survey, account, access);
             if !account.disabled {
                 request(survey, account, access);
@@ -55,7 +55,7 @@ fn person(survey: &mut Survey<'_>, account: &Account, profile: &Profile) {
         let one = survey.deadline("password", format!("change the password of {login}"), due_ms);
         survey.end(one.by(&[id], "holdfast account change-password"));
     }
-    let Some(policy) = control.access.concepts.get(&account.tenant) else { return };
+    let Some(policy) = control.access.policies.get(&account.tenant) else { return };
     let others = survey.administrators_but(id);
     for (name, due_ms) in
         policy.required_attestations.iter().filter_map(|name| Some((name, profile.attestations.get(name)?.until_ms?)))
@@ -130,7 +130,7 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
 
 /// Returns the account's other requests and grants for the same group.
 fn alike<'a>(survey: &Survey<'a>, access: &'a AccessGrant) -> impl Iterator<Item = &'a AccessGrant> + use<'a> {
-    let all = survey.control.access.of(access.user).map(|other| &**other);
+    let all = survey.control.access.for_user(access.user).map(|other| &**other);
     all.filter(|other| other.id != access.id && other.request.group == access.request.group)
 }
 
@@ -138,7 +138,7 @@ fn alike<'a>(survey: &Survey<'a>, access: &'a AccessGrant) -> impl Iterator<Item
 fn grant(survey: &mut Survey<'_>, account: &Account, access: &AccessGrant) {
     let control = survey.control;
     let until_ms = access.request.until_ms;
-    let policy = survey.control.access.concept(access.tenant);
+    let policy = survey.control.access.policy(access.tenant);
     let (WorkflowStage::Granted(_), false, Some(group)) =
         (access.stage, access.is_emergency, policy.groups.get(&access.request.group))
     else {
@@ -250,7 +250,7 @@ fn proposals(survey: &mut Survey<'_>) {
 fn logs(survey: &mut Survey<'_>) {
     let control = survey.control;
     let tenant = survey.tenant;
-    let regions = tenant.allowed_regions.iter().filter(|_| control.access.concepts.contains_key(&tenant.id));
+    let regions = tenant.allowed_regions.iter().filter(|_| control.access.policies.contains_key(&tenant.id));
     for (kind, region) in regions.flat_map(|region| LogKind::ALL.map(|kind| (kind, *region))) {
         let log = kind.name();
         let place = control.topology.region_name(region);
@@ -261,7 +261,7 @@ fn logs(survey: &mut Survey<'_>) {
         let report = Report::Review { resource: format!("logs/{log}/{region}"), grace_ms: LOGS_GRACE_MS };
         let one = one.signed(InboxAct::ReviewLog, &log, Some(&place)).every(kind.review_interval_ms());
         let one = Deadline { report: Some(report), ..one };
-        match control.access.reviewed.contains_key(&(tenant.id, kind, region)) {
+        match control.access.reviewed_until_ms.contains_key(&(tenant.id, kind, region)) {
             true => survey.duty(one),
             false => survey.first_duty(one),
         }
@@ -272,7 +272,7 @@ fn logs(survey: &mut Survey<'_>) {
 fn terms(survey: &mut Survey<'_>) {
     const NEXT: &str = "holdfast access policy apply FILE";
     let control = survey.control;
-    let policy = survey.control.access.concept(survey.tenant.id);
+    let policy = survey.control.access.policy(survey.tenant.id);
     let login = |user| control.account(user).map_or("", |account| account.login.as_str());
     let offices = || policy.offices.values().flatten();
     for (term, due_ms) in offices().filter_map(|term| Some((term, term.until_ms?))) {

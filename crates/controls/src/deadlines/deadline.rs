@@ -4,7 +4,7 @@ use crate::registers::dates;
 use crate::registers::due::{WARNING_MS, warning_ms};
 use crate::types::{InboxAct, InboxSignature, RegisterDueView};
 use identity::{Account, Action, Grant, Role};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId, UserId};
 use std::fmt::Display;
@@ -86,7 +86,7 @@ impl Deadline {
 
 /// The deadlines of one tenant, while they are collected.
 pub(super) struct Survey<'a> {
-    pub control: &'a Control,
+    pub control: &'a ControlState,
     pub tenant: &'a Tenant,
     pub now_ms: u64,
     /// The people who manage the tenant's accounts, and who read its audit log.
@@ -98,7 +98,7 @@ pub(super) struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    pub fn new(control: &'a Control, tenant: &'a Tenant, now_ms: u64) -> Self {
+    pub fn new(control: &'a ControlState, tenant: &'a Tenant, now_ms: u64) -> Self {
         let is_auditor = |grant: &Grant| grant.role == Role::Auditor && !grant.omits(Action::AuditRead);
         let auditors = people_with(control, tenant.id, now_ms, is_auditor);
         let administrators = people_with(control, tenant.id, now_ms, manages);
@@ -154,16 +154,21 @@ pub(super) fn manages(grant: &Grant) -> bool {
     grant.role.is_administrator() && !grant.omits(Action::UserManage)
 }
 
-pub(super) fn is_person(control: &Control, account: &Account) -> bool {
+pub(super) fn is_person(control: &ControlState, account: &Account) -> bool {
     !account.disabled && control.profile(account.id).service_account.is_none()
 }
 
 /// Returns whether an account has a matching role at a time that is not withheld.
-pub(super) fn holds(control: &Control, account: &Account, at_ms: u64, is_such: impl Fn(&Grant) -> bool) -> bool {
+pub(super) fn holds(control: &ControlState, account: &Account, at_ms: u64, is_such: impl Fn(&Grant) -> bool) -> bool {
     control.roles(account, at_ms).iter().any(|role| role.withheld.is_none() && is_such(&role.grant))
 }
 
-pub(super) fn people_with(control: &Control, tenant: TenantId, at_ms: u64, is_such: fn(&Grant) -> bool) -> Vec<UserId> {
+pub(super) fn people_with(
+    control: &ControlState,
+    tenant: TenantId,
+    at_ms: u64,
+    is_such: fn(&Grant) -> bool,
+) -> Vec<UserId> {
     let people = control.accounts_in(tenant).filter(|account| is_person(control, account));
     people.filter(|account| holds(control, account, at_ms, is_such)).map(|account| account.id).collect()
 }

@@ -4,12 +4,12 @@ use super::deadline::{Deadline, Survey};
 use super::{access, papers};
 use api::ApiResult;
 use identity::Account;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::TenantId;
 use replica::Node;
 
 /// Returns the deadlines of one tenant or of all, earliest first.
-pub(super) fn of(node: &Node, control: &Control, only: Option<TenantId>, now_ms: u64) -> ApiResult<Vec<Deadline>> {
+pub(super) fn of(node: &Node, control: &ControlState, only: Option<TenantId>, now_ms: u64) -> ApiResult<Vec<Deadline>> {
     let mut all = of_control(control, only, now_ms);
     let platform = control.tenants.get(&TenantId::PLATFORM);
     if let Some(platform) = platform.filter(|platform| only.is_none_or(|id| id == platform.id)) {
@@ -22,7 +22,12 @@ pub(super) fn of(node: &Node, control: &Control, only: Option<TenantId>, now_ms:
 }
 
 /// Returns the deadlines that a person can meet now, and the signatures that the measures need from them.
-pub(super) fn of_person(node: &Node, control: &Control, account: &Account, now_ms: u64) -> ApiResult<Vec<Deadline>> {
+pub(super) fn of_person(
+    node: &Node,
+    control: &ControlState,
+    account: &Account,
+    now_ms: u64,
+) -> ApiResult<Vec<Deadline>> {
     // The platform's administrators also answer enquiries, and stand in for a tenant's approvers.
     let mut all = if account.tenant == TenantId::PLATFORM { of_control(control, None, now_ms) } else { Vec::new() };
     all.retain(|one| one.tenant != account.tenant);
@@ -40,7 +45,7 @@ pub(super) fn of_person(node: &Node, control: &Control, account: &Account, now_m
 }
 
 /// Returns the deadlines that follow from the control plane alone.
-pub(super) fn of_control(control: &Control, only: Option<TenantId>, now_ms: u64) -> Vec<Deadline> {
+pub(super) fn of_control(control: &ControlState, only: Option<TenantId>, now_ms: u64) -> Vec<Deadline> {
     // Probes and drills renew their own accounts, and the probes keep expired entries on purpose.
     let is_tended = |id| !control.is_deleted(id) && ![control.probe_tenant, control.drill_tenant].contains(&Some(id));
     let mut all = Vec::new();

@@ -8,7 +8,7 @@ use crate::types::InboxAct;
 use api::ApiResult;
 use identity::Role;
 use identity::access::REVIEW_INTERVAL_MS;
-use machine::control::register::REQUEST;
+use machine::control::register::REQUEST_KIND;
 use model::register::{RegisterEntry, kind};
 use replica::Node;
 
@@ -59,7 +59,7 @@ fn entry(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
             let tenant = &survey.tenant.name;
             ("answer", format!("holdfast registers attest {kind} {id} {ANSWER} --tenant {tenant} --text TEXT"))
         }
-        REQUEST => ("carry out and answer", subject_step(one.entry, &id)),
+        REQUEST_KIND => ("carry out and answer", subject_step(one.entry, &id)),
         _ => ("renew or close", format!("holdfast registers put {kind} {id} --expires DATE")),
     };
     let of = if kind == ENQUIRY { format!(" of {}", survey.tenant.name) } else { String::new() };

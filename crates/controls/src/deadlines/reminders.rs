@@ -10,7 +10,7 @@ use crate::types::RegisterDueView;
 use api::ApiResult;
 use detection::Severity;
 use iam::access::notifications;
-use machine::control::{Control, ControlCommand};
+use machine::control::{ControlCommand, ControlState};
 use machine::draft::AuditDraft;
 use model::NodeId;
 use model::duration::DAY_MS;
@@ -58,7 +58,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Returns the entries that are due for the audit log. The stage is in `fields`, and the text in `refused`.
-pub fn drafts(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
+pub fn drafts(control: &ControlState, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
     let mut all = list::of_control(control, None, now_ms);
     all.retain(|one| one.asked_ms() <= now_ms);
     all.sort_by_key(|one| one.due_ms);
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_kind_has_one_reminder_for_each_stage_except_in_the_tenant_of_the_probes() {
-        let mut control = Control::default();
+        let mut control = ControlState::default();
         let mut register = Register::default();
         let id = TenantId::new(5);
         for (name, days) in [("a", 2), ("b", 1), ("c", 20), ("d", 90)] {
@@ -228,7 +228,7 @@ mod tests {
         let allowed_regions = Vec::new();
         control.tenants.insert(id, Arc::new(Tenant { id, name, allowed_regions, continuity_class: 0, tables: vec![] }));
         control.registers.insert(id, Arc::new(register));
-        let texts = |control: &Control| {
+        let texts = |control: &ControlState| {
             let drafts = drafts(control, NodeId::new(1), 2 * DAY_MS).into_iter();
             drafts.map(|draft| format!("{}: {}", draft.fields[0], draft.refused.unwrap())).collect::<Vec<_>>()
         };

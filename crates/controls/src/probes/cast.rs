@@ -7,7 +7,7 @@ use identity::access::WorkflowStage;
 use identity::service_account::{LIFETIME_MS_MAX, ServiceAccount};
 use identity::{Account, Role};
 use keyring::Secret;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::duration::MINUTE_MS;
 use model::entropy::Entropy;
 use model::probe::ADDRESS;
@@ -100,7 +100,7 @@ impl Actor {
 
 /// The probes' tenant in one version of the control plane.
 pub(super) struct Cast {
-    pub control: Arc<Control>,
+    pub control: Arc<ControlState>,
     pub tenant: Arc<Tenant>,
     /// The time, in Unix milliseconds.
     pub now_ms: u64,
@@ -112,7 +112,7 @@ impl Cast {
     pub fn of(node: &Node) -> Option<Self> {
         let control = node.control();
         let tenant = Arc::clone(control.tenants.get(&control.probe_tenant?)?);
-        let secret = control.keys.first()?.secret.derive("holdfast probes 1");
+        let secret = control.session_keys.first()?.secret.derive("holdfast probes 1");
         Some(Self { control, tenant, now_ms: node.world.clock.wall_ms(), secret })
     }
 

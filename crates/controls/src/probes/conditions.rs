@@ -7,7 +7,7 @@ use identity::access::{Attestation, LogKind};
 use identity::profile::CRITICAL_PASSWORD_MS_MAX;
 use identity::service_account::is_too_wide;
 use identity::{Account, Role};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::duration::DAY_MS;
 use model::register::safeguard;
 use model::{RegionId, Tenant, TenantId, UserId};
@@ -39,7 +39,7 @@ pub(crate) const ALL: &[Condition] = &[
         holds: "Changes of tables, keys and retention need a second person, in the platform and in each tenant.",
         next: "Turn strict mode on and appoint a second administrator, or run \
                `holdfast registers put safeguard changes`.",
-        test: Test::TenantAndPlatform(|facts, tenant| match facts.control.controls_changes(tenant.id) {
+        test: Test::TenantAndPlatform(|facts, tenant| match facts.control.has_change_control(tenant.id) {
             true => Finding::passed("changes need a second person"),
             false => Finding::failed("one person can make changes"),
         }),
@@ -123,7 +123,7 @@ pub(crate) const ALL: &[Condition] = &[
     },
 ];
 
-fn strict(control: &Control, tenant: TenantId) -> Finding {
+fn strict(control: &ControlState, tenant: TenantId) -> Finding {
     if !control.is_strict(tenant) {
         Finding::failed("strict mode is off")
     } else if control.is_set_up(tenant) {
@@ -160,8 +160,8 @@ fn devices_required(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     }
 }
 
-fn access_policy(control: &Control, tenant: TenantId, now_ms: u64) -> Finding {
-    let Some(policy) = control.access.concepts.get(&tenant).filter(|policy| !policy.groups.is_empty()) else {
+fn access_policy(control: &ControlState, tenant: TenantId, now_ms: u64) -> Finding {
+    let Some(policy) = control.access.policies.get(&tenant).filter(|policy| !policy.groups.is_empty()) else {
         return Finding::missing("there is no access policy with groups");
     };
     let is_enabled = |user: UserId| control.account(user).is_some_and(|account| !account.disabled);
@@ -178,8 +178,8 @@ fn access_policy(control: &Control, tenant: TenantId, now_ms: u64) -> Finding {
 }
 
 /// Any attestation text lets a person's roles count, even a promise of a later document. So only a document passes.
-fn needs(control: &Control, tenant: TenantId, attestation: &str, now_ms: u64) -> Finding {
-    let Some(policy) = control.access.concepts.get(&tenant) else {
+fn needs(control: &ControlState, tenant: TenantId, attestation: &str, now_ms: u64) -> Finding {
+    let Some(policy) = control.access.policies.get(&tenant) else {
         return Finding::missing("there is no access policy");
     };
     if !policy.required_attestations.contains(attestation) {
@@ -198,8 +198,8 @@ fn needs(control: &Control, tenant: TenantId, attestation: &str, now_ms: u64) ->
 }
 
 /// Returns whether an account was given a role or a group, even if that is withheld for now.
-fn is_granted(control: &Control, account: &Account, now_ms: u64) -> bool {
-    !account.grants.is_empty() || control.access.of(account.id).any(|access| access.is_active(now_ms))
+fn is_granted(control: &ControlState, account: &Account, now_ms: u64) -> bool {
+    !account.grants.is_empty() || control.access.for_user(account.id).any(|access| access.is_active(now_ms))
 }
 
 /// A shared account has no identity document, and a person's second account repeats their name or document.
@@ -227,8 +227,8 @@ fn everybody_in_a_group(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let Facts { control, now_ms, .. } = *facts;
     let superiors = people(control, tenant.id).filter_map(|account| control.profiles.get(&account.id)?.superior);
     let mut approvers: BTreeSet<UserId> = superiors.collect();
-    approvers.extend(control.access.concepts.get(&tenant.id).into_iter().flat_map(|one| one.approvers(Some(now_ms))));
-    let is_member = |account: &&Account| control.access.of(account.id).any(|access| access.is_active(now_ms));
+    approvers.extend(control.access.policies.get(&tenant.id).into_iter().flat_map(|one| one.approvers(Some(now_ms))));
+    let is_member = |account: &&Account| control.access.for_user(account.id).any(|access| access.is_active(now_ms));
     let (approving, others): (Vec<&Account>, Vec<&Account>) =
         people(control, tenant.id).filter(|account| !is_member(account)).partition(|account| {
             approvers.contains(&account.id) || account.grants.iter().any(|grant| grant.role.is_administrator())
@@ -244,7 +244,7 @@ fn grants_reviewed(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let Facts { control, now_ms, .. } = *facts;
     let mut overdue = 0;
     for account in control.accounts_in(tenant.id) {
-        let grants = control.access.of(account.id).filter_map(|access| {
+        let grants = control.access.for_user(account.id).filter_map(|access| {
             let grace_ms = if access.is_emergency { DAY_MS } else { GRANT_GRACE_MS };
             Some(access.review_due_ms(now_ms)?.saturating_add(grace_ms))
         });
@@ -263,11 +263,11 @@ fn platform_log_reviewed(facts: &Facts<'_>, kind: LogKind) -> Finding {
     log_reviewed(facts.control, kind, &regions, facts.now_ms)
 }
 
-fn log_reviewed(control: &Control, kind: LogKind, regions: &[(RegionId, &str)], now_ms: u64) -> Finding {
+fn log_reviewed(control: &ControlState, kind: LogKind, regions: &[(RegionId, &str)], now_ms: u64) -> Finding {
     let mut never = Vec::new();
     let mut late = Vec::new();
     for &(region, name) in regions {
-        match control.access.reviewed.get(&(TenantId::PLATFORM, kind, region)) {
+        match control.access.reviewed_until_ms.get(&(TenantId::PLATFORM, kind, region)) {
             None => never.push(name),
             Some(until_ms) if until_ms.saturating_add(kind.review_interval_ms() + LOG_GRACE_MS) <= now_ms => {
                 late.push(name)
@@ -326,17 +326,17 @@ mod tests {
 
     #[test]
     fn strict_mode_counts_only_once_a_tenant_is_set_up() {
-        let mut control = Control::default();
+        let mut control = ControlState::default();
         assert_eq!(strict(&control, ACME).state, Failed);
-        control.strict.insert(TenantId::PLATFORM, StrictMode { is_enabled: true, ..StrictMode::default() });
+        control.strict_modes.insert(TenantId::PLATFORM, StrictMode { is_enabled: true, ..StrictMode::default() });
         assert_eq!(strict(&control, ACME).state, Missing);
-        control.strict.insert(ACME, StrictMode { is_set_up: true, ..StrictMode::default() });
+        control.strict_modes.insert(ACME, StrictMode { is_set_up: true, ..StrictMode::default() });
         assert_eq!(strict(&control, ACME).state, Passed);
     }
 
     #[test]
     fn a_policy_needs_an_office_and_names_its_attestations() {
-        let mut control = Control::default();
+        let mut control = ControlState::default();
         assert_eq!([access_policy(&control, ACME, 0).state, needs(&control, ACME, "nda", 0).state], [Missing; 2]);
         let group = Group {
             owner: UserId::new(1),
@@ -350,7 +350,7 @@ mod tests {
         let needed = ["identity".to_owned()].into();
         control
             .access
-            .concepts
+            .policies
             .insert(ACME, Arc::new(AccessPolicy { groups, required_attestations: needed, ..Default::default() }));
         assert_eq!(access_policy(&control, ACME, 0), Finding::failed("nobody holds the office of CIO or CTO"));
         assert_eq!(["identity", "nda"].map(|name| needs(&control, ACME, name, 0).state), [Passed, Failed]);
@@ -358,12 +358,12 @@ mod tests {
 
     #[test]
     fn a_log_is_reviewed_only_while_each_region_has_a_recent_signature() {
-        let mut control = Control::default();
+        let mut control = ControlState::default();
         let kind = LogKind::FailedLogins;
         let regions = [(RegionId::new(1), "eu"), (RegionId::new(2), "us")];
-        control.access.reviewed.insert((TenantId::PLATFORM, kind, regions[0].0), DAY_MS);
+        control.access.reviewed_until_ms.insert((TenantId::PLATFORM, kind, regions[0].0), DAY_MS);
         assert_eq!(log_reviewed(&control, kind, &regions, DAY_MS), Finding::missing("no review was ever signed in us"));
-        control.access.reviewed.insert((TenantId::PLATFORM, kind, regions[1].0), 2 * DAY_MS);
+        control.access.reviewed_until_ms.insert((TenantId::PLATFORM, kind, regions[1].0), 2 * DAY_MS);
         assert_eq!(log_reviewed(&control, kind, &regions, 11 * DAY_MS - 1).state, Passed);
         assert_eq!(log_reviewed(&control, kind, &regions, 11 * DAY_MS), Finding::failed("the review is overdue in eu"));
     }

@@ -2,7 +2,7 @@
 
 use super::canary::BUCKET;
 use super::cast::{ACTORS, Actor, Cast, Part};
-use machine::control::duty::DEVICE_TOPICS;
+use machine::control::obligations::DEVICE_TOPICS;
 use model::duration::DAY_MS;
 use model::register::{EntryContent, Evidence, RegisterChange, kind, safeguard};
 

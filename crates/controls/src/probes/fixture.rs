@@ -16,7 +16,7 @@ use identity::access::{
 use identity::password::{self, HashCost, PasswordHash};
 use identity::strict::StrictChange;
 use identity::{Account, Grant, Login, Profile, Role};
-use machine::control::access::AccessOrder;
+use machine::control::access::AccessCommand;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -141,7 +141,8 @@ impl Fixture<'_> {
     fn bucket(&self) -> Option<Mend> {
         let Cast { tenant, now_ms, .. } = &self.cast;
         let changes = vec![TableChange::SetBucket(BucketSettings { created_ms: *now_ms, ..BucketSettings::default() })];
-        let command = |draft| ControlCommand::MakeTable { tenant: tenant.id, name: BUCKET.into(), changes, draft };
+        let command =
+            |draft| ControlCommand::CreateTableFromChanges { tenant: tenant.id, name: BUCKET.into(), changes, draft };
         let is_missing = tenant.bucket(BUCKET).is_none();
         is_missing.then(|| self.mend(Action::TableCreate, format!("tenants/{}/tables/{BUCKET}", tenant.name), command))
     }
@@ -162,7 +163,7 @@ impl Fixture<'_> {
         }
         let action = if stored.is_some() { Action::UserUpdate } else { Action::UserCreate };
         let resource = format!("users/{}", account.login);
-        Some(self.mend(action, resource, |draft| ControlCommand::KeepUser { account, profile, draft }))
+        Some(self.mend(action, resource, |draft| ControlCommand::UpsertUser { account, profile, draft }))
     }
 
     fn is_in_order(&self, actor: &Actor, stored: &Account) -> bool {
@@ -229,7 +230,7 @@ impl Fixture<'_> {
             ("auditors", Some(Grant::unrestricted(Role::Auditor)), json!([{"role": "auditor"}])),
             ("signers", None, json!([])),
         ];
-        let stored = control.access.concept(tenant.id);
+        let stored = control.access.policy(tenant.id);
         let mut concept = AccessPolicy {
             version: stored.version,
             since_ms: if stored.version == 0 { *now_ms } else { stored.since_ms },
@@ -256,13 +257,13 @@ impl Fixture<'_> {
             return None;
         }
         concept.version += 1;
-        let command = |draft| ControlCommand::SetConcept { tenant: tenant.id, concept, draft };
+        let command = |draft| ControlCommand::SetAccessPolicy { tenant: tenant.id, policy: concept, draft };
         Some(self.mend(Action::AccessPolicy, "access/concept".into(), command))
     }
 
     /// Returns the fixture's own requests for an actor, oldest first.
     fn accesses(&self, actor: &Actor) -> Vec<&AccessGrant> {
-        let all = self.cast.id(actor.name).into_iter().flat_map(|user| self.cast.control.access.of(user));
+        let all = self.cast.id(actor.name).into_iter().flat_map(|user| self.cast.control.access.for_user(user));
         all.map(|access| &**access).filter(|access| access.request.why == WHY).collect()
     }
 
@@ -272,7 +273,7 @@ impl Fixture<'_> {
 
     fn is_granted(&self, actor: &Actor) -> bool {
         let book = &self.cast.control.access;
-        let policy = book.concept(self.cast.tenant.id);
+        let policy = book.policy(self.cast.tenant.id);
         self.accesses(actor).last().is_some_and(|access| match access.stage {
             WorkflowStage::Revoked(_) => actor.part == Part::Revoked,
             WorkflowStage::Granted(_) => {
@@ -327,17 +328,20 @@ impl Fixture<'_> {
             _ => Action::AccessRefuse,
         };
         let is_new = act == WorkflowAction::Request;
-        let order = AccessOrder {
+        let order = AccessCommand {
             tenant: access.tenant,
             id: (!is_new).then_some(access.id),
             request: is_new.then(|| access.request.clone()),
             act,
-            by,
+            actor: by,
             is_manager: false,
-            seen: Some(access.hash(&self.cast.control.access.policy_of(access))),
-            why: None,
+            reviewed_hash: Some(access.hash(&self.cast.control.access.signed_policy(access))),
+            reason: None,
         };
-        self.mend(action, format!("access/{}", access.id), |draft| ControlCommand::Access { order, draft })
+        self.mend(action, format!("access/{}", access.id), |draft| ControlCommand::Access {
+            access_command: order,
+            draft,
+        })
     }
 
     fn register(&self) -> Option<Mend> {
@@ -364,7 +368,7 @@ impl Fixture<'_> {
     /// Ends a grant that a failed probe has left, or withdraws one of too many requests or proposals.
     fn leftover(&self, user: UserId) -> Option<Mend> {
         let Cast { control, now_ms, .. } = &self.cast;
-        let of_probes: Vec<_> = control.access.of(user).filter(|access| access.request.why != WHY).collect();
+        let of_probes: Vec<_> = control.access.for_user(user).filter(|access| access.request.why != WHY).collect();
         if let Some(access) = of_probes.iter().find(|access| self.is_in_force(access)) {
             return Some(self.act(access, WorkflowAction::Revoke, user));
         }
@@ -373,7 +377,7 @@ impl Fixture<'_> {
         }
         let mut open = control.proposals.values().rev().filter(|one| one.author == user && one.is_open(*now_ms));
         let proposal = open.nth(PROPOSALS_KEPT)?.id;
-        let command = |draft| ControlCommand::Decide { proposal, by: user, is_approved: false, draft };
+        let command = |draft| ControlCommand::DecideProposal { proposal, actor: user, is_approved: false, draft };
         Some(self.mend(Action::ProposalRefuse, format!("proposals/{proposal}"), command))
     }
 }

@@ -12,7 +12,7 @@ use api::types::Requester;
 use api::{ApiResult, Problem, Router};
 use identity::Action;
 use machine::control::register::PROBE_TENANT;
-use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use std::collections::BTreeSet;
@@ -110,7 +110,7 @@ impl Prober {
 }
 
 /// Returns the reason and the remedy, if a region that serves cannot run probes because it lacks their tenant.
-pub(crate) fn unprobed(control: &Control) -> Option<String> {
+pub(crate) fn unprobed(control: &ControlState) -> Option<String> {
     let tenant = control.tenants.get(&control.probe_tenant?)?;
     let topology = &control.topology;
     let serving = || topology.cluster.regions.iter().filter(|region| topology.is_serving(region.id));

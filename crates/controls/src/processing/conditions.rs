@@ -3,8 +3,8 @@
 use crate::condition::{Condition, Facts, Finding, Test};
 use crate::types::CheckState;
 use identity::{Account, Role};
-use machine::control::Control;
-use machine::control::transfer::{Recipient, SECURITY_EVENTS, has_adequacy_decision};
+use machine::control::ControlState;
+use machine::control::transfer::{RegisteredRecipient, SECURITY_EVENTS, has_adequacy_decision};
 use model::duration::DAY_MS;
 use model::register::{EntryContent, RegisterEntry, kind, safeguard};
 use model::{Tenant, TenantId};
@@ -81,13 +81,14 @@ pub(crate) const ALL: &[Condition] = &[
         holds: "Each recipient outside the EEA has an adequacy decision, or clauses or rules with an assessment.",
         next: "Set `transfer_tool`, `assessment` and `assessment_sha256` with `holdfast registers put recipient`.",
         test: Test::TenantAndPlatform(|facts, tenant| {
-            let is_assessed = |one: Recipient<'_>| {
+            let is_assessed = |one: RegisteredRecipient<'_>| {
                 !one.is_in_eea()
                     && (one.entry.field("transfer_tool") != "adequacy"
                         || !has_adequacy_decision(one.entry.field("country")))
             };
-            let paper =
-                |one: Recipient<'_>| check_document(one, is_assessed(one).then_some(one.entry), "assessment_sha256");
+            let paper = |one: RegisteredRecipient<'_>| {
+                check_document(one, is_assessed(one).then_some(one.entry), "assessment_sha256")
+            };
             documented(facts, tenant, |one| one.check_safeguard().and(one.check_adequacy()), paper)
         }),
     },
@@ -96,7 +97,9 @@ pub(crate) const ALL: &[Condition] = &[
         holds: "Each recipient has a valid NDA that covers all categories for which it is registered.",
         next: "Register or renew the NDA with its `sha256`, and name it in the recipient's `nda`.",
         test: Test::TenantAndPlatform(|facts, tenant| {
-            let check = |one: Recipient<'_>| one.check_nda(&Vec::from_iter(one.entry.list("categories")), facts.now_ms);
+            let check = |one: RegisteredRecipient<'_>| {
+                one.check_nda(&Vec::from_iter(one.entry.list("categories")), facts.now_ms)
+            };
             documented(facts, tenant, check, |one| {
                 check_document(one, one.register.get("nda", one.entry.field("nda")).map(|nda| &**nda), "sha256")
             })
@@ -197,7 +200,7 @@ fn agreed_backups(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 
 /// In the third release, categories stayed with the table's name in a swap, so a renamed field fell back to that of
 /// `*`.
-fn swapped_categories(control: &Control, tenant: &Tenant) -> Finding {
+fn swapped_categories(control: &ControlState, tenant: &Tenant) -> Finding {
     let mut swapped = tenant.tables.iter().filter(|table| control.former_names.contains_key(&(tenant.id, table.id)));
     let stale = swapped.find_map(|table| {
         let entry = control.register(tenant.id).get(kind::CATEGORIES, &table.name).filter(|entry| entry.is_open())?;
@@ -216,7 +219,7 @@ fn switch(facts: &Facts<'_>, name: &str) -> Finding {
 }
 
 /// Checks the open recipients of a tenant's register, and those of the platform that its agreement names.
-fn each(facts: &Facts<'_>, tenant: &Tenant, check: impl Fn(Recipient<'_>) -> Result<(), String>) -> Finding {
+fn each(facts: &Facts<'_>, tenant: &Tenant, check: impl Fn(RegisteredRecipient<'_>) -> Result<(), String>) -> Finding {
     let control = facts.control;
     let own = control.register(tenant.id).open_entries(kind::RECIPIENT).map(|entry| entry.content.id.as_str());
     let agreed = control.agreement(tenant.id).into_iter().flat_map(|agreement| agreement.list("recipients"));
@@ -240,8 +243,8 @@ fn each(facts: &Facts<'_>, tenant: &Tenant, check: impl Fn(Recipient<'_>) -> Res
 fn documented(
     facts: &Facts<'_>,
     tenant: &Tenant,
-    check: impl Fn(Recipient<'_>) -> Result<(), String>,
-    has_document: impl Fn(Recipient<'_>) -> Result<(), String>,
+    check: impl Fn(RegisteredRecipient<'_>) -> Result<(), String>,
+    has_document: impl Fn(RegisteredRecipient<'_>) -> Result<(), String>,
 ) -> Finding {
     let found = each(facts, tenant, check);
     let papers = each(facts, tenant, has_document);
@@ -253,7 +256,11 @@ fn documented(
 }
 
 /// Checks that the entry which must name a document of a recipient, if any, has its hash in a field.
-fn check_document(recipient: Recipient<'_>, paper: Option<&RegisterEntry>, field: &str) -> Result<(), String> {
+fn check_document(
+    recipient: RegisteredRecipient<'_>,
+    paper: Option<&RegisterEntry>,
+    field: &str,
+) -> Result<(), String> {
     match paper.filter(|paper| paper.field(field).is_empty()).map(|paper| &paper.content) {
         Some(EntryContent { kind, id, .. }) => Err(format!(
             "a paper of the recipient '{}' has no hash: set `{field}` of the {kind} {id}",
@@ -294,7 +301,7 @@ mod tests {
             let pan = Field { id: FieldId::new(1), name: "pan".into(), kind: FieldKind::Text, merge: MergeRule::Lww };
             let calls = Table { id: TableId::new(2), name: "calls".into(), fields: vec![pan], version: 2 };
             let id = TenantId::new(1);
-            let mut control = Control::default();
+            let mut control = ControlState::default();
             let mut register = Register::default();
             let fields = [(classified.to_owned(), "payment".to_owned())].into();
             let content =

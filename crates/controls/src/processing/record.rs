@@ -6,7 +6,7 @@ use super::deliveries::{date, days};
 use crate::periods::Period;
 use crate::types::{ProcessingActivity, ProcessingRecord, TenantProcessing};
 use api::ApiResult;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::inventory::Place;
 use model::register::RegisterEntry;
 use model::{Table, Tenant, TenantId, duration};
@@ -28,7 +28,7 @@ struct Observed {
 
 /// Builds one tenant's activities, and compares them with its agreement as it is now.
 struct Instructions<'a> {
-    control: &'a Control,
+    control: &'a ControlState,
     tenant: &'a Tenant,
     agreement: Option<&'a RegisterEntry>,
     now_ms: u64,
@@ -122,7 +122,7 @@ impl Instructions<'_> {
             observed.days = observed.days.with(days);
         }
         let activity = |((table, purpose, is_write), observed): ((String, String, bool), Observed)| {
-            let differences = match self.control.instructed(self.tenant.id, &purpose, self.now_ms) {
+            let differences = match self.control.instructed_categories(self.tenant.id, &purpose, self.now_ms) {
                 Err(_) if purpose.is_empty() && self.agreement.is_some() => vec![NO_PURPOSE.to_owned()],
                 Err(reason) => vec![reason],
                 Ok(allowed) => {

@@ -2,13 +2,13 @@
 //! ledger.
 
 use api::ApiResult;
-use machine::command::{Command, Select};
-use machine::control::Control;
-use machine::control::destroy::Discarded;
+use machine::command::{Command, RecordSelection};
+use machine::control::ControlState;
+use machine::control::destroy::DiscardedData;
 use machine::control::platform::{DELIVERIES, PROCESSING};
 use machine::control::transfer::SECURITY_EVENTS;
 use machine::draft::AuditDraft;
-use machine::retention::forget::{Expired, PurgeCommand};
+use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use model::duration::DAY_MS;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TableId, TenantId};
@@ -53,7 +53,7 @@ async fn round(node: &Node, swept_day: &mut Option<u64>) -> ApiResult<()> {
 
 /// Lists the types of the sinks, or says that the recipient of one may get no events. Tenants read observations, so
 /// it leaves out the names, which may be those of other tenants.
-fn of_sinks(control: &Control, sinks: &[SinkSummary], now_ms: u64) -> Result<String, String> {
+fn of_sinks(control: &ControlState, sinks: &[SinkSummary], now_ms: u64) -> Result<String, String> {
     let may_get = |id: &str| control.check_transfer(TenantId::PLATFORM, id, &[SECURITY_EVENTS], now_ms).is_ok();
     let kinds: Vec<&str> = sinks.iter().map(|sink| sink.kind).collect();
     match sinks.iter().find(|sink| !sink.recipient.as_deref().is_some_and(may_get)) {
@@ -69,7 +69,8 @@ fn of_sinks(control: &Control, sinks: &[SinkSummary], now_ms: u64) -> Result<Str
 async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
     let mut after = None;
     loop {
-        let select = Select::Range { from: String::new(), to: None, after, limit: TRANSACTION_OPERATIONS_MAX as u32 };
+        let select =
+            RecordSelection::Range { from: String::new(), to: None, after, limit: TRANSACTION_OPERATIONS_MAX as u32 };
         let page = node.platform_records(table, &select)?;
         let due = |now_ms: u64| {
             let control = node.control();
@@ -82,7 +83,7 @@ async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
         {
             expire(node, table, due(now_ms), now_ms).await?;
         }
-        after = page.more;
+        after = page.next_cursor;
         if after.is_none() {
             return Ok(());
         }
@@ -90,10 +91,11 @@ async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
     }
 }
 
-fn is_due(control: &Control, key: &str, changed: Hlc, now_ms: u64) -> bool {
+fn is_due(control: &ControlState, key: &str, changed: Hlc, now_ms: u64) -> bool {
     let Some(tenant) = key.split('/').next().and_then(|id| id.parse().ok()).map(TenantId::new) else { return false };
     let kept_ms = if control.probe_tenant == Some(tenant) { PROBES_KEPT_MS } else { KEPT_MS };
-    let is_over = changed.wall_ms().saturating_add(kept_ms) < now_ms || control.is_destroyed(Discarded::Tenant(tenant));
+    let is_over =
+        changed.wall_ms().saturating_add(kept_ms) < now_ms || control.is_destroyed(DiscardedData::Tenant(tenant));
     is_over && !control.retention.holds.contains_key(&tenant)
 }
 
@@ -102,6 +104,6 @@ async fn expire(node: &Node, table: TableId, keys: Vec<String>, now_ms: u64) -> 
     let resource = Some(format!("platform/{}", table.get()));
     let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordExpire) };
     let before = Hlc::new(now_ms, 0);
-    let expired = Expired { tenant: TenantId::PLATFORM, table, schema_version: 1, keys, before, draft };
+    let expired = ExpiredRecords { tenant: TenantId::PLATFORM, table, schema_version: 1, keys, before, draft };
     node.propose(node.home_id(), &Command::Purge(PurgeCommand::Expire(expired))).await.map(drop).map_err(failed)
 }

@@ -171,7 +171,7 @@ pub(super) fn fold(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use machine::control::duty::DEVICE_TOPICS;
+    use machine::control::obligations::DEVICE_TOPICS;
     use model::register::kind;
 
     #[test]

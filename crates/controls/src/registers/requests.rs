@@ -14,8 +14,8 @@ use api::headers::ConditionalHeaders;
 use api::problem::{Problem, Violation};
 use api::types::{PageBounds, Requester};
 use identity::Action;
-use machine::control::Control;
-use machine::control::tag::Tagged;
+use machine::control::ControlState;
+use machine::control::etag::TaggedObject;
 use model::TenantId;
 use model::register::{EntryKey, RegisterChange, RegisterEntry};
 use std::collections::BTreeMap;
@@ -98,7 +98,8 @@ impl Registers {
     ) -> ApiResult<RegisterEntryView> {
         self.permit_writing(who, kind).await?;
         let tenant = who.session.tenant();
-        let expected = self.node.expect_tag(conditions, Tagged::Entry(tenant, (kind.name.clone(), id.into()))).await?;
+        let expected =
+            self.node.expect_tag(conditions, TaggedObject::Entry(tenant, (kind.name.clone(), id.into()))).await?;
         let control = self.node.control();
         let content = content::entry(&self.context(&control, who, tenant), kind, id, input).map_err(invalid)?;
         let change = RegisterChange::Put(content);
@@ -174,7 +175,7 @@ impl Registers {
         Ok(counts)
     }
 
-    fn context<'a>(&self, control: &'a Control, who: &'a Requester, tenant: TenantId) -> Context<'a> {
+    fn context<'a>(&self, control: &'a ControlState, who: &'a Requester, tenant: TenantId) -> Context<'a> {
         let author = who.session.account().login.as_str();
         let now_ms = self.node.world.clock.wall_ms();
         Context { control, tenant, author, now_ms, order: None }

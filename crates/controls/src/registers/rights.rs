@@ -133,7 +133,7 @@ impl Registers {
         let is_own = |entry: &&Arc<RegisterEntry>| entry.is_open() && entry.field("user") == account.login.as_str();
         let Some(entry) = control.register(account.tenant).get(&kind.name, id).filter(is_own) else { return Ok(()) };
         let mut topics = kind.topics.iter().filter(|one| topic.is_none_or(|topic| topic == one.name));
-        if topics.any(|topic| open_fault(entry, &topic.name).is_some()) && control.controls_changes(account.tenant) {
+        if topics.any(|topic| open_fault(entry, &topic.name).is_some()) && control.has_change_control(account.tenant) {
             return Err(self
                 .refuse(who, kind, "nobody clears a finding about their own device: ask another administrator")
                 .await);

@@ -4,7 +4,7 @@ use super::dates;
 use super::kinds::{ENQUIRY, Kind, VULNERABILITY};
 use super::values::{Context, quoted, wrong};
 use api::problem::Violation;
-use machine::control::retention::agreed_period;
+use machine::control::retention::parse_agreed_period;
 use machine::control::transfer::is_in_eea;
 use model::TenantId;
 use model::duration::DAY_MS;
@@ -29,7 +29,7 @@ pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut EntryContent) -> Resu
         },
         kind::BUDGET
             if ctx.account(&content.id).is_none()
-                && !ctx.control.access.concept(ctx.tenant).groups.contains_key(&content.id) =>
+                && !ctx.control.access.policy(ctx.tenant).groups.contains_key(&content.id) =>
         {
             Err(wrong("id", format!("{} is neither a group nor a login of the tenant", quoted(&content.id))))
         }
@@ -64,8 +64,9 @@ fn past(ctx: &Context<'_>, content: &EntryContent, name: &str) -> Result<Option<
 
 fn agreement(ctx: &Context<'_>, content: &mut EntryContent) -> Result<(), Violation> {
     past(ctx, content, "signed")?;
-    let is_words = |name: &&str| !field(content, name).is_empty() && agreed_period(field(content, name)).is_none();
-    if ctx.control.binds(ctx.tenant, safeguard::RETENTION)
+    let is_words =
+        |name: &&str| !field(content, name).is_empty() && parse_agreed_period(field(content, name)).is_none();
+    if ctx.control.is_bound_by_safeguard(ctx.tenant, safeguard::RETENTION)
         && let Some(name) = ["retention", "event_retention"].into_iter().find(is_words)
     {
         return Err(wrong(name, "data is deleted after this period: write it in days, such as 365d"));

@@ -5,7 +5,7 @@ use super::kinds::{Field, Form, fold};
 use crate::types::DateOrder;
 use api::problem::Violation;
 use identity::Account;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::TenantId;
 use model::register::RegisterEntry;
 
@@ -15,7 +15,7 @@ const QUOTED_CHARACTERS_MAX: usize = 70;
 
 /// The state against which input is checked.
 pub struct Context<'a> {
-    pub control: &'a Control,
+    pub control: &'a ControlState,
     pub tenant: TenantId,
     /// The login of the account that writes.
     pub author: &'a str,
@@ -87,7 +87,8 @@ pub fn normal(ctx: &Context<'_>, field: &Field, text: &str) -> Result<String, St
 
 /// Normalises a value as far as a client can, which does not know the cluster's names.
 pub fn spelled(field: &Field, text: &str) -> String {
-    let ctx = Context { control: &Control::default(), tenant: TenantId::PLATFORM, author: "", now_ms: 0, order: None };
+    let ctx =
+        Context { control: &ControlState::default(), tenant: TenantId::PLATFORM, author: "", now_ms: 0, order: None };
     let names = || Vec::from_iter(text.split(',').map(str::trim)).join(", ");
     normal(&ctx, field, text).unwrap_or_else(|_| if field.is_list { names() } else { text.to_owned() })
 }
@@ -140,7 +141,7 @@ fn typed(ctx: &Context<'_>, form: Form, text: &str) -> Result<String, String> {
         }
         Form::Person => checked(ctx.person(&lower).is_some(), &lower, "the login of a person of the tenant"),
         Form::Group => {
-            let is_group = ctx.control.access.concept(ctx.tenant).groups.contains_key(text);
+            let is_group = ctx.control.access.policy(ctx.tenant).groups.contains_key(text);
             checked(is_group, text, "a group of the access policy")
         }
         Form::Region => checked(ctx.is_region(&lower), &lower, "a region of the cluster"),

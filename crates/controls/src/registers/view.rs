@@ -3,7 +3,7 @@
 use super::due;
 use super::kinds::{Expiry, Field, Kind};
 use crate::types::{RegisterEntryView, RegisterEvidenceView, RegisterFieldView, RegisterKindView};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::register::{Evidence, RegisterEntry};
 use model::{TenantId, UserId};
 use replica::platform::word;
@@ -40,7 +40,7 @@ pub fn kind(kind: &Kind) -> RegisterKindView {
 }
 
 pub fn entry(
-    control: &Control,
+    control: &ControlState,
     (tenant, kind, entry): (TenantId, &Kind, &RegisterEntry),
     depth: Depth,
     now_ms: u64,

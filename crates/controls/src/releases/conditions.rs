@@ -39,9 +39,9 @@ fn signers(facts: &Facts<'_>) -> Finding {
     else {
         return Finding::failed("the safeguard `releases` is off, so nodes start any program");
     };
-    let policy = facts.control.access.concept(TenantId::PLATFORM);
+    let policy = facts.control.access.policy(TenantId::PLATFORM);
     let Some(group) = policy.groups.get(name) else { return Finding::failed("the group of signers does not exist") };
-    match facts.control.members(TenantId::PLATFORM, name, facts.now_ms).len() {
+    match facts.control.group_members(TenantId::PLATFORM, name, facts.now_ms).len() {
         _ if group.purposes.is_empty() => Finding::failed(ANY_PURPOSE),
         _ if !policy.required_attestations.contains("identity") => Finding::failed(NO_IDENTITY),
         0 => Finding::missing(NO_SIGNER),

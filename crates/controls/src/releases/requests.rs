@@ -10,7 +10,7 @@ use api::problem::Problem;
 use api::types::Requester;
 use identity::Action;
 use keyring::mac::sha256;
-use machine::control::{Control, ControlCommand};
+use machine::control::{ControlCommand, ControlState};
 use model::cluster::Environment;
 use model::register::{EntryContent, RegisterChange, RegisterEntry, kind};
 use model::{TenantId, UserId};
@@ -136,7 +136,7 @@ fn content(release: NewRelease, owner: &str) -> ApiResult<EntryContent> {
 }
 
 /// Describes the entries that block the sign-off of releases; `None` if there are none.
-fn obstacle(control: &Control, now_ms: u64) -> Option<String> {
+fn obstacle(control: &ControlState, now_ms: u64) -> Option<String> {
     let register = control.register(TenantId::PLATFORM);
     let errors = register.open_entries("known-error").filter(|error| error.field("blocks") == "yes");
     let errors = errors.map(|one| format!("the known error {} blocks it ({})", one.content.id, one.content.owner));
@@ -146,7 +146,7 @@ fn obstacle(control: &Control, now_ms: u64) -> Option<String> {
     (!all.is_empty()).then(|| all.join(", and "))
 }
 
-fn view(control: &Control, release: &RegisterEntry, now_ms: u64) -> ReleaseView {
+fn view(control: &ControlState, release: &RegisterEntry, now_ms: u64) -> ReleaseView {
     let login = |id: Option<UserId>| id.and_then(|id| control.users.get(&id)).map(|account| account.login.to_string());
     let sample = release.content.is_sample.then_some("SAMPLE: the reports are made up");
     ReleaseView {

@@ -5,7 +5,7 @@ use super::reviews::{self, MissedReview};
 use crate::status::Assessor;
 use crate::types::{Assessment, MeasureGap};
 use api::ApiResult;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::register::{RegisterEntry, kind};
 use model::{Tenant, TenantId};
 use replica::Node;
@@ -121,7 +121,7 @@ impl Dossier {
 }
 
 /// Returns whether an open entry of a sample company is in the registers of the platform, and of a tenant or of all.
-pub(super) fn has_samples(control: &Control, tenant: Option<&Tenant>) -> bool {
+pub(super) fn has_samples(control: &ControlState, tenant: Option<&Tenant>) -> bool {
     let counts = |owner: TenantId| match tenant {
         Some(tenant) => owner == tenant.id || owner == TenantId::PLATFORM,
         None => Some(owner) != control.probe_tenant,

@@ -10,7 +10,7 @@ use api::types::Requester;
 use audit::AuditEvent;
 use audit::evidence::{BUNDLE_FORMAT, EvidenceBundle, EvidenceScope, InclusionProof, commitment};
 use iam::audit::reader::LogReader;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::draft::AuditDraft;
 use model::register::RegisterEntry;
 use model::{GroupId, Tenant, TenantId, UserId};
@@ -55,7 +55,7 @@ pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, do
     Ok(format!("{content:#}"))
 }
 
-fn entry(control: &Control, entry: &RegisterEntry) -> Value {
+fn entry(control: &ControlState, entry: &RegisterEntry) -> Value {
     let login = |user: Option<UserId>| control.users.get(&user?).map(|account| account.login.as_str().to_owned());
     let acknowledged: Value =
         entry.acknowledged.iter().filter_map(|(user, at_ms)| Some((login(Some(*user))?, *at_ms))).collect();

@@ -7,7 +7,7 @@ use super::words::span;
 use crate::periods::Period;
 use identity::Role;
 use identity::strict::DelegationScope;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::control::transfer::is_in_eea;
 use machine::inventory::Place;
 use model::register::{RegisterEntry, kind};
@@ -45,7 +45,7 @@ pub(super) struct Location {
 }
 
 impl Overview {
-    pub(super) fn gather(node: &Node, control: &Control, tenant: Option<&Tenant>) -> Self {
+    pub(super) fn gather(node: &Node, control: &ControlState, tenant: Option<&Tenant>) -> Self {
         let cluster = node.cluster();
         let regions =
             cluster.regions.iter().filter(|region| tenant.is_none_or(|tenant| tenant.allows_region(region.id)));
@@ -96,7 +96,7 @@ impl Location {
     }
 }
 
-fn readers(control: &Control, tenant: &Tenant, now_ms: u64) -> Vec<[String; 2]> {
+fn readers(control: &ControlState, tenant: &Tenant, now_ms: u64) -> Vec<[String; 2]> {
     let mut people = 0;
     let mut services = 0;
     let mut auditors = 0;
@@ -106,7 +106,7 @@ fn readers(control: &Control, tenant: &Tenant, now_ms: u64) -> Vec<[String; 2]> 
         let has = |role| usize::from(roles.iter().any(|one| one.withheld.is_none() && one.grant.role.includes(role)));
         auditors += has(Role::Auditor);
         match control.profile(account.id).service_account {
-            _ if control.recipient_of(account).is_some() => recipients += has(Role::Reader),
+            _ if control.account_recipient(account).is_some() => recipients += has(Role::Reader),
             Some(_) => services += has(Role::Reader),
             None => people += has(Role::Reader),
         }
@@ -135,7 +135,7 @@ fn readers(control: &Control, tenant: &Tenant, now_ms: u64) -> Vec<[String; 2]> 
     rows.map(|(reader, access)| [reader.to_owned(), access]).to_vec()
 }
 
-fn periods(node: &Node, control: &Control, tenant: &Tenant) -> Vec<[String; 3]> {
+fn periods(node: &Node, control: &ControlState, tenant: &Tenant) -> Vec<[String; 3]> {
     let agreed = control.agreement(tenant.id).map(|one| one.field("retention")).filter(|text| !text.is_empty());
     let kept = tenant.tables.iter().map(|table| control.retention_ms(tenant.id, table.id).unwrap_or(u64::MAX));
     let longest = match kept.max() {

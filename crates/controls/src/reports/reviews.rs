@@ -8,7 +8,7 @@ use api::ApiResult;
 use audit::AuditEvent;
 use iam::audit::reader::{LogReader, at_once};
 use identity::access::REVIEW_INTERVAL_MS;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::duration::{DAY_MS, MINUTE_MS};
 use model::register::{EVIDENCE_PER_TOPIC_MAX, RegisterEntry};
 use model::{Tenant, TenantId};
@@ -90,7 +90,7 @@ impl Reminders {
 }
 
 /// Puts the resource of a reminder into words. Returns `None` if the document must not show it.
-fn subject(node: &Node, control: &Control, reader: Option<&Tenant>, review: &MissedReview) -> Option<String> {
+fn subject(node: &Node, control: &ControlState, reader: Option<&Tenant>, review: &MissedReview) -> Option<String> {
     let owner = control.tenant(&review.tenant).map(|tenant| tenant.id);
     let is_foreign = reader.is_some_and(|reader| owner != Some(reader.id));
     if is_foreign && owner != Some(TenantId::PLATFORM) || owner.is_some() && owner == control.probe_tenant {

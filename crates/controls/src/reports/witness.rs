@@ -8,7 +8,7 @@ use audit::checkpoint::{CosignerKey, Note, cosign};
 use audit::proof::verify_consistency;
 use audit::{Checkpoint, Hash};
 use iam::audit::reader::origin;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform::COUNTERSIGNATURES;
 use machine::draft::AuditDraft;
 use model::cluster::Region;
@@ -106,7 +106,7 @@ async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Ch
     let key = row(&region.name, request.group, &node.region.name);
     let (version, last) = node.json_record::<Countersigned>(COUNTERSIGNATURES, &key)?.unzip();
     // With this precondition, two nodes of the region cannot sign two continuations of one checkpoint.
-    let unchanged = version.map_or(Condition::BeAbsent, |version| Condition::BeAt(vec![version]));
+    let unchanged = version.map_or(WriteCondition::Absent, |version| WriteCondition::AtVersion(vec![version]));
     let resource = format!("audit/{}-{}", region.name, request.group.get());
     let entry = |action| AuditDraft { user: None, ..draft(node, action, resource.clone()) };
     let last = last.filter(|last| last.history == request.history);

@@ -3,8 +3,8 @@
 //! An account says only whether it is disabled now. Late events need the times, from the control plane's audit log.
 
 use identity::Account;
-use machine::command::Row;
-use machine::control::Control;
+use machine::command::RowUpdate;
+use machine::control::ControlState;
 use model::TenantId;
 use model::codec::{decode, encode};
 use replica::Node;
@@ -35,7 +35,7 @@ struct Leaf {
 
 impl Absences {
     /// Reads the stored periods, and adds those of newer entries. Also returns the row to store, if there were any.
-    pub fn read(node: &Node, control: &Control) -> io::Result<(Self, Option<Row>)> {
+    pub fn read(node: &Node, control: &ControlState) -> io::Result<(Self, Option<RowUpdate>)> {
         let stored = node.home().machine.task_rows(SITES_TASK, ROW)?;
         let mut absences: Self = stored.first().and_then(|(_, row)| decode(row).ok()).unwrap_or_default();
         let first = absences.next;
@@ -53,7 +53,7 @@ impl Absences {
         Ok((absences, row))
     }
 
-    fn note(&mut self, control: &Control, leaf: &Leaf) {
+    fn note(&mut self, control: &ControlState, leaf: &Leaf) {
         let login = leaf.resource.as_deref().and_then(|resource| resource.rsplit('/').next()).unwrap_or_default();
         if leaf.outcome == "success" && control.user(login).is_some_and(|account| account.tenant == TenantId::PLATFORM)
         {

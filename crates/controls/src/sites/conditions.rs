@@ -173,7 +173,7 @@ fn transfer(site: &RegisterEntry) -> Option<Finding> {
 }
 
 fn group(facts: &Facts<'_>, site: &RegisterEntry) -> Option<Finding> {
-    let policy = facts.control.access.concept(TenantId::PLATFORM);
+    let policy = facts.control.access.policy(TenantId::PLATFORM);
     let Some(group) = policy.groups.get(site.field("group")) else {
         return Some(Finding::missing("it names no group of the platform's access policy"));
     };
@@ -183,7 +183,7 @@ fn group(facts: &Facts<'_>, site: &RegisterEntry) -> Option<Finding> {
 }
 
 fn purposes(facts: &Facts<'_>, site: &RegisterEntry) -> Option<Finding> {
-    let policy = facts.control.access.concept(TenantId::PLATFORM);
+    let policy = facts.control.access.policy(TenantId::PLATFORM);
     let Some(known) = policy.groups.get(site.field("group")) else { return group(facts, site) };
     if known.purposes.is_empty() || known.purposes.iter().any(|one| !SERVER_PURPOSES.contains(&one.as_str())) {
         return Some(Finding::failed("its group can be requested for other purposes"));

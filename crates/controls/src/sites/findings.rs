@@ -6,7 +6,7 @@ use super::signal::{Signal, Swipe};
 use super::watch::{self, ANY_DOOR};
 use crate::types::{SiteDeviceState, SiteVisit, VisitVerdict};
 use api::ApiResult;
-use machine::control::retention::Kept;
+use machine::control::retention::RetentionKind;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::{self, DAY_MS, HOUR_MS, MINUTE_MS};
@@ -113,7 +113,7 @@ impl<'a> Findings<'a> {
     }
 
     fn kept_from_ms(&self) -> u64 {
-        self.now_ms.saturating_sub(self.roster.control.retention.time_ms(Kept::AuditLog).max(KEPT_MS_MIN))
+        self.now_ms.saturating_sub(self.roster.control.retention.period_ms(RetentionKind::AuditLog).max(KEPT_MS_MIN))
     }
 
     /// Reports the deadlines that have passed, and deletes old records. All events up to now must be stored.

@@ -7,7 +7,7 @@
 //! | `reader/SITE/DOOR`, `sensor/ID`, `mismatch/SITE` | the latest event of its kind |
 
 use api::ApiResult;
-use machine::command::{Condition, OperationChange, RecordOperation, Select, Transact};
+use machine::command::{OperationChange, RecordOperation, RecordSelection, RecordTransaction, WriteCondition};
 use machine::control::platform::VISITS;
 use machine::draft::AuditDraft;
 use model::RegionId;
@@ -37,7 +37,7 @@ pub(super) struct Latest {
 /// The writes of one checkpoint of the lease.
 pub(super) struct Batch<'a> {
     pub node: &'a Node,
-    writes: BTreeMap<String, Transact>,
+    writes: BTreeMap<String, RecordTransaction>,
     latest: BTreeMap<String, Latest>,
 }
 
@@ -68,7 +68,7 @@ pub(super) fn alarm(at_ms: u64, action: &audit::Action, resource: Option<&str>) 
 }
 
 pub(super) fn has(node: &Node, key: &str) -> ApiResult<bool> {
-    Ok(!node.platform_records(VISITS, &Select::Key(key.to_owned()))?.records.is_empty())
+    Ok(!node.platform_records(VISITS, &RecordSelection::Key(key.to_owned()))?.records.is_empty())
 }
 
 pub(super) fn latest(node: &Node, key: &str) -> ApiResult<Option<Latest>> {
@@ -95,7 +95,7 @@ impl<'a> Batch<'a> {
             return Ok(false);
         }
         let resource = draft.resource.clone().unwrap_or_default();
-        let operation = put(VISITS, key.clone(), Condition::BeAbsent, value, resource)?;
+        let operation = put(VISITS, key.clone(), WriteCondition::Absent, value, resource)?;
         self.writes.insert(key, transact(vec![operation], draft));
         Ok(true)
     }
@@ -116,26 +116,33 @@ impl<'a> Batch<'a> {
     /// Deletes the oldest records with a prefix, if they are from before a time.
     pub fn expire(&mut self, prefix: &str, before_ms: u64) -> ApiResult<()> {
         let to = Some(format!("{prefix}{before_ms:020}"));
-        let select = Select::Range { from: prefix.to_owned(), to, after: None, limit: EXPIRED_MAX };
+        let select = RecordSelection::Range { from: prefix.to_owned(), to, after: None, limit: EXPIRED_MAX };
         for (key, _) in self.node.platform_records(VISITS, &select)?.records {
             let resource = format!("sites/{key}");
             let draft = entry(self.node, audit::Action::SiteExpire, resource.clone(), None);
-            let condition = Condition::Nothing;
+            let condition = WriteCondition::Always;
             let change = OperationChange::Delete;
             let names = BTreeMap::new();
-            let operation =
-                RecordOperation { table: VISITS, key: key.clone(), condition, seen: None, change, resource, names };
+            let operation = RecordOperation {
+                table: VISITS,
+                key: key.clone(),
+                condition,
+                visible_fields: None,
+                change,
+                resource,
+                field_names: names,
+            };
             self.writes.insert(key, transact(vec![operation], draft));
         }
         Ok(())
     }
 
-    pub fn finish(self) -> ApiResult<Vec<Transact>> {
-        let mut writes: Vec<Transact> = self.writes.into_values().collect();
+    pub fn finish(self) -> ApiResult<Vec<RecordTransaction>> {
+        let mut writes: Vec<RecordTransaction> = self.writes.into_values().collect();
         for (key, latest) in self.latest {
             let resource = format!("sites/{key}");
             let draft = entry(self.node, audit::Action::SiteStatus, resource.clone(), None);
-            writes.push(transact(vec![put(VISITS, key, Condition::Nothing, &latest, resource)?], draft));
+            writes.push(transact(vec![put(VISITS, key, WriteCondition::Always, &latest, resource)?], draft));
         }
         Ok(writes)
     }

@@ -97,7 +97,7 @@ impl Sites {
         let seen = self.summarise(&site, from_ms..until_ms).await?;
         let login = who.session.account().login.as_str();
         let is_own = seen.mismatches.iter().any(|visit| visit.person.as_deref() == Some(login));
-        if is_own && !request.objects && node.control().controls_changes(TenantId::PLATFORM) {
+        if is_own && !request.objects && node.control().has_change_control(TenantId::PLATFORM) {
             let why = "one of the mismatches is your own visit: another auditor or administrator signs this review";
             return Err(node.deny(who, resource, why, Problem::forbidden(why)).await);
         }

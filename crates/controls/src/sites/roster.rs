@@ -5,7 +5,7 @@ use super::signal::Swipe;
 use crate::types::{BadgeRevocation, VisitVerdict};
 use identity::Account;
 use identity::access::AccessGrant;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::TenantId;
 use model::duration::HOUR_MS;
 use model::register::{Register, RegisterEntry};
@@ -29,7 +29,7 @@ enum GrantState {
 
 #[derive(Clone, Copy)]
 pub(super) struct Roster<'a> {
-    pub control: &'a Control,
+    pub control: &'a ControlState,
     pub absences: &'a Absences,
 }
 
@@ -46,8 +46,8 @@ pub(super) fn is_for(site: &RegisterEntry, access: &AccessGrant) -> bool {
 }
 
 /// Returns the grants of a site's group that are active now, whatever their purpose.
-pub(super) fn active<'a>(control: &'a Control, site: &RegisterEntry, now_ms: u64) -> Vec<&'a Arc<AccessGrant>> {
-    let own = control.access.accesses.values().filter(|access| access.tenant == TenantId::PLATFORM);
+pub(super) fn active<'a>(control: &'a ControlState, site: &RegisterEntry, now_ms: u64) -> Vec<&'a Arc<AccessGrant>> {
+    let own = control.access.grants.values().filter(|access| access.tenant == TenantId::PLATFORM);
     own.filter(|access| access.request.group == site.field("group") && access.is_active(now_ms)).collect()
 }
 
@@ -126,7 +126,9 @@ impl<'a> Roster<'a> {
             (None, _) => (VisitVerdict::UnknownSite, None),
             (_, None) => (VisitVerdict::UnknownBadge, None),
             _ if swipe.is_refused => (VisitVerdict::Refused, None),
-            (Some(site), _) if badge.into_iter().chain([site]).any(|one| self.control.is_forgotten(one, at_ms)) => {
+            (Some(site), _)
+                if badge.into_iter().chain([site]).any(|one| self.control.is_history_truncated(one, at_ms)) =>
+            {
                 (VisitVerdict::Unknown, None)
             }
             _ if is_closed => (VisitVerdict::ClosedBadge, None),
@@ -137,7 +139,7 @@ impl<'a> Roster<'a> {
     }
 
     fn permission(self, site: &RegisterEntry, person: &Account, at_ms: u64) -> (VisitVerdict, Option<u64>) {
-        let own = self.control.access.of(person.id).filter(|access| access.request.group == site.field("group"));
+        let own = self.control.access.for_user(person.id).filter(|access| access.request.group == site.field("group"));
         let held: Vec<_> = own.filter(|access| self.state(access, at_ms) == GrantState::Held).collect();
         match held.iter().find(|access| is_for(site, access)) {
             Some(access) => (VisitVerdict::Granted, Some(access.id)),
@@ -158,7 +160,7 @@ impl<'a> Roster<'a> {
         let sites: Vec<_> = self.register().entries_of_kind(SITE).filter(|site| Self::opens(badge, site)).collect();
         let mut is_held = false;
         let mut ended_ms = None;
-        for access in self.control.access.of(holder.id) {
+        for access in self.control.access.for_user(holder.id) {
             if sites.iter().any(|site| site.field("group") == access.request.group && is_for(site, access)) {
                 match self.state(access, at_ms) {
                     GrantState::Held => is_held = true,

@@ -9,7 +9,7 @@ use super::roster::{Roster, SITE};
 use super::signal::Signal;
 use api::problem::Problem;
 use async_trait::async_trait;
-use machine::command::Row;
+use machine::command::RowUpdate;
 use model::TenantId;
 use model::codec::encode;
 use replica::Node;
@@ -96,7 +96,7 @@ async fn round(
     let (absences, row) = Absences::read(node, &control)?;
     let roster = Roster { control: &control, absences: &absences };
     let mut rows = Vec::from_iter(row);
-    let position = |next: u64| -> Row { (SITES_POSITION.to_vec(), Some(encode(&next))) };
+    let position = |next: u64| -> RowUpdate { (SITES_POSITION.to_vec(), Some(encode(&next))) };
     let mut next = match sites_position(node)? {
         Some(next) => next,
         None => {
@@ -132,7 +132,7 @@ fn read(node: &Node, stream: &str, (from, head): (u64, u64), findings: &mut Find
     Ok(turn.last.map_or(head, |last| head.min(last + 1)))
 }
 
-async fn report(lease: &mut LeaseHandle, rows: Vec<Row>, findings: Findings<'_>) -> Result<(), Stop> {
+async fn report(lease: &mut LeaseHandle, rows: Vec<RowUpdate>, findings: Findings<'_>) -> Result<(), Stop> {
     let writes = findings.batch.finish().map_err(Stop::Records)?;
     if rows.is_empty() && writes.is_empty() {
         return Ok(());

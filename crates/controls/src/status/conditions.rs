@@ -5,7 +5,7 @@ use super::outcome::day;
 use crate::condition::{Condition, Facts, Finding, Test};
 use crate::periods::Period;
 use identity::access::LogKind;
-use machine::control::retention::{Kept, agreed_period};
+use machine::control::retention::{RetentionKind, parse_agreed_period};
 use machine::inventory::Place;
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
@@ -21,8 +21,8 @@ pub(crate) const ALL: &[Condition] = &[
         name: "audit-retention",
         holds: "Entries of the audit log are kept for a stated period of at least three years.",
         next: "Run `holdfast retention change audit-log=1096d`.",
-        test: Test::Cluster(|facts| match facts.control.retention.is_set(Kept::AuditLog) {
-            true => kept(facts, Kept::AuditLog),
+        test: Test::Cluster(|facts| match facts.control.retention.is_set(RetentionKind::AuditLog) {
+            true => kept(facts, RetentionKind::AuditLog),
             false => Finding::failed("nobody has decided on a period, so entries stay for 100 years"),
         }),
     },
@@ -72,15 +72,15 @@ pub(crate) const ALL: &[Condition] = &[
 ];
 
 /// Compares a retention period with its minimum, which a cluster for development lets people go below.
-fn kept(facts: &Facts<'_>, kind: Kept) -> Finding {
-    let time_ms = facts.control.retention.time_ms(kind);
+fn kept(facts: &Facts<'_>, kind: RetentionKind) -> Finding {
+    let time_ms = facts.control.retention.period_ms(kind);
     let detail = format!("`{}` is kept for {} days", kind.name(), time_ms / DAY_MS);
-    if time_ms >= kind.least_ms() { Finding::passed(detail) } else { Finding::failed(detail) }
+    if time_ms >= kind.min_ms() { Finding::passed(detail) } else { Finding::failed(detail) }
 }
 
 fn undo_periods(facts: &Facts<'_>) -> Finding {
-    let tables = kept(facts, Kept::DroppedTables);
-    let tenants = kept(facts, Kept::DeletedTenants);
+    let tables = kept(facts, RetentionKind::DroppedTables);
+    let tenants = kept(facts, RetentionKind::DeletedTenants);
     Finding { state: tables.state.max(tenants.state), detail: format!("{}, {}", tables.detail, tenants.detail) }
 }
 
@@ -98,7 +98,7 @@ fn retention_periods(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 
 fn agreed_retention(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let text = facts.control.agreement(tenant.id).map_or("", |one| one.field("retention"));
-    if !text.is_empty() && agreed_period(text).is_none() {
+    if !text.is_empty() && parse_agreed_period(text).is_none() {
         return Finding::missing("the agreement does not state its period in days");
     }
     let control = facts.control;
@@ -112,7 +112,7 @@ fn agreed_retention(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     }
     let is_longer = |id| {
         let kept_ms = control.retention_ms(tenant.id, id).unwrap_or(u64::MAX);
-        control.agreed_ms(tenant.id, id).is_some_and(|agreed_ms| kept_ms > agreed_ms)
+        control.agreed_retention_ms(tenant.id, id).is_some_and(|agreed_ms| kept_ms > agreed_ms)
     };
     match tenant.tables.iter().filter(|table| is_longer(table.id)).count() {
         0 => Finding::passed("no table keeps records longer than agreed"),
@@ -124,7 +124,8 @@ fn agreed_retention(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 fn access_log_review(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let mut oldest_ms = facts.now_ms;
     for region in &tenant.allowed_regions {
-        let reviewed = |by: TenantId| facts.control.access.reviewed.get(&(by, LogKind::AccessLog, *region)).copied();
+        let reviewed =
+            |by: TenantId| facts.control.access.reviewed_until_ms.get(&(by, LogKind::AccessLog, *region)).copied();
         let Some(until_ms) = reviewed(tenant.id).max(reviewed(TenantId::PLATFORM)) else {
             return Finding::missing(format!("never reviewed in {}", facts.node.region_name(*region)));
         };

@@ -10,7 +10,7 @@ use crate::probes::unprobed;
 use crate::types::{CheckState, MeasureState};
 use api::ApiResult;
 use identity::Account;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::register::{RegisterEntry, kind};
 use model::{Tenant, TenantId};
 use replica::Node;
@@ -26,7 +26,7 @@ pub(super) struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    pub fn new(node: &'a Node, control: &'a Control) -> ApiResult<Self> {
+    pub fn new(node: &'a Node, control: &'a ControlState) -> ApiResult<Self> {
         let facts = Facts { node, control, now_ms: node.world.clock.wall_ms(), unanalysed: OnceCell::new() };
         Ok(Self { facts, observations: node.observations()?, people: OnceCell::new() })
     }

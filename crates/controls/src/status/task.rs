@@ -9,11 +9,11 @@ use super::{Assessor, heartbeat};
 use crate::types::MeasureState;
 use api::{ApiResult, Problem};
 use async_trait::async_trait;
-use machine::command::{Command, Condition, RecordOperation};
-use machine::control::erasure::Subject;
+use machine::command::{Command, RecordOperation, WriteCondition};
+use machine::control::erasure::ErasureScope;
 use machine::control::platform::ASSESSMENTS;
 use machine::draft::AuditDraft;
-use machine::retention::forget::{Expired, PurgeCommand};
+use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TenantId};
 use replica::Node;
@@ -171,7 +171,7 @@ fn operations(node: &Node, before: &mut Snapshot, snapshot: &Snapshot) -> ApiRes
 }
 
 fn write(key: &str, value: &impl Serialize) -> ApiResult<RecordOperation> {
-    put(ASSESSMENTS, key.to_owned(), Condition::Nothing, value, format!("assessments/{key}"))
+    put(ASSESSMENTS, key.to_owned(), WriteCondition::Always, value, format!("assessments/{key}"))
 }
 
 fn entry(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
@@ -181,7 +181,8 @@ fn entry(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
 fn is_erased(node: &Node, scope: Scope, assessed: &Snapshot) -> bool {
     let Scope::Tenant(tenant) = scope else { return false };
     let control = node.control();
-    let mut of_tenant = control.erasures.values().filter(|one| one.tenant == tenant && one.subject == Subject::Tenant);
+    let mut of_tenant =
+        control.erasures.values().filter(|one| one.tenant == tenant && one.subject == ErasureScope::Tenant);
     !assessed.marks.contains_key(&scope) && of_tenant.any(|erasure| erasure.ended_ms.is_some())
 }
 
@@ -189,7 +190,7 @@ async fn delete(node: &Node, scope: Scope) -> ApiResult<()> {
     let mut keys = Vec::new();
     node.each_record(ASSESSMENTS, &scope.prefix(), |key, _| keys.push(key))?;
     for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
-        let command = Command::Purge(PurgeCommand::Expire(Expired {
+        let command = Command::Purge(PurgeCommand::Expire(ExpiredRecords {
             tenant: TenantId::PLATFORM,
             table: ASSESSMENTS,
             schema_version: 1,

@@ -5,7 +5,7 @@ use jiff::{Span, Timestamp};
 use model::register::RegisterEntry;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) const KIND: &str = machine::control::register::REQUEST;
+pub(super) const KIND: &str = machine::control::register::REQUEST_KIND;
 
 /// The keys of records by the id of their table, which a swap of tables does not change.
 pub(super) type Keys = BTreeMap<u32, BTreeSet<String>>;

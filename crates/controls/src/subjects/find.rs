@@ -12,7 +12,7 @@ use api::extract::check_key;
 use api::problem::Problem;
 use api::types::Requester;
 use identity::Action;
-use machine::control::follow_up::{UNDONE, contains, each};
+use machine::control::follow_up::{UNDONE_TABLE, contains_key, iter_keys};
 use model::register::RegisterEntry;
 use model::{Table, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,7 +76,7 @@ impl Subjects {
         let Some(matches) = self.revise(who, tenant, request, act).await? else { return Ok(None) };
         matches.require_complete()?;
         let seen = Matches::of(request).covered(&self.node.control(), tenant.id);
-        match each(&matches.included()).filter(|(table, key)| !contains(&seen, *table, key)).count() {
+        match iter_keys(&matches.included()).filter(|(table, key)| !contains_key(&seen, *table, key)).count() {
             0 => Ok(Some(matches)),
             count => {
                 Err(Problem::conflict(format!("{count} matches are new: read them with `holdfast subjects find`")))
@@ -101,7 +101,7 @@ impl Subjects {
         let covered = matches.covered(&control, tenant.id);
         for (table, key) in self.named(who, tenant, act).await? {
             if !is_added
-                && !contains(&covered, table, &key)
+                && !contains_key(&covered, table, &key)
                 && matches.found.iter().all(|one| (one.table, &one.key) != (table, &key))
             {
                 return Err(Problem::invalid("records", format!("the request does not have '{key}'")));
@@ -142,7 +142,7 @@ impl Subjects {
             all.found.iter().map(|one| one.table).chain(all.erased.keys().copied()).collect();
         let closed = BTreeSet::from_iter(tables.into_iter().filter(|table| !self.may_read_whole(who, tenant, *table)));
         // Nothing refers to an undone table, and a recording leads only to other recordings.
-        let has_records = closed.iter().any(|table| *table != UNDONE && !control.is_bucket(tenant, *table));
+        let has_records = closed.iter().any(|table| *table != UNDONE_TABLE && !control.is_bucket(tenant, *table));
         let has_recordings = closed.iter().any(|table| control.is_bucket(tenant, *table));
         move |one| {
             let is_followed = !matches!(one.reason, MatchReason::Value | MatchReason::Mention);
@@ -215,11 +215,11 @@ impl Subjects {
         // A deleted record may still have versions and audit values, so its key is not refused.
         let named = act.records.iter().filter_map(|(name, keys)| Some((tenant.table(name)?.id, keys.clone())));
         let named = named.filter(|_| act.step == SubjectStep::Add).collect();
-        let absent = match each(&self.retention.absent(tenant, &named).await).count() {
+        let absent = match iter_keys(&self.retention.absent(tenant, &named).await).count() {
             0 => String::new(),
             count => format!(" (no record has {count} of the added keys: check them)"),
         };
-        format!("{verb} {} records{rest}{absent}", each(&matches.included()).count())
+        format!("{verb} {} records{rest}{absent}", iter_keys(&matches.included()).count())
     }
 
     /// Returns the result of a search, with the keys and names that the session may read.
@@ -232,7 +232,7 @@ impl Subjects {
         let control = self.node.control();
         let mut matches = Vec::new();
         let is_withheld = self.withheld(who, tenant, all);
-        let undone = Table { id: UNDONE, name: "(undone by a restore)".into(), fields: Vec::new(), version: 0 };
+        let undone = Table { id: UNDONE_TABLE, name: "(undone by a restore)".into(), fields: Vec::new(), version: 0 };
         for table in control.all_tables(tenant.id).chain([&undone]) {
             let own: Vec<_> = all.found.iter().filter(|one| one.table == table.id).collect();
             let may_read = self.may_read(who, table.id);
@@ -262,7 +262,7 @@ impl Subjects {
 }
 
 fn within_limit(matches: Matches) -> ApiResult<Matches> {
-    if matches.found.len().max(each(&matches.included()).count()) <= MATCHES_MAX {
+    if matches.found.len().max(iter_keys(&matches.included()).count()) <= MATCHES_MAX {
         return Ok(matches);
     }
     let advice = "leave out a value that others have too, or first erase some with `holdfast erasures create --find`";

@@ -5,8 +5,8 @@
 use crate::types::{MatchState, SubjectAct};
 use api::ApiResult;
 use api::problem::Problem;
-use machine::control::Control;
-use machine::control::follow_up::{Fingerprints, Keys, Remains, contains, each, insert};
+use machine::control::ControlState;
+use machine::control::follow_up::{Fingerprints, KeysByTable, ResidualData, contains_key, insert_key, iter_keys};
 use model::register::{EntryContent, RegisterEntry};
 use model::{TableId, TenantId};
 use parking_lot::Mutex;
@@ -46,12 +46,12 @@ pub(super) struct Matches {
     pub person: Fingerprints,
     pub searched_ms: u64,
     /// The records that people have added and removed. A search changes neither.
-    pub added: Keys,
-    pub removed: Keys,
+    pub added: KeysByTable,
+    pub removed: KeysByTable,
     /// The keys that the request has erased. Other records may still refer to them.
-    pub erased: Keys,
+    pub erased: KeysByTable,
     pub found: Vec<Match>,
-    pub remains: Vec<Remains>,
+    pub remains: Vec<ResidualData>,
     pub unsearched: BTreeSet<String>,
 }
 
@@ -76,27 +76,27 @@ impl Matches {
         format!("{:010x}", terms::name(&self.person, one.table, &one.key) >> 88)
     }
 
-    pub fn included(&self) -> Keys {
+    pub fn included(&self) -> KeysByTable {
         let mut all = self.added.clone();
         for one in self.found.iter().filter(|one| one.state == MatchState::Included) {
-            insert(&mut all, one.table, &one.key);
+            insert_key(&mut all, one.table, &one.key);
         }
         all
     }
 
     /// Returns the included keys in all copies and restores of their tables too, dropped or not.
-    pub fn covered(&self, control: &Control, tenant: TenantId) -> Keys {
+    pub fn covered(&self, control: &ControlState, tenant: TenantId) -> KeysByTable {
         let included = self.included();
-        let mut all = Keys::new();
+        let mut all = KeysByTable::new();
         let source =
-            |table: &TableId| control.sources.get(&(tenant, *table)).map(|of| of.table).filter(|of| of < table);
-        for (table, key) in each(&included) {
-            for related in control.relatives(tenant, table) {
+            |table: &TableId| control.table_sources.get(&(tenant, *table)).map(|of| of.table).filter(|of| of < table);
+        for (table, key) in iter_keys(&included) {
+            for related in control.related_tables(tenant, table) {
                 // A copy that was made after the search follows the decision about its source.
                 let mut lineage =
-                    std::iter::successors(Some(related), source).take_while(|of| !contains(&included, *of, key));
-                if !lineage.any(|of| contains(&self.removed, of, key)) {
-                    insert(&mut all, related, key);
+                    std::iter::successors(Some(related), source).take_while(|of| !contains_key(&included, *of, key));
+                if !lineage.any(|of| contains_key(&self.removed, of, key)) {
+                    insert_key(&mut all, related, key);
                 }
             }
         }
@@ -104,10 +104,10 @@ impl Matches {
     }
 
     /// Returns the records from which a search starts.
-    pub fn seeds(&self) -> Keys {
+    pub fn seeds(&self) -> KeysByTable {
         let mut all = self.added.clone();
-        for (table, key) in each(&self.erased).filter(|(table, key)| !contains(&self.removed, *table, key)) {
-            insert(&mut all, table, key);
+        for (table, key) in iter_keys(&self.erased).filter(|(table, key)| !contains_key(&self.removed, *table, key)) {
+            insert_key(&mut all, table, key);
         }
         all
     }
@@ -123,20 +123,20 @@ impl Matches {
     pub fn decide(&mut self, table: TableId, key: &str, is_added: bool) {
         let (to, from) =
             if is_added { (&mut self.added, &mut self.removed) } else { (&mut self.removed, &mut self.added) };
-        insert(to, table, key);
+        insert_key(to, table, key);
         from.entry(table).or_default().remove(key);
         from.retain(|_, keys| !keys.is_empty());
     }
 
     /// Replaces the result. Removed matches stay listed, so that they can be added again.
     pub fn take(&mut self, Found { hits, remains, unsearched, .. }: Found) {
-        self.found.retain(|one| contains(&self.removed, one.table, &one.key));
+        self.found.retain(|one| contains_key(&self.removed, one.table, &one.key));
         self.found.iter_mut().for_each(|one| one.state = MatchState::Removed);
         for ((table, key), hit) in hits {
             let exists = hit.exists;
             let seen = hit.evidence;
             let is_reused = seen.reason == MatchReason::Named && seen.field == "key" && exists;
-            let is_open = (seen.is_doubtful || is_reused) && !contains(&self.added, table, &key);
+            let is_open = (seen.is_doubtful || is_reused) && !contains_key(&self.added, table, &key);
             let state = if is_open { MatchState::Undecided } else { MatchState::Included };
             self.found.push(Match {
                 table,

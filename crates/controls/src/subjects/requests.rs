@@ -15,10 +15,10 @@ use api::problem::Problem;
 use api::relay::TenantLocation;
 use api::types::{Etag, RecordAt, RecordView, Requester};
 use identity::Action;
-use machine::control::destroy::Discarded;
-use machine::control::follow_up::{FollowUp, contains, each};
+use machine::control::destroy::DiscardedData;
+use machine::control::follow_up::{ErasureFollowUp, contains_key, iter_keys};
 use machine::control::register::restriction_id;
-use machine::control::{Control, ControlCommand};
+use machine::control::{ControlCommand, ControlState};
 use model::register::{EntryContent, Evidence, RegisterChange, RegisterEntry, kind};
 use model::{TableId, Tenant};
 use replica::audit_log::record::described;
@@ -243,15 +243,19 @@ impl Subjects {
     /// Starts the erasure of a request's records, and returns the step in words.
     async fn erase(&self, who: &Requester, tenant: &Arc<Tenant>, id: &str, matches: Matches) -> ApiResult<String> {
         let control = self.node.control();
-        let count = each(&matches.included()).count();
+        let count = iter_keys(&matches.included()).count();
         let keys = matches.covered(&control, tenant.id);
-        if let Some((copy, _)) = control.copies(tenant.id).find(|(copy, _)| keys.contains_key(&copy.id)) {
+        if let Some((copy, _)) = control.running_copies(tenant.id).find(|(copy, _)| keys.contains_key(&copy.id)) {
             return Err(Problem::conflict(format!("the copy {} is being made: erase once it is complete", copy.name)));
         }
         let Matches { person, searched_ms, removed: spared, .. } = matches;
         let request = Some(id.to_owned());
-        let order =
-            Order::of(&control, tenant, keys, FollowUp { person, searched_ms, spared, request, ..FollowUp::default() });
+        let order = Order::of(
+            &control,
+            tenant,
+            keys,
+            ErasureFollowUp { person, searched_ms, spared, request, ..ErasureFollowUp::default() },
+        );
         let erasure =
             Box::pin(self.retention.carry_out(tenant, order, self.node.draft(who, audit::Action::RecordErase))).await?;
         // `check_step` lets a step with one of these endings be repeated.
@@ -401,10 +405,11 @@ fn recording_view(Located { id, name, size, created_ms, .. }: Located) -> Record
 }
 
 /// Refuses a restriction that would cover a removed match, as it covers a key in all copies of its table.
-fn refuse_removed(control: &Control, tenant: &Tenant, matches: &Matches) -> ApiResult<()> {
+fn refuse_removed(control: &ControlState, tenant: &Tenant, matches: &Matches) -> ApiResult<()> {
     let included = matches.included();
-    let is_covered = |(table, key)| control.relatives(tenant.id, table).iter().any(|of| contains(&included, *of, key));
-    if each(&matches.removed).any(is_covered) {
+    let is_covered =
+        |(table, key)| control.related_tables(tenant.id, table).iter().any(|of| contains_key(&included, *of, key));
+    if iter_keys(&matches.removed).any(is_covered) {
         return Err(Problem::conflict(
             "a removed match would be restricted through its copy in another table: remove that one too",
         ));
@@ -414,7 +419,7 @@ fn refuse_removed(control: &Control, tenant: &Tenant, matches: &Matches) -> ApiR
 
 /// Returns the keys to export by table, unless one is out of reach or another request restricts it.
 fn exportable(
-    control: &Control,
+    control: &ControlState,
     tenant: &Tenant,
     request: &RegisterEntry,
 ) -> ApiResult<Vec<(String, BTreeSet<String>)>> {
@@ -423,8 +428,8 @@ fn exportable(
     let included = matches.included();
     let mut covered = matches.covered(control, tenant.id);
     let own: BTreeSet<&str> = restricted(control, tenant, id).map(|one| one.content.id.as_str()).collect();
-    if each(&included).any(|(table, key)| {
-        control.restrictions(tenant.id, table).has(key) && !own.contains(&*restriction_id(table, key))
+    if iter_keys(&included).any(|(table, key)| {
+        control.restrictions(tenant.id, table).contains(key) && !own.contains(&*restriction_id(table, key))
     }) {
         return Err(Problem::conflict(format!(
             "another request restricts one of the records: if it is of the same person, an administrator runs `holdfast \
@@ -433,7 +438,7 @@ fn exportable(
     }
     for (table, _) in control
         .dropped_tables(tenant.id)
-        .filter(|(table, _)| !control.is_destroyed(Discarded::Table(tenant.id, table.id)))
+        .filter(|(table, _)| !control.is_destroyed(DiscardedData::Table(tenant.id, table.id)))
     {
         let is_gone =
             |key: &String| matches.found.iter().any(|one| (one.table, &one.key, one.exists) == (table.id, key, false));
@@ -487,7 +492,7 @@ fn is_erased(request: &RegisterEntry) -> bool {
 }
 
 /// Returns the restrictions that a request's records lack. The field `request` lists all requests that hold one.
-fn restrictions(control: &Control, tenant: &Tenant, request: &RegisterEntry) -> Vec<EntryContent> {
+fn restrictions(control: &ControlState, tenant: &Tenant, request: &RegisterEntry) -> Vec<EntryContent> {
     let ids = keys(request)
         .into_iter()
         .flat_map(|(table, keys)| keys.into_iter().map(move |key| restriction_id(TableId::new(table), &key)));
@@ -524,7 +529,7 @@ fn held_by(restriction: &RegisterEntry, requests: &str) -> EntryContent {
 
 /// Returns the restrictions in force that a request has placed.
 fn restricted<'a>(
-    control: &'a Control,
+    control: &'a ControlState,
     tenant: &Tenant,
     id: &'a str,
 ) -> impl Iterator<Item = &'a Arc<RegisterEntry>> + use<'a> {

@@ -57,8 +57,8 @@ impl Workflow {
         let control = self.node.control();
         let log = (who.session.tenant(), kind_of(kind), self.node.region.id);
         let last_ms = control.access.reviewed_until(log.0, log.1, log.2);
-        let has_last = control.access.reviewed.contains_key(&log);
-        let last = has_last.then(|| control.access.marks.get(&log).cloned().unwrap_or_default());
+        let has_last = control.access.reviewed_until_ms.contains_key(&log);
+        let last = has_last.then(|| control.access.review_marks.get(&log).cloned().unwrap_or_default());
         if until_ms.is_some_and(|until_ms| until_ms > settled_ms || until_ms <= last_ms) {
             return Err(Problem::invalid("until_ms", "must be after the last review, and at least two seconds ago"));
         }
@@ -157,7 +157,7 @@ impl Workflow {
         let is_own = review.items.iter().any(|item| item.user.as_deref() == Some(who.session.account().login.as_str()));
         if is_own
             && matches!(kind, KindView::AccessLog)
-            && self.node.control().binds(who.session.tenant(), safeguard::GRANTS)
+            && self.node.control().is_bound_by_safeguard(who.session.tenant(), safeguard::GRANTS)
         {
             let why =
                 "the period has your own accesses: another auditor, of the tenant or the platform, has to sign it";
@@ -179,7 +179,7 @@ impl Workflow {
         let region = self.node.region.id;
         let command = ControlCommand::SignMarkedLog { log: (tenant, kind_of(kind), region), until_ms, marks, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
-            ControlOutcome::Noted => Ok(review),
+            ControlOutcome::Done => Ok(review),
             _ => Err(Problem::conflict("somebody else has reviewed this log in the meantime")),
         }
     }

@@ -8,8 +8,8 @@ use api::ApiResult;
 use detection::Severity;
 use identity::access::{AccessGrant, WorkflowStage};
 use identity::strict::{Proposal, ProposalStage};
-use machine::command::Condition;
-use machine::control::{Control, platform};
+use machine::command::WriteCondition;
+use machine::control::{ControlState, platform};
 use machine::draft::AuditDraft;
 use model::UserId;
 use pipeline::sink::{Notification, Sink, Topic};
@@ -27,7 +27,7 @@ const REGION_DELAY_MS: u64 = 2 * 60 * 1000;
 
 /// Stores notifications for the outbox until the node stops. One node of a region does, if a sink wants them.
 pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     while !sinks.is_empty() {
         if node.home().group.is_leader()
             && let Err(problem) = store(&node, &sinks, waiting(&node.control(), node.now_ms())).await
@@ -39,9 +39,9 @@ pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
     }
 }
 
-fn waiting(control: &Control, now_ms: u64) -> Vec<Notification> {
+fn waiting(control: &ControlState, now_ms: u64) -> Vec<Notification> {
     let of_proposals = control.proposals.values().flat_map(|proposal| to_approve(control, proposal, now_ms));
-    control.access.accesses.values().flat_map(|access| due(control, access, now_ms)).chain(of_proposals).collect()
+    control.access.grants.values().flat_map(|access| due(control, access, now_ms)).chain(of_proposals).collect()
 }
 
 /// Stores those of these notifications that a sink wants and that no region has stored. They name people by login.
@@ -58,7 +58,7 @@ pub async fn store(node: &Node, sinks: &[Arc<dyn Sink>], all: Vec<Notification>)
         }
         // Skip it until it is this region's turn, and once any region has stored it.
         if now_ms < notice.at_ms + region_index * REGION_DELAY_MS
-            || node.json_record::<Notification>(platform::NOTICES, &notice.key)?.is_some()
+            || node.json_record::<Notification>(platform::NOTIFICATIONS, &notice.key)?.is_some()
         {
             continue;
         }
@@ -66,14 +66,14 @@ pub async fn store(node: &Node, sinks: &[Arc<dyn Sink>], all: Vec<Notification>)
         if sinks.iter().any(|sink| sink.accepts(&sent)) {
             let draft = draft(node, audit::Action::AccessNotification, notice.key.clone());
             let draft = AuditDraft { tenant: Some(notice.tenant.clone()), user: None, ..draft };
-            node.keep_json(platform::NOTICES, notice.key.clone(), Condition::BeAbsent, &notice, draft).await?;
+            node.keep_json(platform::NOTIFICATIONS, notice.key.clone(), WriteCondition::Absent, &notice, draft).await?;
         }
     }
     Ok(())
 }
 
 /// Returns a notification for each person who can take the next step: of the request, or else a review that is due.
-fn due(control: &Control, access: &AccessGrant, now_ms: u64) -> Vec<Notification> {
+fn due(control: &ControlState, access: &AccessGrant, now_ms: u64) -> Vec<Notification> {
     let last_ms = access.steps.last().map(|step| step.at_ms);
     let (act, command, since_ms) = match access.stage {
         WorkflowStage::Submitted => ("sign", "approve", last_ms),
@@ -102,7 +102,7 @@ fn due(control: &Control, access: &AccessGrant, now_ms: u64) -> Vec<Notification
 }
 
 /// Returns a notification for each person who can approve a proposal that is waiting.
-fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notification> {
+fn to_approve(control: &ControlState, proposal: &Proposal, now_ms: u64) -> Vec<Notification> {
     let is_waiting = proposal.stage == ProposalStage::Waiting && proposal.is_open(now_ms);
     let Some(author) = control.account(proposal.author).filter(|_| is_waiting) else { return Vec::new() };
     let id = proposal.id;
@@ -125,8 +125,8 @@ fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notifi
 
 /// Returns the people who can take the next step. The candidates are holders of an office (CIO, CTO), deputies, the
 /// superior and the group's owner. Of these, a waiting request needs its next approver, and a grant its reviewer.
-pub fn deciders(control: &Control, access: &AccessGrant, now_ms: u64) -> BTreeSet<UserId> {
-    let policy = control.access.concept(access.tenant);
+pub fn deciders(control: &ControlState, access: &AccessGrant, now_ms: u64) -> BTreeSet<UserId> {
+    let policy = control.access.policy(access.tenant);
     let requester = control.requester(access.user);
     let superior = control.profile(requester).superior;
     let owner = policy.groups.get(&access.request.group).map(|group| group.owner);

@@ -44,7 +44,7 @@ async fn propose_plan(topic: State<Workflow>, who: Requester, _: NoQuery, plan: 
     let tenant =
         node.control().tenant(&name).map(|one| one.id).filter(is_managed).ok_or(Problem::not_found("tenant"))?;
     let steps = steps.into_iter().map(step_text).collect::<ApiResult<Vec<String>>>()?;
-    if !always && !node.control().controls_changes(tenant) {
+    if !always && !node.control().has_change_control(tenant) {
         node.viewed(&who, "proposals").await?;
         return json(StatusCode::OK, &ApprovedPlan { proposal: None });
     } else if !(1..=STEPS_BYTES_MAX).contains(&steps.iter().map(String::len).sum()) {
@@ -75,18 +75,18 @@ fn step_text(PlanStep { method, path, body }: PlanStep) -> ApiResult<String> {
 async fn end_plan(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
     topic.proposal(&who, id).await?;
-    submit(&topic.node, &who, PlanChange::End(id), topic.node.draft(&who, audit::Action::ProposalDone)).await?;
+    submit(&topic.node, &who, PlanChange::Finish(id), topic.node.draft(&who, audit::Action::ProposalDone)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// Lets this request use the approval of a plan.
 pub async fn begin_step(node: &Node, who: &Requester, proposal: u64, step: String) -> ApiResult<()> {
     node.permit(who, Action::UserManage, who.session.tenant(), "proposals").await?;
-    submit(node, who, PlanChange::Begin(proposal, step), node.draft(who, audit::Action::View)).await.map(drop)
+    submit(node, who, PlanChange::StartStep(proposal, step), node.draft(who, audit::Action::View)).await.map(drop)
 }
 
 async fn submit(node: &Node, who: &Requester, change: PlanChange, draft: AuditDraft) -> ApiResult<ControlOutcome> {
-    let command = ControlCommand::Plan { by: who.session.user(), change, draft };
+    let command = ControlCommand::Plan { actor: who.session.user(), change, draft };
     match node.propose_control(&command).await.map_err(failed_in_control)? {
         ControlOutcome::Forbidden(reason) => Err(Problem::forbidden(reason)),
         outcome => Ok(outcome),

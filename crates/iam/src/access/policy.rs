@@ -11,7 +11,7 @@ use api::problem::{Problem, Violation};
 use identity::access::{AccessPolicy, Deputy, Group, GroupRole, Office, OfficeTerm};
 use identity::role::GRANTS_MAX;
 use identity::{Action, Grant, Role};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::{TenantId, UserId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ impl Workflow {
     /// rename grants the same as before.
     pub(super) fn policy_view(&self, tenant: TenantId) -> ConceptView {
         let control = self.node.control();
-        let policy = control.access.concept(tenant);
+        let policy = control.access.policy(tenant);
         let mut view: ConceptView = serde_json::from_str(&policy.document).unwrap_or_default();
         for (name, group) in &mut view.groups {
             let stored = policy.groups.get(name).map_or(&[][..], |group| &group.roles);
@@ -91,7 +91,7 @@ impl Workflow {
             let of = self.find_person(&mut faults, tenant, format!("deputies[{index}].of"), of);
             deputies.extend(of.zip(term).map(|(of, term)| Deputy { person: of, term }));
         }
-        let before = self.node.control().access.concept(tenant);
+        let before = self.node.control().access.policy(tenant);
         let policy = AccessPolicy {
             since_ms: if before.version == 0 { self.node.world.clock.wall_ms() } else { before.since_ms },
             version: view.version.saturating_add(1),
@@ -211,7 +211,7 @@ impl Workflow {
     }
 }
 
-pub(super) fn role_view(control: &Control, tenant: TenantId, role: &GroupRole) -> AccessRole {
+pub(super) fn role_view(control: &ControlState, tenant: TenantId, role: &GroupRole) -> AccessRole {
     AccessRole { role: role.name.clone(), tables: table_list(control, tenant, &role.grant) }
 }
 

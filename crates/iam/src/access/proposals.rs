@@ -8,8 +8,8 @@ use api::problem::Problem;
 use api::types::Requester;
 use identity::Session;
 use identity::strict::{Proposal, ProposalStage};
-use machine::control::CLOSED_KEPT;
-use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::control::CLOSED_PROPOSALS_RETAINED;
+use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use machine::draft::AuditDraft;
 use model::UserId;
 use replica::audit_log::record::described;
@@ -23,7 +23,7 @@ impl Workflow {
         let mut closed = 0;
         let is_listed = |proposal: &&Arc<Proposal>| {
             closed += usize::from(!proposal.is_open(now_ms));
-            proposal.is_open(now_ms) || closed <= CLOSED_KEPT
+            proposal.is_open(now_ms) || closed <= CLOSED_PROPOSALS_RETAINED
         };
         let visible = control.proposals.values().rev().filter(self.visible_to(&control, &who.session));
         let proposals = visible.filter(is_listed).map(|one| view(&control, one, who.session.user(), now_ms)).collect();
@@ -50,8 +50,8 @@ impl Workflow {
         let draft = described(draft, format!("proposals/{id}"), &values);
         let by = who.session.user();
         let is_approved = decision.approve;
-        match self.node.submit(&ControlCommand::Decide { proposal: id, by, is_approved, draft }).await? {
-            ControlOutcome::Noted => {
+        match self.node.submit(&ControlCommand::DecideProposal { proposal: id, actor: by, is_approved, draft }).await? {
+            ControlOutcome::Done => {
                 let control = self.node.control();
                 let decided = control.proposals.get(&id);
                 Ok(decided.map_or(found, |decided| view(&control, decided, by, self.node.world.clock.wall_ms())))
@@ -79,7 +79,11 @@ impl Workflow {
 
     /// Returns a filter for the proposals that a person wrote or can approve, and for all those of the own tenant if
     /// the person is one of its approvers or auditors.
-    fn visible_to<'a>(&self, control: &'a Control, session: &Session) -> impl Fn(&&Arc<Proposal>) -> bool + use<'a> {
+    fn visible_to<'a>(
+        &self,
+        control: &'a ControlState,
+        session: &Session,
+    ) -> impl Fn(&&Arc<Proposal>) -> bool + use<'a> {
         let user = session.user();
         let tenant = session.tenant();
         let now_ms = self.node.world.clock.wall_ms();
@@ -92,7 +96,7 @@ impl Workflow {
     }
 }
 
-fn view(control: &Control, proposal: &Proposal, reader: UserId, now_ms: u64) -> ProposalView {
+fn view(control: &ControlState, proposal: &Proposal, reader: UserId, now_ms: u64) -> ProposalView {
     let login = |id: UserId| control.users.get(&id).map(|account| account.login.as_str().to_owned());
     let stage = match proposal.stage {
         ProposalStage::Done => "done",

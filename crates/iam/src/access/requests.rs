@@ -19,8 +19,8 @@ use identity::access::{
     AccessGrant, AccessRequest, Attestation, AttestationDocument, WorkflowAction, WorkflowError, WorkflowStage,
 };
 use identity::{Account, Action, Profile, ScopeError, Session};
-use machine::control::access::AccessOrder;
-use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::control::access::AccessCommand;
+use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use model::UserId;
 use replica::audit_log::record::described;
 use replica::auth::session::owner_of;
@@ -45,14 +45,14 @@ impl Workflow {
             || Problem::conflict("the access policy has changed: read it again, and send its current version");
         let compiled = self.parse_policy(who.session.tenant(), &policy)?;
         // The state machine compares the versions too, but only after a second person has approved the change.
-        if policy.version < self.node.control().access.concept(who.session.tenant()).version {
+        if policy.version < self.node.control().access.policy(who.session.tenant()).version {
             return Err(outdated());
         }
         let draft = self.node.draft(who, audit::Action::AccessPolicy);
         let draft = described(draft, "access/concept".into(), &serde_json::json!(policy));
-        let command = ControlCommand::SetConcept { tenant: who.session.tenant(), concept: compiled, draft };
+        let command = ControlCommand::SetAccessPolicy { tenant: who.session.tenant(), policy: compiled, draft };
         match self.node.submit(&command).await? {
-            ControlOutcome::Noted => Ok(self.policy_view(who.session.tenant())),
+            ControlOutcome::Done => Ok(self.policy_view(who.session.tenant())),
             _ => Err(outdated()),
         }
     }
@@ -73,7 +73,7 @@ impl Workflow {
             by = own.ok_or_else(|| Problem::invalid("service_account", "you own no service account of this name"))?.id;
         }
         let request = Some(parse_request(request)?);
-        self.execute(who, action, AccessOrder { request, by, ..self.new_order(&who.session, act) }).await
+        self.execute(who, action, AccessCommand { request, actor: by, ..self.new_order(&who.session, act) }).await
     }
 
     pub async fn accesses(&self, who: &Requester, of: AccessOf) -> ApiResult<AccessList> {
@@ -100,7 +100,7 @@ impl Workflow {
                 AccessOf::Review => (is_due() || is_unused()) && self.is_approver(&control, access, &who.session),
             }
         };
-        let own = control.access.accesses.values().rev().filter(|access| access.tenant == who.session.tenant());
+        let own = control.access.grants.values().rev().filter(|access| access.tenant == who.session.tenant());
         let accesses = own.filter(is_listed).map(|access| self.access_view(&control, access, &who.session)).collect();
         self.node.viewed(who, "access").await?;
         Ok(AccessList { accesses })
@@ -110,7 +110,7 @@ impl Workflow {
     pub async fn access(&self, who: &Requester, id: u64) -> ApiResult<AccessView> {
         self.require_person(&who.session)?;
         let control = self.node.control();
-        let access = control.access.accesses.get(&id).filter(|access| self.may_see(&control, access, &who.session));
+        let access = control.access.grants.get(&id).filter(|access| self.may_see(&control, access, &who.session));
         let access = access.ok_or(Problem::not_found("access"))?;
         self.node.viewed(who, &format!("access/{id}")).await?;
         Ok(self.access_view(&control, access, &who.session))
@@ -121,8 +121,10 @@ impl Workflow {
         if request.emergency {
             return Err(Problem::invalid("emergency", "a request cannot become an emergency: make a new one"));
         }
-        let order =
-            AccessOrder { id: Some(id), ..self.new_order(&who.session, WorkflowAction::Edit(parse_request(request)?)) };
+        let order = AccessCommand {
+            id: Some(id),
+            ..self.new_order(&who.session, WorkflowAction::Edit(parse_request(request)?))
+        };
         self.execute(who, audit::Action::AccessEdit, order).await
     }
 
@@ -142,7 +144,12 @@ impl Workflow {
             Some(hash) => Some(read(hash).ok_or_else(|| Problem::invalid("hash", "64 hexadecimal digits"))?),
             None => None,
         };
-        let order = AccessOrder { id: Some(id), seen, why: request.why, ..self.new_order(&who.session, act) };
+        let order = AccessCommand {
+            id: Some(id),
+            reviewed_hash: seen,
+            reason: request.why,
+            ..self.new_order(&who.session, act)
+        };
         self.execute(who, action, order).await
     }
 
@@ -205,7 +212,8 @@ impl Workflow {
         }
         let draft = self.node.draft(who, audit::Action::AccessPerson);
         let draft = described(draft, resource, &serde_json::json!(changes));
-        let ControlOutcome::User(id) = self.node.submit(&ControlCommand::KeepUser { account, profile, draft }).await?
+        let ControlOutcome::User(id) =
+            self.node.submit(&ControlCommand::UpsertUser { account, profile, draft }).await?
         else {
             return Err(Problem::conflict("the account was changed concurrently: read it again and retry"));
         };
@@ -230,23 +238,23 @@ impl Workflow {
         self.node.capability(session).check_tenant(Action::UserManage, session.tenant()).is_ok()
     }
 
-    fn new_order(&self, session: &Session, act: WorkflowAction) -> AccessOrder {
+    fn new_order(&self, session: &Session, act: WorkflowAction) -> AccessCommand {
         let tenant = session.tenant();
         let by = session.user();
         let is_manager = self.is_manager(session);
-        AccessOrder { tenant, id: None, request: None, act, by, is_manager, seen: None, why: None }
+        AccessCommand { tenant, id: None, request: None, act, actor: by, is_manager, reviewed_hash: None, reason: None }
     }
 
     /// Checks a command against the local state, so that a refusal has a precise error, and then proposes it.
-    async fn execute(&self, who: &Requester, action: audit::Action, order: AccessOrder) -> ApiResult<AccessView> {
+    async fn execute(&self, who: &Requester, action: audit::Action, order: AccessCommand) -> ApiResult<AccessView> {
         self.require_person(&who.session)?;
         let control = self.node.control();
-        let known = order.id.map(|id| control.access.accesses.get(&id));
+        let known = order.id.map(|id| control.access.grants.get(&id));
         // A new request has no id. Any other command must name a grant that exists and that the session may see.
         if known.is_some_and(|known| known.is_none_or(|access| !self.may_see(&control, access, &who.session))) {
             return Err(Problem::not_found("access"));
         }
-        if let Err(refused) = control.decide_access(&order, self.node.world.clock.wall_ms()) {
+        if let Err(refused) = control.validate_access_command(&order, self.node.world.clock.wall_ms()) {
             let resource = order.id.map_or_else(|| "access".to_owned(), |id| format!("access/{id}"));
             return Err(match refused {
                 Some(WorkflowError::WrongActor(why)) => {
@@ -257,9 +265,9 @@ impl Workflow {
                 None => Problem::not_found("access"),
             });
         }
-        let values = serde_json::json!({"wish": order.request, "act": order.act, "why": order.why});
+        let values = serde_json::json!({"wish": order.request, "act": order.act, "why": order.reason});
         let draft = described(self.node.draft(who, action), String::new(), &values);
-        match self.node.submit(&ControlCommand::Access { order, draft }).await? {
+        match self.node.submit(&ControlCommand::Access { access_command: order, draft }).await? {
             ControlOutcome::Access(access) => Ok(self.access_view(&self.node.control(), &access, &who.session)),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("access")),
@@ -273,7 +281,7 @@ impl Workflow {
     }
 
     /// Returns whether a grant is the user's own, or is no draft and the user decides on it or may see all.
-    fn may_see(&self, control: &Control, access: &AccessGrant, session: &Session) -> bool {
+    fn may_see(&self, control: &ControlState, access: &AccessGrant, session: &Session) -> bool {
         let is_concerned = || self.is_approver(control, access, session) || self.may_see_all(session);
         access.tenant == session.tenant()
             && (control.requester(access.user) == session.user()
@@ -281,7 +289,7 @@ impl Workflow {
     }
 
     /// Returns whether the user may decide on a grant at some stage; `is_waiting_for` checks only the current stage.
-    fn is_approver(&self, control: &Control, access: &AccessGrant, session: &Session) -> bool {
+    fn is_approver(&self, control: &ControlState, access: &AccessGrant, session: &Session) -> bool {
         let by = (session.user(), self.is_manager(session));
         let now_ms = self.node.world.clock.wall_ms();
         control
@@ -289,7 +297,7 @@ impl Workflow {
             .unwrap_or(false)
     }
 
-    fn waits_for(&self, control: &Control, access: &AccessGrant, session: &Session) -> bool {
+    fn waits_for(&self, control: &ControlState, access: &AccessGrant, session: &Session) -> bool {
         if !access.is_waiting() {
             return false;
         }
@@ -301,11 +309,11 @@ impl Workflow {
     /// Returns the number of requests that wait for a person.
     pub(crate) fn waiting_for(&self, session: &Session) -> u64 {
         let control = self.node.control();
-        let own = control.access.accesses.values().filter(|access| access.tenant == session.tenant());
+        let own = control.access.grants.values().filter(|access| access.tenant == session.tenant());
         own.filter(|access| self.waits_for(&control, access, session)).count() as u64
     }
 
-    fn access_view(&self, control: &Control, access: &AccessGrant, session: &Session) -> AccessView {
+    fn access_view(&self, control: &ControlState, access: &AccessGrant, session: &Session) -> AccessView {
         let now_ms = self.node.world.clock.wall_ms();
         let login = |id: &UserId| control.users.get(id).map(|account| account.login.as_str().to_owned());
         let step = |step: &identity::access::WorkflowStep| AccessStep {
@@ -317,7 +325,7 @@ impl Workflow {
             why: step.reason.clone(),
         };
         let AccessRequest { group, purpose, why, until_ms } = access.request.clone();
-        let policy = control.access.policy_of(access);
+        let policy = control.access.signed_policy(access);
         let used_ms = used_ms(&self.node, access);
         AccessView {
             id: access.id,
@@ -346,7 +354,7 @@ impl Workflow {
         }
     }
 
-    fn access_person(&self, control: &Control, account: &Account) -> AccessPerson {
+    fn access_person(&self, control: &ControlState, account: &Account) -> AccessPerson {
         let profile = control.profile(account.id);
         let attested = profile
             .attestations
@@ -417,7 +425,7 @@ fn parse_request(request: AccessWish) -> ApiResult<AccessRequest> {
 }
 
 /// Returns the reasons why a request waits for nobody, or why a grant gives less than was signed.
-fn warnings(control: &Control, access: &AccessGrant, now_ms: u64) -> Vec<String> {
+fn warnings(control: &ControlState, access: &AccessGrant, now_ms: u64) -> Vec<String> {
     let is_enabled = |user: &UserId| control.account(*user).is_some_and(|account| !account.disabled);
     if access.is_waiting() && !deciders(control, access, now_ms).iter().any(is_enabled) {
         let missing = match access.stage {
@@ -434,7 +442,7 @@ fn warnings(control: &Control, access: &AccessGrant, now_ms: u64) -> Vec<String>
         .filter(|role| role.access_grant.is_some_and(|of| of.id == access.id));
     let mut warnings: Vec<_> =
         own.filter_map(|role| Some(format!("{} is withheld: {}", role.name, role.withheld?))).collect();
-    let policy = control.access.concept(access.tenant);
+    let policy = control.access.policy(access.tenant);
     if policy.groups.get(&access.request.group).is_some_and(|group| group.roles != control.access.signed_roles(access))
     {
         warnings.push(

@@ -8,7 +8,7 @@ use api::types::Requester;
 use identity::rights::{AssignedRole, RightsContext, WithheldReason};
 use identity::strict::{DELEGATION_HOURS_MAX, DelegationScope, StrictChange};
 use identity::{Account, Action, Role};
-use machine::control::{Control, ControlCommand};
+use machine::control::{ControlCommand, ControlState};
 use machine::draft::AuditDraft;
 use model::{Tenant, TenantId};
 use replica::audit_log::record::described;
@@ -109,7 +109,7 @@ fn parse(changes: StrictChanges) -> ApiResult<StrictChange> {
 }
 
 /// Returns what strict mode refuses of the accounts and groups of a tenant, or for the platform of all tenants.
-fn refusals(control: &Control, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> {
+fn refusals(control: &ControlState, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> {
     // The probes' accounts are refused on purpose.
     let is_real = |tenant: TenantId| !control.is_deleted(tenant) && control.probe_tenant != Some(tenant);
     let is_covered = |tenant: TenantId| (of == TenantId::PLATFORM || tenant == of) && is_real(tenant);
@@ -123,7 +123,7 @@ fn refusals(control: &Control, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> 
             add(account.tenant, account.login.to_string(), reason);
         }
     }
-    for (tenant, policy) in control.access.concepts.iter().filter(|(tenant, _)| is_covered(**tenant)) {
+    for (tenant, policy) in control.access.policies.iter().filter(|(tenant, _)| is_covered(**tenant)) {
         for (name, _) in policy.groups.iter().filter(|(_, group)| group.is_automatic) {
             add(
                 *tenant,
@@ -137,9 +137,9 @@ fn refusals(control: &Control, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> 
 }
 
 /// Returns what an account loses by strict mode.
-fn refusals_of(control: &Control, account: &Account, now_ms: u64) -> Vec<String> {
+fn refusals_of(control: &ControlState, account: &Account, now_ms: u64) -> Vec<String> {
     let profile = control.profile(account.id);
-    let roles = RightsContext { is_strict: true, ..control.holder(account, now_ms) }.roles();
+    let roles = RightsContext { is_strict: true, ..control.rights_context(account, now_ms) }.roles();
     let is_of_strict_mode = |reason: &&WithheldReason| {
         matches!(reason, WithheldReason::Unapproved | WithheldReason::OwnerMissingAttestation(_))
     };
@@ -150,7 +150,7 @@ fn refusals_of(control: &Control, account: &Account, now_ms: u64) -> Vec<String>
         // A role has only one reason for being withheld. Both are listed here, so that the user can fix all in one
         // pass.
         let unbound = (!program.is_bound_to_networks()).then_some(WithheldReason::NotBoundToNetworks);
-        let orphaned = control.holder(account, now_ms).owner.is_none().then_some(WithheldReason::MissingOwner);
+        let orphaned = control.rights_context(account, now_ms).owner.is_none().then_some(WithheldReason::MissingOwner);
         reasons.extend(unbound.into_iter().chain(orphaned).map(|reason| format!("its roles are withheld: {reason}")));
         if program.secrets.first().is_some_and(|secret| control.is_exposed(account.id, secret.session_id())) {
             reasons.push("its secret is refused, because a former owner may know it".into());

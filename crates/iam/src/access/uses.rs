@@ -6,8 +6,8 @@
 use api::ApiResult;
 use identity::access::AccessGrant;
 use identity::{Account, Subject};
-use machine::command::Condition;
-use machine::control::{Control, platform};
+use machine::command::WriteCondition;
+use machine::control::{ControlState, platform};
 use machine::draft::AuditDraft;
 use replica::Node;
 use replica::audit_log::record::draft;
@@ -22,7 +22,7 @@ const PRECISION_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Returns the time of the last use of a grant in any region, to the day, in Unix milliseconds.
 pub(crate) fn used_ms(node: &Node, access: &AccessGrant) -> Option<u64> {
-    node.json_record(platform::USES, &access.id.to_string()).ok()?.map(|(_, at_ms)| at_ms)
+    node.json_record(platform::GRANT_USES, &access.id.to_string()).ok()?.map(|(_, at_ms)| at_ms)
 }
 
 /// Stores uses until the node stops.
@@ -49,17 +49,17 @@ async fn store(node: &Node, used: Use) -> ApiResult<()> {
         access.is_active(now_ms) && is_stale() && permits(&control, access, used, now_ms)
     };
     let accesses: Vec<Arc<AccessGrant>> =
-        control.access.of(used.0).filter(|access| needs_update(access)).cloned().collect();
+        control.access.for_user(used.0).filter(|access| needs_update(access)).cloned().collect();
     for access in accesses {
         let draft = draft(node, audit::Action::AccessUse, format!("access/{}", access.id));
         let draft = AuditDraft { tenant: node.tenant_name(access.tenant), user: None, ..draft };
-        node.keep_json(platform::USES, access.id.to_string(), Condition::Nothing, &now_ms, draft).await?;
+        node.keep_json(platform::GRANT_USES, access.id.to_string(), WriteCondition::Always, &now_ms, draft).await?;
     }
     Ok(())
 }
 
 /// Returns whether the roles of this grant alone permit a use, assuming a session with a second factor.
-fn permits(control: &Control, access: &AccessGrant, (user, action, resource): Use, now_ms: u64) -> bool {
+fn permits(control: &ControlState, access: &AccessGrant, (user, action, resource): Use, now_ms: u64) -> bool {
     control.account(user).is_some_and(|account| {
         let roles = control.roles(account, now_ms).into_iter();
         let own =

@@ -14,7 +14,7 @@ use identity::password::{self, PasswordHash};
 use identity::totp::{TotpError, TotpSecret, TotpStep};
 use identity::{Account, Profile, RecoveryCode, Session};
 use keyring::Secret;
-use machine::command::{Command, Condition, Found, Select};
+use machine::command::{Command, ReadResult, RecordSelection, WriteCondition};
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
 use model::{FieldId, FieldState, MergeRule, Record, RegionId, TenantId, UserId, Value};
@@ -115,7 +115,7 @@ impl Accounts {
 
     /// Returns the secret from which rows are derived, so that nobody can find out who shares a row with whom.
     fn row_secret(&self) -> ApiResult<Secret> {
-        Ok(self.node.control().keys.first().ok_or_else(starting)?.secret.derive("holdfast lockout 1"))
+        Ok(self.node.control().session_keys.first().ok_or_else(starting)?.secret.derive("holdfast lockout 1"))
     }
 
     /// Returns whether the password is right. Refuses the attempt during a lockout.
@@ -213,7 +213,7 @@ impl Accounts {
                 .filter(|new| owner != Some(*new))
                 .map(|new| (OWNER, MergeRule::Lww, Value::Int(new))),
         );
-        self.node.keep(platform::FAILURES, key, Condition::Nothing, set, vec![(FAILED, 1)], draft).await
+        self.node.keep(platform::LOGIN_FAILURES, key, WriteCondition::Always, set, vec![(FAILED, 1)], draft).await
     }
 
     /// Records an unlocking, and clears the account's failures in all regions.
@@ -238,7 +238,7 @@ impl Accounts {
             let set = vec![(CLEARED, MergeRule::Max, Value::Int(count.reset().cleared.cast_signed()))];
             let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
             self.node
-                .keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
+                .keep(platform::LOGIN_FAILURES, row_of(&key, region), WriteCondition::Always, set, Vec::new(), draft)
                 .await?;
         }
         Ok(())
@@ -256,7 +256,8 @@ impl Accounts {
 
     /// Returns the count in a row, and its owner.
     fn count(&self, row: &str) -> ApiResult<Option<(FailureCount, Option<i64>)>> {
-        let Found { records, .. } = self.node.platform_records(platform::FAILURES, &Select::Key(row.to_owned()))?;
+        let ReadResult { records, .. } =
+            self.node.platform_records(platform::LOGIN_FAILURES, &RecordSelection::Key(row.to_owned()))?;
         Ok(records.first().map(|(_, record)| {
             let [failed, cleared, since_ms, last_ms] =
                 [FAILED, CLEARED, SINCE_MS, LAST_MS].map(|id| number(record, id).unwrap_or(0).max(0).cast_unsigned());
@@ -327,7 +328,7 @@ impl Accounts {
         // Store the account as it is stored: `account` also has the roles of its groups.
         let stored = self.node.control().users.get(&account.id).map(|stored| Account::clone(stored));
         let account = stored.ok_or(Problem::not_found("user"))?;
-        match self.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await {
+        match self.node.propose_control(&ControlCommand::UpsertUser { account, profile, draft }).await {
             Ok(ControlOutcome::User(_)) => Ok(true),
             Ok(_) => Err(Problem::Unauthenticated(AuthFailure::CodeUsed)),
             Err(failure) => Err(failed_in_control(failure)),
@@ -338,7 +339,7 @@ impl Accounts {
     /// replication.
     async fn use_code(&self, user: UserId, secret: &TotpSecret, code: &str, draft: &AuditDraft) -> ApiResult<()> {
         let key = user.get().to_string();
-        let known = self.node.platform_records(platform::FACTORS, &Select::Key(key.clone()))?;
+        let known = self.node.platform_records(platform::TOTP_STEPS, &RecordSelection::Key(key.clone()))?;
         let record = known.records.first().map(|(_, record)| record);
         let last = record.and_then(|record| number(record, STEP)).map(|step| TotpStep::new(step.cast_unsigned()));
         let now_ms = self.node.world.clock.wall_ms();
@@ -350,10 +351,11 @@ impl Accounts {
             })
         })?;
         // If two logins use the same code at once, the precondition accepts only the first.
-        let condition = record.map_or(Condition::BeAbsent, |record| Condition::BeAt(vec![record.version()]));
+        let condition =
+            record.map_or(WriteCondition::Absent, |record| WriteCondition::AtVersion(vec![record.version()]));
         let set = vec![(STEP, MergeRule::Max, Value::Int(step.get().cast_signed()))];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
-        match self.node.keep(platform::FACTORS, key, condition, set, Vec::new(), draft).await {
+        match self.node.keep(platform::TOTP_STEPS, key, condition, set, Vec::new(), draft).await {
             Err(Problem::Conflict { .. }) => Err(Problem::Unauthenticated(AuthFailure::CodeUsed)),
             done => done,
         }
@@ -370,7 +372,7 @@ impl Accounts {
             let violations = broken.iter().map(|rule| Violation { at: at.into(), message: rule.to_string() }).collect();
             Problem::Invalid { violations }
         };
-        if !broken.is_empty() && !self.node.home().machine.has(crate::defects::PASSWORD_UNCHECKED) {
+        if !broken.is_empty() && !self.node.home().machine.has_defect(crate::defects::PASSWORD_UNCHECKED) {
             return Err(refuse(&broken));
         }
         let leaked = self.leaked.get().cloned();

@@ -78,7 +78,7 @@ impl Accounts {
 
     /// Derives the login's state, nonce and PKCE verifier from its ticket, so that no node has to store them.
     fn flow(&self, ticket: &str) -> ApiResult<LoginFlow> {
-        Ok(LoginFlow::derive(&self.node.control().keys.first().ok_or_else(starting)?.secret, ticket))
+        Ok(LoginFlow::derive(&self.node.control().session_keys.first().ok_or_else(starting)?.secret, ticket))
     }
 
     /// Exchanges the code at the provider, and returns the person who has logged in.
@@ -121,10 +121,10 @@ impl Accounts {
         let tenant = control.tenant(&provider.config.tenant).ok_or("the provider's tenant does not exist")?;
         let found = match provider.config.match_by {
             MatchBy::SsoName => {
-                let found = control.linked(tenant.id).find(|(_, name)| person.has_name(name));
+                let found = control.linked_accounts(tenant.id).find(|(_, name)| person.has_name(name));
                 found.ok_or("no account has this person's sso_name: ask an administrator")?.0.id
             }
-            MatchBy::ExternalId => match control.with_external_id(tenant.id, &person.name)[..] {
+            MatchBy::ExternalId => match control.users_with_external_id(tenant.id, &person.name)[..] {
                 [only] => only,
                 [] => return Err("no account has this person's externalId: ask an administrator"),
                 _ => return Err("several accounts have this person's externalId: ask an administrator"),

@@ -6,10 +6,10 @@
 
 use api::ApiResult;
 use identity::{Account, IssuedToken};
-use machine::command::{Command, Condition, Select};
-use machine::control::{Control, platform};
+use machine::command::{Command, RecordSelection, WriteCondition};
+use machine::control::{ControlState, platform};
 use machine::draft::AuditDraft;
-use machine::retention::forget::{Expired, PurgeCommand};
+use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, RegionId, SessionId, TenantId, UserId};
 use replica::Node;
@@ -42,7 +42,7 @@ struct OpenSession {
 
 impl OpenSession {
     /// Returns the reason why the session has ended, apart from a logout.
-    fn end(&self, control: &Control, now_ms: u64) -> Option<&'static str> {
+    fn end(&self, control: &ControlState, now_ms: u64) -> Option<&'static str> {
         if now_ms >= self.expires_ms {
             return Some("expired");
         }
@@ -74,7 +74,7 @@ pub(super) async fn begin(node: &Node, account: &Account, issued: &IssuedToken, 
         address: draft.address.clone(),
     };
     let key = format!("{}/{}", node.region.id.get(), issued.session);
-    node.keep_json(platform::SESSIONS, key, Condition::Nothing, &open, draft).await
+    node.keep_json(platform::SESSIONS, key, WriteCondition::Always, &open, draft).await
 }
 
 /// Audits the ends of this region's sessions until the node stops. The first region also does so for regions that are
@@ -112,8 +112,8 @@ async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResul
     // `0` is the character after `/`.
     let from = format!("{region}/");
     let to = Some(format!("{region}0"));
-    let page =
-        node.platform_records(platform::SESSIONS, &Select::Range { from, to, after, limit: PAGE_SESSIONS_MAX })?;
+    let page = node
+        .platform_records(platform::SESSIONS, &RecordSelection::Range { from, to, after, limit: PAGE_SESSIONS_MAX })?;
     let control = node.control();
     let now_ms = node.world.clock.wall_ms();
     let mut logged_out = Vec::new();
@@ -141,16 +141,16 @@ async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResul
         let draft = AuditDraft { tenant, resource, ..AuditDraft::new(audit::Action::RecordExpire) };
         delete(node, logged_out, draft).await?;
     }
-    Ok(page.more)
+    Ok(page.next_cursor)
 }
 
 pub(super) fn is_logged_out(node: &Node, session: SessionId) -> ApiResult<bool> {
-    Ok(!node.platform_records(platform::REVOCATIONS, &Select::Key(session.to_string()))?.records.is_empty())
+    Ok(!node.platform_records(platform::REVOCATIONS, &RecordSelection::Key(session.to_string()))?.records.is_empty())
 }
 
 /// Deletes records of sessions. The entry is written only if one of them still exists.
 async fn delete(node: &Node, keys: Vec<String>, draft: AuditDraft) -> ApiResult<()> {
-    let command = Command::Purge(PurgeCommand::Expire(Expired {
+    let command = Command::Purge(PurgeCommand::Expire(ExpiredRecords {
         tenant: TenantId::PLATFORM,
         table: platform::SESSIONS,
         schema_version: 1,
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_node_that_lags_ends_no_session_before_it_expires() {
-        let mut control = Control::default();
+        let mut control = ControlState::default();
         let user = UserId::new(1);
         let tenant = TenantId::PLATFORM;
         let open = |epoch| OpenSession {

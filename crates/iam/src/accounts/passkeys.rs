@@ -12,7 +12,7 @@ use api::types::{Caller, Requester};
 use identity::challenge::{ChallengeContext, ChallengePurpose};
 use identity::passkey::{PASSKEYS_MAX, Passkey, VerifiedPasskey};
 use identity::{Account, RecoveryCode};
-use machine::command::{Condition, Select};
+use machine::command::{RecordSelection, WriteCondition};
 use machine::control::{ControlCommand, platform};
 use machine::draft::AuditDraft;
 use model::{FieldId, MergeRule, UserId, Value};
@@ -102,7 +102,7 @@ impl Accounts {
             (recovery_codes, profile.recovery_codes) = RecoveryCode::generate_set(&*self.node.world.entropy);
         }
         let draft = self.passkey_draft(who, &shown.id, "added");
-        self.update_own(&ControlCommand::KeepUser { account: self.stored_account(&who.session)?, profile, draft })
+        self.update_own(&ControlCommand::UpsertUser { account: self.stored_account(&who.session)?, profile, draft })
             .await?;
         Ok(EnrolledPasskey { passkey: shown, recovery_codes })
     }
@@ -124,7 +124,7 @@ impl Accounts {
             profile.recovery_codes.clear();
         }
         let draft = self.passkey_draft(who, id, "removed");
-        self.update_own(&ControlCommand::KeepUser { account: self.next_account(&who.session)?, profile, draft }).await
+        self.update_own(&ControlCommand::UpsertUser { account: self.next_account(&who.session)?, profile, draft }).await
     }
 
     pub(super) fn occasion(&self, caller: &Caller) -> ChallengeContext {
@@ -170,7 +170,7 @@ impl Accounts {
         draft: &AuditDraft,
     ) -> Result<(), LoginProofError> {
         let key = format!("{}/{}", user.get(), verified.passkey.id());
-        let known = self.node.platform_records(platform::PASSKEYS, &Select::Key(key.clone()))?;
+        let known = self.node.platform_records(platform::PASSKEYS, &RecordSelection::Key(key.clone()))?;
         let record = known.records.first().map(|(_, record)| record);
         let last = |field| record.and_then(|record| number(record, field)).unwrap_or(0);
         let challenge_ms = challenge_ms.cast_signed();
@@ -183,7 +183,8 @@ impl Accounts {
             let why = "the passkey's counter went back: the authenticator may have been copied";
             return Err(LoginProofError::Refused(why));
         }
-        let condition = record.map_or(Condition::BeAbsent, |record| Condition::BeAt(vec![record.version()]));
+        let condition =
+            record.map_or(WriteCondition::Absent, |record| WriteCondition::AtVersion(vec![record.version()]));
         let set = vec![
             (CHALLENGE_MS, MergeRule::Max, Value::Int(challenge_ms)),
             (COUNTER, MergeRule::Max, Value::Int(counter)),

@@ -8,7 +8,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use identity::totp::TotpSecret;
 use identity::{Account, Grant};
-use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use machine::draft::AuditDraft;
 use replica::auth::session::owner_of;
 
@@ -58,7 +58,7 @@ impl Accounts {
 
 /// Returns the reason why an account cannot be recovered. Otherwise the machine's operator could take over approvers
 /// and readers, or one administrator after another.
-fn obstacle(control: &Control, account: &Account, now_ms: u64) -> Option<&'static str> {
+fn obstacle(control: &ControlState, account: &Account, now_ms: u64) -> Option<&'static str> {
     let administrators: Vec<_> = control.administrators(account.tenant, now_ms).collect();
     if !administrators.contains(&account.id) {
         Some("this is no enabled administrator: an administrator resets the account with `holdfast users change`")
@@ -70,12 +70,12 @@ fn obstacle(control: &Control, account: &Account, now_ms: u64) -> Option<&'stati
 }
 
 /// Returns the administrator's role that an account once had by a grant, if its tenant has no administrator left.
-fn lapsed_role(control: &Control, account: &Account, now_ms: u64) -> Option<Grant> {
+fn lapsed_role(control: &ControlState, account: &Account, now_ms: u64) -> Option<Grant> {
     if account.disabled || !control.has_had_grants() || control.administrators(account.tenant, now_ms).next().is_some()
     {
         return None;
     }
-    let granted = control.access.of(account.id).filter(|access| access.was_granted() && !access.is_emergency);
+    let granted = control.access.for_user(account.id).filter(|access| access.was_granted() && !access.is_emergency);
     let roles = granted.flat_map(|access| control.access.signed_roles(access)).filter(|role| role.actions.is_none());
     roles.map(|role| role.grant.clone()).find(|grant| grant.role.is_administrator())
 }

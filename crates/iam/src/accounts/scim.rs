@@ -14,7 +14,7 @@ use api::types::Requester;
 use identity::password::PasswordHash;
 use identity::scim::DirectoryUser;
 use identity::{Account, Action, Profile};
-use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use model::{TenantId, UserId};
 use replica::audit_log::record::described;
 use replica::problems::{RETRY_AFTER, internal};
@@ -49,7 +49,7 @@ impl Accounts {
     pub async fn scim_users(&self, who: &Requester) -> ApiResult<Vec<ScimUser>> {
         let (control, reach) = self.require_provisioner(who).await?;
         self.node.viewed(who, "users").await?;
-        let linked = control.linked(who.session.tenant());
+        let linked = control.linked_accounts(who.session.tenant());
         linked.map(|(account, _)| reach.view(account, &control.profile(account.id))).collect()
     }
 
@@ -155,7 +155,7 @@ impl Accounts {
     }
 
     /// Disables an active account, and changes nothing else.
-    async fn disable_leaver(&self, who: &Requester, control: &Control, known: &Account) -> ApiResult<()> {
+    async fn disable_leaver(&self, who: &Requester, control: &ControlState, known: &Account) -> ApiResult<()> {
         let scim = Some(view(known, &control.profile(known.id))?.user.attributes().to_string());
         let account = Account { disabled: true, epoch: known.epoch + 1, ..known.clone() };
         let mut profile = Profile { scim_attributes: scim, ..next_profile(control, known.id) };
@@ -164,7 +164,7 @@ impl Accounts {
     }
 
     /// Checks that a session is that of a directory, and returns the state that it works on.
-    async fn require_provisioner(&self, who: &Requester) -> ApiResult<(Arc<Control>, Reach)> {
+    async fn require_provisioner(&self, who: &Requester) -> ApiResult<(Arc<ControlState>, Reach)> {
         let control = self.node.control();
         let session = &who.session;
         // The roles may have changed since an exposed secret was let in.
@@ -181,7 +181,7 @@ impl Accounts {
         self.node.deny(who, resource, why, Problem::forbidden(why)).await
     }
 
-    async fn find_or_deny(&self, who: &Requester, control: &Control, login: &str) -> ApiResult<Arc<Account>> {
+    async fn find_or_deny(&self, who: &Requester, control: &ControlState, login: &str) -> ApiResult<Arc<Account>> {
         if let Some(account) = find(control, who.session.tenant(), login) {
             return Ok(Arc::clone(account));
         }
@@ -199,11 +199,11 @@ impl Accounts {
         // Directories may send any value, unless people log in by it.
         let tenant = self.node.tenant_name(account.tenant).unwrap_or_default();
         let is_login = self.logins.get().is_some_and(|logins| logins.matches_external_ids(&tenant));
-        if is_login && self.node.control().takes_external_id(&account, &profile) {
+        if is_login && self.node.control().duplicates_external_id(&account, &profile) {
             return Err(Problem::conflict("another account has this externalId"));
         }
         let draft = described(self.node.draft(who, action), format!("users/{}", account.login), values);
-        let command = ControlCommand::KeepUser { account, profile, draft };
+        let command = ControlCommand::UpsertUser { account, profile, draft };
         match self.node.submit(&command).await? {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -231,12 +231,12 @@ fn written(profile: &Profile) -> Option<Value> {
     serde_json::from_str(profile.scim_attributes.as_deref()?).ok()
 }
 
-fn find<'a>(control: &'a Control, tenant: TenantId, login: &str) -> Option<&'a Arc<Account>> {
+fn find<'a>(control: &'a ControlState, tenant: TenantId, login: &str) -> Option<&'a Arc<Account>> {
     control.user(login).filter(|account| account.tenant == tenant && control.profile(account.id).sso_name.is_some())
 }
 
 /// Returns the account of a user's manager. A manager without an account is ignored, so that the user is still created.
-fn superior(control: &Control, account: &Account, user: &DirectoryUser) -> Option<UserId> {
+fn superior(control: &ControlState, account: &Account, user: &DirectoryUser) -> Option<UserId> {
     find(control, account.tenant, user.manager()?).map(|superior| superior.id).filter(|id| *id != account.id)
 }
 

@@ -16,7 +16,7 @@ use identity::password::PasswordHash;
 use identity::service_account::{self, LIFETIME_MS_MAX, NETWORKS_MAX, Network, ServiceAccount};
 use identity::{Account, Action, Grant, Login, Profile, Role, Session};
 use machine::compat::since;
-use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use machine::draft::AuditDraft;
 use model::cluster::Environment;
 use model::{TenantId, UserId};
@@ -65,7 +65,7 @@ impl Accounts {
             "expires_ms": program.expires_ms, "networks": request.networks});
         let draft = described(self.node.draft(who, audit::Action::ServiceAccountCreate), resource, &values);
         let profile = Profile { service_account: Some(program), ..Profile::default() };
-        self.node.command(&ControlCommand::KeepUser { account, profile, draft }, "user or program").await?;
+        self.node.command(&ControlCommand::UpsertUser { account, profile, draft }, "user or program").await?;
         self.secret_view(&request.name, secret)
     }
 
@@ -143,8 +143,8 @@ impl Accounts {
         changed.ok_or_else(starting)
     }
 
-    fn extend_secret(&self, control: &Control, user: UserId, program: &mut ServiceAccount) -> ApiResult<()> {
-        if control.edition < since::EXTENDED_SECRETS {
+    fn extend_secret(&self, control: &ControlState, user: UserId, program: &mut ServiceAccount) -> ApiResult<()> {
+        if control.feature_version < since::EXTENDED_SECRETS {
             return Err(Problem::conflict(replica::control::OLD_NODES));
         }
         let ended = || Problem::conflict("the secret has ended, and cannot be extended: rotate it");
@@ -210,7 +210,7 @@ impl Accounts {
     }
 
     async fn store_service_account(&self, account: Account, profile: Profile, draft: AuditDraft) -> ApiResult<()> {
-        match self.node.submit(&ControlCommand::KeepUser { account, profile, draft }).await? {
+        match self.node.submit(&ControlCommand::UpsertUser { account, profile, draft }).await? {
             ControlOutcome::User(_) => Ok(()),
             _ => Err(Problem::conflict("the service account was changed concurrently: read it again and retry")),
         }
@@ -240,7 +240,7 @@ impl Accounts {
     /// Returns the roles of a service account. Those for records name the tables that the service account needs.
     fn service_account_grants(&self, tenant: TenantId, grants: &[GrantView]) -> ApiResult<Vec<Grant>> {
         let grants = parse_grants(&self.node, tenant, grants)?;
-        if grants.is_empty() && !self.node.control().binds(tenant, model::register::safeguard::GRANTS) {
+        if grants.is_empty() && !self.node.control().is_bound_by_safeguard(tenant, model::register::safeguard::GRANTS) {
             return Err(Problem::invalid("grants", "at least one, with the tables that the account needs"));
         }
         // Tools and tests of S3 use the buckets that they create, which no grant can name in advance.
@@ -258,7 +258,7 @@ impl Accounts {
         Ok(grants)
     }
 
-    fn service_account_view(&self, control: &Control, account: &Account) -> Option<ProgramView> {
+    fn service_account_view(&self, control: &ControlState, account: &Account) -> Option<ProgramView> {
         let profile = control.profile(account.id);
         let program = profile.service_account.as_ref()?;
         let UserView { login, tenant, grants, disabled, withheld, etag, .. } = user_view(&self.node, account);
@@ -285,7 +285,7 @@ impl Accounts {
 }
 
 /// Returns a copy of a profile with the version that its next change needs.
-pub(super) fn next_profile(control: &Control, user: UserId) -> Profile {
+pub(super) fn next_profile(control: &ControlState, user: UserId) -> Profile {
     let known = control.profile(user);
     Profile { version: known.version + 1, ..Profile::clone(&known) }
 }

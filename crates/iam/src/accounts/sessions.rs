@@ -13,7 +13,7 @@ use api::types::{Caller, Requester};
 use identity::password::is_similar;
 use identity::totp::TotpSecret;
 use identity::{Account, Profile, RecoveryCode, Session};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
 use model::{FieldId, MergeRule, TenantId, Value};
@@ -65,7 +65,7 @@ impl Accounts {
         let set = vec![(UNTIL_MS, MergeRule::Max, Value::Int(until_ms.cast_signed()))];
         let draft = self.node.draft(who, audit::Action::Logout);
         self.node
-            .keep(platform::REVOCATIONS, who.session.id().to_string(), Condition::Nothing, set, Vec::new(), draft)
+            .keep(platform::REVOCATIONS, who.session.id().to_string(), WriteCondition::Always, set, Vec::new(), draft)
             .await
     }
 
@@ -132,7 +132,7 @@ impl Accounts {
         let known = self.node.control().profile(account.id);
         let profile = Profile { version: known.version + 1, recovery_codes: recovery, ..Profile::clone(&known) };
         let changed = Account { totp: Some(secret), ..self.next_account(&who.session)? };
-        self.update_own(&ControlCommand::KeepUser { account: changed, profile, draft }).await?;
+        self.update_own(&ControlCommand::UpsertUser { account: changed, profile, draft }).await?;
         Ok(RecoveryCodes { recovery_codes })
     }
 
@@ -164,7 +164,7 @@ impl Accounts {
             tenant: account.and_then(|account| self.node.tenant_name(account.tenant)),
             fields: vec![method.to_owned()],
             node: self.node.local.id,
-            ..AuditDraft::new(if self.node.home().machine.has(crate::defects::LOGIN_UNRECORDED) {
+            ..AuditDraft::new(if self.node.home().machine.has_defect(crate::defects::LOGIN_UNRECORDED) {
                 audit::Action::Denied
             } else {
                 audit::Action::LoginFailed

@@ -75,7 +75,7 @@ impl Accounts {
         // Planted bug: without a session, a reset passes as the system's own command, which needs no second person.
         draft
             .session
-            .take_if(|_| changes.password.is_some() && self.node.home().machine.has(defects::RESET_UNREVIEWED));
+            .take_if(|_| changes.password.is_some() && self.node.home().machine.has_defect(defects::RESET_UNREVIEWED));
         let unlock = AuditDraft {
             action: audit::Action::UserUnlock,
             tenant: self.node.tenant_name(known.tenant),
@@ -91,9 +91,9 @@ impl Accounts {
         if was_with_directory {
             let_directory_enable(&account, &mut profile, changes.disabled.is_none() && !changes.left);
         }
-        // These changes are in the profile, which only `KeepUser` stores.
+        // These changes are in the profile, which only `UpsertUser` stores.
         let command = if changes.left || was_with_directory || changes.email.is_some() || changes.sso_name.is_some() {
-            ControlCommand::KeepUser { account: account.clone(), profile, draft }
+            ControlCommand::UpsertUser { account: account.clone(), profile, draft }
         } else {
             ControlCommand::UpdateUser { account: account.clone(), draft }
         };

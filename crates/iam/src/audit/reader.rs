@@ -6,7 +6,7 @@ use audit::proof::{self, HashSpan};
 use audit::{AuditEvent, Checkpoint, Hash};
 use futures::FutureExt as _;
 use keyring::SigningKey;
-use machine::state::log_writer::first_entry;
+use machine::state::log_writer::first_audit_entry;
 use model::GroupId;
 use replica::Node;
 use replica::audit_log::holder::{Freshness, GroupLog, Head, catch_up, unreached, unreadable};
@@ -83,8 +83,8 @@ impl LogReader {
     /// Opens the log of the control group.
     pub fn control(node: &Node) -> Self {
         let (size, root) = node.control.machine.audit_head();
-        let space = node.control.machine.read_space();
-        let head = Head { first: first_entry(&*space).unwrap_or(0), size, root };
+        let space = node.control.machine.read_store();
+        let head = Head { first: first_audit_entry(&*space).unwrap_or(0), size, root };
         Self::new(node, GroupId::CONTROL, head, Source::Own(space))
     }
     fn new(node: &Node, group: GroupId, Head { first, size, root }: Head, source: Source) -> Self {

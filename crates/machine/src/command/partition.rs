@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// One attempt to move a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
+pub struct MoveAttempt {
     pub partition: PartitionId,
     pub from: GroupId,
     pub to: GroupId,
@@ -23,7 +23,7 @@ pub struct Move {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MoveCommand {
     /// To the target: discards an earlier import, and begins a new attempt.
-    Begin {
+    Start {
         partition: PartitionId,
         from: GroupId,
         /// The generation of the source's ownership.
@@ -32,28 +32,28 @@ pub enum MoveCommand {
         epoch: u64,
     },
     /// To the target: the next chunk of an encoded batch of writes, which takes effect with its last chunk.
-    Import { attempt: Move, sequence: u64, bytes: Bytes, is_last: bool },
+    Import { attempt: MoveAttempt, sequence: u64, bytes: Bytes, is_last: bool },
     /// To the source: stops serving.
-    Seal(Move),
+    Seal(MoveAttempt),
     /// To the target: begins to serve, if its records are those of the source.
-    Open(Move, Closing),
+    Open(MoveAttempt, SealedPartition),
     /// To the target: ends an attempt for good, unless it has opened.
-    Abort(Move),
+    Abort(MoveAttempt),
     /// To the source, after an abort: serves again.
-    Unseal(Move),
+    Unseal(MoveAttempt),
     /// To the source, after the target has opened: deletes the rows.
-    Release(Move),
+    Release(MoveAttempt),
     /// To the home group: this group has had the partition in this generation.
     Route { partition: PartitionId, group: GroupId, generation: u64 },
-    /// Like `Begin`, but keeps the rows of an earlier import. The source has to compare them with its own.
+    /// Like `Start`, but keeps the rows of an earlier import. The source has to compare them with its own.
     Resume { partition: PartitionId, from: GroupId, generation: u64, epoch: u64 },
 }
 
 /// The state of a sealed partition that the target needs in addition to the imported rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Closing {
+pub struct SealedPartition {
     /// The number of chunks, by which the target knows that it has the last one.
-    pub(crate) pieces: u64,
+    pub(crate) chunk_count: u64,
     /// The sum of the records' hashes. The target computes its own from the imported rows, and opens only if they
     /// agree.
     pub(crate) sum: DigestSum,
@@ -62,7 +62,7 @@ pub struct Closing {
     /// The last change of each origin, from which the target continues its sequence and hash chain.
     pub(crate) positions: BTreeMap<Origin, AppliedPosition>,
     /// The changes whose effects snapshots of other regions may have put into the records, ahead of `positions`.
-    pub(crate) joined: Option<VersionVector>,
+    pub(crate) merged_vector: Option<VersionVector>,
     /// The encoded progress of snapshots from other regions, so that they resume in the target.
     pub(crate) transfers: BTreeMap<RegionId, Vec<u8>>,
     /// The changes that each other region has confirmed. Remote durability and purges go by them.
@@ -74,7 +74,7 @@ pub struct Closing {
 pub enum MoveOutcome {
     /// The command has taken effect, now or earlier.
     Done,
-    Begun(Move),
+    Started(MoveAttempt),
     /// The chunk is stored. The number is the size of the target's audit log, which grows while it serves clients.
     Imported(u64),
     /// The target has opened the partition, now or earlier.
@@ -84,5 +84,5 @@ pub enum MoveOutcome {
     /// The command is not valid for the current ownership. Nothing was done.
     Refused,
     /// The imported records are not those of the source. Nothing was done.
-    Differs,
+    HashMismatch,
 }

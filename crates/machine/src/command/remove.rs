@@ -1,5 +1,5 @@
 //! The commands that stop writes to data (fences, see [`crate::retention::fence`]) and purge it (see
-//! [`crate::retention::forget`]).
+//! [`crate::retention::cleanup`]).
 
 use crate::draft::AuditDraft;
 use model::{FieldHistories, FieldId, Hlc, NodeId, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
@@ -16,12 +16,12 @@ pub enum Fence {
     /// The tenant takes no more writes.
     Tenant,
     /// Erases these records, including everything that this region has written to them so far.
-    Records(ErasedRecords),
+    Erasure(RecordErasure),
     /// Writes of records whose time in `field` is before `before` are deferred until the home region has deleted them.
     /// It includes `Constraints` for `version`, because a write from an older table may not know the field.
-    Due { table: TableId, version: u32, field: FieldId, before: Hlc },
+    FieldExpiry { table: TableId, version: u32, field: FieldId, before: Hlc },
     /// Like `Records` after a restore, but the first fences tell erased writes from new ones. Since feature version 4.
-    Restarted(ErasedRecords, FirstFences),
+    RestartedErasure(RecordErasure, FirstFences),
 }
 
 /// The changes that each region had made at its first fence for an erasure.
@@ -29,14 +29,14 @@ pub type FirstFences = BTreeMap<RegionId, VersionVector>;
 
 /// The records of an erasure.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ErasedRecords {
+pub struct RecordErasure {
     /// The number of the erasure.
     pub erasure: u64,
     /// The time of the request, in Unix milliseconds.
-    pub at_ms: u64,
+    pub requested_ms: u64,
     pub keys: BTreeMap<TableId, BTreeSet<String>>,
     /// This region's changes at its first fence for the erasure, if a restore has restarted the erasure.
-    pub earlier: Option<VersionVector>,
+    pub first_fence: Option<VersionVector>,
     pub draft: AuditDraft,
 }
 
@@ -46,17 +46,17 @@ pub enum PurgeCommand {
     /// Truncates the change log of each partition and origin, up to and including this sequence.
     Changes(Vec<(PartitionId, Origin, u64)>),
     /// Records the first received event that a node still needs.
-    Needs { node: NodeId, event: u64 },
+    RetainEvents { node: NodeId, event: u64 },
     /// Removes received events before this number.
     Events(u64),
     /// Removes the expired results of idempotent requests, by row key.
-    Requests(Vec<Vec<u8>>),
+    IdempotencyRows(Vec<Vec<u8>>),
     /// Removes a tenant's conflicts that were found before this time.
     Conflicts(TenantId, Hlc),
     /// Removes these earlier versions of records.
     Versions(Vec<Vec<u8>>),
     /// Removes records of which only the tombstone is left.
-    Deletions {
+    Tombstones {
         partition: PartitionId,
         /// The changes that all regions have.
         stable: VersionVector,
@@ -68,22 +68,22 @@ pub enum PurgeCommand {
     },
     /// Deletes records of a table or tenant that takes no more writes. This is a change like any other, for all
     /// regions.
-    Records(Expired),
+    Records(ExpiredRecords),
     /// Removes what is left of erased data.
     Erase(EraseCommand),
     /// Removes the entries of the audit log before this one.
-    Entries(u64, AuditDraft),
+    AuditEntries(u64, AuditDraft),
     /// Deletes expired records in all regions, and spares concurrent writes. Since feature version 3.
-    Expire(Expired),
-    /// Like `Expire`, but compares the time in a field with [`Expired::before`]. Since feature version 3.
-    Due(Expired, Due),
+    Expire(ExpiredRecords),
+    /// Like `Expire`, but compares the time in a field with [`ExpiredRecords::before`]. Since feature version 3.
+    ExpireByField(ExpiredRecords, FieldExpiry),
     /// Sets stock to zero if it is below. Since feature version 4.
-    Overdrawn(Overdrawn),
+    WriteOffStock(OverdrawnStock),
 }
 
 /// Stock that is below zero, because a region has spent units that an erasure has removed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Overdrawn {
+pub struct OverdrawnStock {
     pub tenant: TenantId,
     pub table: TableId,
     pub key: String,
@@ -95,18 +95,18 @@ pub struct Overdrawn {
 
 /// The field by which records expire.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Due {
+pub struct FieldExpiry {
     pub field: FieldId,
     /// The fields whose type or merge rule was changed.
     pub evolved: FieldHistories,
     /// The changes that every region had before it raised its fence. The fence may not have protected a record whose
     /// time was written later, so that one stays.
-    pub known: VersionVector,
+    pub fenced_vector: VersionVector,
 }
 
 /// Records of one table that are to be deleted because they have expired.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Expired {
+pub struct ExpiredRecords {
     pub tenant: TenantId,
     pub table: TableId,
     pub schema_version: u32,
@@ -121,13 +121,13 @@ pub struct Expired {
 /// A command that removes what is left of erased data. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum EraseCommand {
-    /// Removes the rows of deleted records, by row key. Unlike [`PurgeCommand::Deletions`], it also removes the totals
+    /// Removes the rows of deleted records, by row key. Unlike [`PurgeCommand::Tombstones`], it also removes the totals
     /// of counters: nobody may use the keys again, as in an erased tenant or a destroyed table.
-    Remains(Vec<Vec<u8>>),
+    DeletedRecords(Vec<Vec<u8>>),
     /// Removes rows by keyspace and key: earlier versions, conflicts, results of requests, and values of audit entries.
     Rows(Vec<(u8, Vec<u8>)>),
     /// Removes everything that belongs to a tenant, except for its records.
     Tenant(TenantId),
     /// Replaces the lists of keys that audit entries have as their values, by index. Since feature version 5.
-    Lists(Vec<(u64, Vec<u8>)>),
+    AuditKeyLists(Vec<(u64, Vec<u8>)>),
 }

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// A page of the records that fulfil a filter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Search {
-    pub plan: Plan,
+pub struct RecordSearch {
+    pub plan: SearchPlan,
     pub filter: Filter,
     /// The fields whose type or merge rule was changed, as the caller knows them.
     pub evolved: FieldHistories,
@@ -19,17 +19,17 @@ pub struct Search {
 
 /// The records to look at, each once, and their order. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Plan {
+pub enum SearchPlan {
     /// Those with `from <= key < to`, by key.
     Table { from: String, to: Option<String>, backwards: bool },
     /// Those of the spans, in the order of their entries without the shared bytes.
-    Merge { spans: Vec<Span>, backwards: bool },
+    Merge { spans: Vec<IndexSpan>, backwards: bool },
     /// Those of the spans, sorted by columns and then by key. Each page reads all of them.
-    Sort { spans: Vec<Span>, order: Vec<Column>, backwards: bool },
+    Sort { spans: Vec<IndexSpan>, order: Vec<Column>, backwards: bool },
 }
 
-impl Plan {
-    pub fn spans(&self) -> &[Span] {
+impl SearchPlan {
+    pub fn spans(&self) -> &[IndexSpan] {
         match self {
             Self::Table { .. } => &[],
             Self::Merge { spans, .. } | Self::Sort { spans, .. } => spans,
@@ -43,7 +43,7 @@ impl Plan {
 
 /// A range of an index. Keys are those of its entries, without the prefix of the index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Span {
+pub struct IndexSpan {
     pub index: u16,
     /// The size of leading values that all entries of the span have, and that do not count for the order.
     pub shared_bytes: u16,
@@ -58,11 +58,11 @@ pub struct TextOrder {
     pub columns: Vec<Column>,
     /// The fields whose type or merge rule was changed, as the caller knows them.
     pub evolved: FieldHistories,
-    /// The part of the previous page's `more` after [`Self::MARK`], if that page ended among such records.
+    /// The part of the previous page's `more` after [`Self::SEPARATOR`], if that page ended among such records.
     pub next: Option<String>,
 }
 
 impl TextOrder {
     /// Separates the position before a run of such records, which is empty at the start of the list, from `next`.
-    pub const MARK: char = '.';
+    pub const SEPARATOR: char = '.';
 }

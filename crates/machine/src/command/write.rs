@@ -8,31 +8,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A transaction with the constraints of its tables.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Write {
-    pub transact: Transact,
+pub struct WriteCommand {
+    pub transaction: RecordTransaction,
     /// The tables that it changes.
-    pub tables: KnownTables,
+    pub tables: ConstraintsByTable,
     /// The tenant's home region.
     pub home: RegionId,
     /// Whether all other regions were asked for stock just now, so that a lack of it is final.
-    pub has_asked: bool,
+    pub has_requested_stock: bool,
     /// Set if the response contains the written records: the audit draft of that read.
-    pub view: Option<AuditDraft>,
+    pub read_audit: Option<AuditDraft>,
     /// `None` in a cluster that is not adopted.
-    pub residence: Option<KnownResidence>,
+    pub residence: Option<ResidenceInfo>,
 }
 
 /// A transaction whose outcome names the fields that it changes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Compare {
-    pub write: Write,
+pub struct DiffCommand {
+    pub write: WriteCommand,
     /// Set if no record may change: the audit drafts of the reads that the outcome amounts to.
     pub dry_run: Option<Vec<AuditDraft>>,
 }
 
 /// A tenant's regions as the node that took the request knows them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KnownResidence {
+pub struct ResidenceInfo {
     /// See [`model::topology::Residence::epoch`].
     pub epoch: u64,
     /// The stock of any other region belongs to the home.
@@ -41,23 +41,24 @@ pub struct KnownResidence {
     pub is_strong: bool,
 }
 
-impl Write {
-    /// Returns whether the metrics count this transaction as an [`Exact`].
-    pub fn is_exact(&self) -> bool {
-        self.view.is_some() || self.tables.values().any(|table| !table.floors.is_empty() || !table.evolved.is_empty())
+impl WriteCommand {
+    /// Returns whether the metrics count this transaction as an [`WriteCommandV2`].
+    pub fn counts_as_v2(&self) -> bool {
+        self.read_audit.is_some()
+            || self.tables.values().any(|table| !table.stock_fields.is_empty() || !table.evolved.is_empty())
     }
 }
 
-pub type KnownTables = BTreeMap<TableId, KnownTable>;
+pub type ConstraintsByTable = BTreeMap<TableId, TableConstraints>;
 
 /// A table as the node that took the request knows it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct KnownTable {
+pub struct TableConstraints {
     pub version: u32,
     /// The counters that must not fall below zero.
-    pub floors: BTreeSet<FieldId>,
+    pub stock_fields: BTreeSet<FieldId>,
     /// The ids of the unique indexes.
-    pub unique: Vec<u16>,
+    pub unique_indexes: Vec<u16>,
     /// The fields whose type or merge rule was changed.
     pub evolved: FieldHistories,
     /// Records last changed before this time have expired; zero if none expire.
@@ -74,23 +75,23 @@ pub enum Deferral {
     /// The node that took the request does not know of a constraint, or that the tenant is deleted or moves.
     Outdated,
     /// A unique index does not have all records yet.
-    Index,
+    IndexNotReady,
     /// The home region is deciding whether a record expires.
     Expiring,
     /// Other regions have, or may have, stock that the transaction takes.
-    Stock(Vec<Want>),
+    StockNeeded(Vec<StockShortfall>),
 }
 
-/// The form of [`Write`] in feature version 2: it has floors and changed fields, but no fences or moving stock.
+/// The form of [`WriteCommand`] in feature version 2: it has floors and changed fields, but no fences or moving stock.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Exact {
-    pub transact: Transact,
+pub struct WriteCommandV2 {
+    pub transaction: RecordTransaction,
     /// The counters that must not fall below zero.
-    pub floors: BTreeSet<(TableId, FieldId)>,
+    pub stock_fields: BTreeSet<(TableId, FieldId)>,
     /// The fields whose type or merge rule was changed, as the caller knows them.
     pub evolved: EvolvedTables,
     /// Set if the response contains the written records: the audit draft of that read.
-    pub view: Option<AuditDraft>,
+    pub read_audit: Option<AuditDraft>,
 }
 
 /// The changed fields of several tables.
@@ -98,7 +99,7 @@ pub type EvolvedTables = BTreeMap<TableId, FieldHistories>;
 
 /// Stock that a transaction lacks in its region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Want {
+pub struct StockShortfall {
     pub table: TableId,
     pub key: String,
     /// The counter.
@@ -109,33 +110,33 @@ pub struct Want {
 
 /// Another region's request for stock (units of a bounded counter). Executing it twice is safe: it only moves more.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Handover {
+pub struct StockHandover {
     pub tenant: TenantId,
     /// The region that asks.
     pub to: RegionId,
     /// The tenant's home region.
     pub home: RegionId,
     /// The number of the tenant's regions. At least `held / regions` is handed over, so that requests stay rare.
-    pub regions: u16,
+    pub region_count: u16,
     /// The stock, at most one counter of each record.
-    pub wants: Vec<Want>,
+    pub shortfalls: Vec<StockShortfall>,
     /// The fields whose type or merge rule was changed.
     pub evolved: EvolvedTables,
     pub draft: AuditDraft,
     /// The residence known to the transaction that lacks the stock.
-    pub residence: Option<KnownResidence>,
+    pub residence: Option<ResidenceInfo>,
 }
 
 /// A transaction: all operations take effect, or none.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Transact {
+pub struct RecordTransaction {
     pub tenant: TenantId,
     /// The version of the tables that the operations were made for.
     pub schema_version: u32,
     /// The operations, in order.
     pub operations: Vec<RecordOperation>,
     /// The client's idempotency key with a digest of the request.
-    pub idempotency: Option<Idempotency>,
+    pub idempotency: Option<IdempotencyToken>,
     /// The common part of the audit log entries. Each operation gets its own entry.
     pub draft: AuditDraft,
     /// The trace that the transaction belongs to, if it is recorded.
@@ -143,17 +144,18 @@ pub struct Transact {
 }
 
 /// Returns a transaction on one record of the platform.
-pub fn record(
+pub fn platform_upsert(
     table: TableId,
     key: String,
-    condition: Condition,
+    condition: WriteCondition,
     set: Vec<(FieldId, MergeRule, Value)>,
     draft: AuditDraft,
-) -> Transact {
+) -> RecordTransaction {
     let resource = draft.resource.clone().unwrap_or_else(|| format!("platform/{}/{key}", table.get()));
     let change = OperationChange::Upsert { set, increment: Vec::new() };
-    let operation = RecordOperation { table, key, condition, seen: None, change, resource, names: BTreeMap::new() };
-    Transact {
+    let operation =
+        RecordOperation { table, key, condition, visible_fields: None, change, resource, field_names: BTreeMap::new() };
+    RecordTransaction {
         tenant: TenantId::PLATFORM,
         schema_version: 1,
         operations: vec![operation],
@@ -168,14 +170,14 @@ pub fn record(
 pub struct RecordOperation {
     pub table: TableId,
     pub key: String,
-    pub condition: Condition,
+    pub condition: WriteCondition,
     /// The fields that the caller may see, which determine the entity tag; `None` for all.
-    pub seen: Option<BTreeSet<FieldId>>,
+    pub visible_fields: Option<BTreeSet<FieldId>>,
     pub change: OperationChange,
     /// The name of the record in the audit log.
     pub resource: String,
     /// The names of the fields in the audit log.
-    pub names: BTreeMap<FieldId, String>,
+    pub field_names: BTreeMap<FieldId, String>,
 }
 
 /// A change of a record. New variants go last.
@@ -213,30 +215,30 @@ pub enum OperationChange {
 
 /// The precondition of an operation. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Condition {
-    Nothing,
+pub enum WriteCondition {
+    Always,
     /// For a put without a precondition: it may create the record, but not overwrite it.
-    BeAbsentOrStated,
+    NoBlindOverwrite,
     /// The record exists.
-    Exist,
+    Exists,
     /// The record does not exist.
-    BeAbsent,
+    Absent,
     /// The record exists and has one of these versions.
-    BeAt(Vec<Stamp>),
+    AtVersion(Vec<Stamp>),
     /// The record does not exist, or has none of these versions.
-    NotBeAt(Vec<Stamp>),
+    NotAtVersion(Vec<Stamp>),
     /// The record is new, and the state machine [generates its key](crate::records::generated). Since feature version
     /// 3.
     NewKey,
     /// Another condition, with conditions on the record's values. Since feature version 3.
-    OnValues(Box<OnValues>),
+    OnValues(Box<ValueConditions>),
 }
 
 /// The conditions on the values of a record. They apply only if it exists.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct OnValues {
+pub struct ValueConditions {
     /// The condition on its existence and version.
-    pub base: Condition,
+    pub base: WriteCondition,
     /// The client's filter, with the names of its fields for the audit log.
     pub filter: Option<(Filter, Vec<String>)>,
     /// The field at whose time the record is deleted; `None` under a legal hold.
@@ -245,20 +247,20 @@ pub struct OnValues {
 
 /// An idempotency key with the digest of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Idempotency {
+pub struct IdempotencyToken {
     /// The key. In a transaction it is the request id of the change, which [`Self::split`] reads.
     pub key: String,
     pub digest: [u8; 32],
 }
 
-impl Idempotency {
+impl IdempotencyToken {
     /// Appends the digest to the key, so that the change takes it to other regions.
     #[must_use]
-    pub fn replicated(self) -> Self {
+    pub fn with_digest_in_key(self) -> Self {
         Self { key: self.key + &hex::encode(self.digest), ..self }
     }
 
-    /// Returns the key in a request id, and the digest if [`Self::replicated`] has appended it.
+    /// Returns the key in a request id, and the digest if [`Self::with_digest_in_key`] has appended it.
     pub fn split(id: &str) -> (&str, Option<[u8; 32]>) {
         let mut digest = [0; 32];
         match id.split_at_checked(id.len().saturating_sub(2 * digest.len())) {
@@ -276,10 +278,10 @@ impl Idempotency {
 }
 
 /// The default for tables that a command does not describe: no constraints.
-pub(crate) static PLAIN: KnownTable = KnownTable {
+pub(crate) static NO_CONSTRAINTS: TableConstraints = TableConstraints {
     version: 0,
-    floors: BTreeSet::new(),
-    unique: Vec::new(),
+    stock_fields: BTreeSet::new(),
+    unique_indexes: Vec::new(),
     evolved: BTreeMap::new(),
     expires_before: Hlc::ZERO,
     hidden_defaults: Vec::new(),
@@ -288,23 +290,23 @@ pub(crate) static PLAIN: KnownTable = KnownTable {
 
 /// The constraints against which a transaction is checked, whatever form its command has.
 #[derive(Default)]
-pub(crate) struct Rules {
-    pub(crate) tables: KnownTables,
+pub(crate) struct WriteConstraints {
+    pub(crate) tables: ConstraintsByTable,
     /// The tenant's home region; `None` before feature version 3, and for the platform's own records.
     pub(crate) home: Option<RegionId>,
-    /// See [`crate::command::Write::has_asked`].
-    pub(crate) has_asked: bool,
-    pub(crate) residence: Option<KnownResidence>,
+    /// See [`crate::command::WriteCommand::has_requested_stock`].
+    pub(crate) has_requested_stock: bool,
+    pub(crate) residence: Option<ResidenceInfo>,
 }
 
-impl Rules {
-    pub(crate) fn of(&self, table: TableId) -> &KnownTable {
-        self.tables.get(&table).unwrap_or(&PLAIN)
+impl WriteConstraints {
+    pub(crate) fn table(&self, table: TableId) -> &TableConstraints {
+        self.tables.get(&table).unwrap_or(&NO_CONSTRAINTS)
     }
 
     /// Returns whether the transaction is correct only with the tenant's current home and regions.
-    pub(crate) fn needs_regions(&self) -> bool {
-        let has_stock = self.tables.values().any(|table| !table.floors.is_empty());
-        self.home.is_some() && (has_stock || self.residence.as_ref().is_none_or(|known| known.is_strong))
+    pub(crate) fn depends_on_regions(&self) -> bool {
+        let has_stock = self.tables.values().any(|table| !table.stock_fields.is_empty());
+        self.home.is_some() && (has_stock || self.residence.as_ref().is_none_or(|residence| residence.is_strong))
     }
 }

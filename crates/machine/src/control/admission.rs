@@ -2,18 +2,18 @@
 //! mode and change control.
 //!
 //! It runs in the state machine, so no route can skip it, and no node decides on a stale copy of the accounts.
-//! [`admit`] runs before a command, and [`Admitted::finish`] after one that has succeeded.
+//! [`admit`] runs before a command, and [`CommandAdmission::finish`] after one that has succeeded.
 
-use super::change::{Change, deciding_tenants, draft_of};
+use super::change_control::{ControlledChange, deciding_tenants, draft_mut};
 use super::command::ControlCommand;
-use super::concern::{Concern, Demand, Review};
+use super::concern::{Concern, ConcernCollector, StrictRequirement};
 use super::erasure::ErasureChange;
-use super::register::{PROBE_TENANT, Signatures};
+use super::register::{ChangeSigners, PROBE_TENANT};
 use super::retention::RetentionChange;
-use super::state::{Control, ControlOutcome};
+use super::state::{ControlOutcome, ControlState};
 use super::{proposal, strict};
 use crate::draft::AuditDraft;
-use crate::view::View;
+use crate::view::StateView;
 use audit::Action;
 use identity::strict::{Proposal, ProposalStage};
 use model::TenantId;
@@ -23,25 +23,25 @@ use std::collections::BTreeSet;
 
 /// A command that may be executed.
 #[derive(Default)]
-pub(super) struct Admitted {
+pub(super) struct CommandAdmission {
     /// The proposal whose approval it uses, in its state after the command.
     approval: Option<Proposal>,
     /// Further audit entries to record if it succeeds.
     drafts: Vec<AuditDraft>,
-    pub signatures: Signatures,
+    pub signers: ChangeSigners,
 }
 
 /// The outcome and the audit entry of a command that is refused or postponed.
-type Refusal = Box<(ControlOutcome, AuditDraft)>;
+type AdmissionRefusal = Box<(ControlOutcome, AuditDraft)>;
 
-impl Admitted {
+impl CommandAdmission {
     /// Returns the number of the proposal whose approval it uses.
-    pub fn proposal(&self) -> Option<u64> {
+    pub fn proposal_id(&self) -> Option<u64> {
         self.approval.as_ref().map(|approval| approval.id)
     }
 
     /// Uses the approval up, and returns the entries to record after the command's own.
-    pub fn finish(self, control: &mut Control, view: &mut View) -> Vec<AuditDraft> {
+    pub fn finish(self, control: &mut ControlState, view: &mut StateView) -> Vec<AuditDraft> {
         if let Some(approval) = self.approval {
             proposal::put(control, view, approval);
         }
@@ -51,17 +51,17 @@ impl Admitted {
 
 /// Admits a command, or returns its outcome and its audit entry if it is refused or postponed.
 pub(super) fn admit(
-    control: &mut Control,
-    view: &mut View,
+    control: &mut ControlState,
+    view: &mut StateView,
     command: &mut ControlCommand,
     now_ms: u64,
-) -> Result<Admitted, Refusal> {
+) -> Result<CommandAdmission, AdmissionRefusal> {
     if let ControlCommand::CreateTenant { name, draft, .. } = command
         && draft.session.is_some()
     {
         if name.as_str() == PROBE_TENANT {
-            let why = format!("the name {PROBE_TENANT} is reserved for the probes: choose another");
-            return Err(Box::new((ControlOutcome::Invalid(why), draft.clone())));
+            let reason = format!("the name {PROBE_TENANT} is reserved for the probes: choose another");
+            return Err(Box::new((ControlOutcome::Invalid(reason), draft.clone())));
         }
         draft.tenant = Some(name.clone());
     }
@@ -69,164 +69,170 @@ pub(super) fn admit(
         || matches!(command, ControlCommand::Settings { version, .. } if version.number != control.settings_version() + 1)
     {
         // It has lost a race, and is refused without a proposal.
-        return Ok(Admitted::default());
+        return Ok(CommandAdmission::default());
     }
-    if let Some(draft) = draft_of(command).cloned() {
+    if let Some(draft) = draft_mut(command).cloned() {
         return admit_change(control, view, command, draft, now_ms);
     }
-    let Some((tenant, draft)) = subject(command) else { return Ok(Admitted::default()) };
+    let Some((tenant, draft)) = target_tenant(command) else { return Ok(CommandAdmission::default()) };
     // The system's own commands have no session: setting a cluster up, or recovering a login on a node's machine.
     let actor = draft.session.and(draft.user.as_deref()).and_then(|login| control.user(login)).cloned();
-    let (Some(actor), Some(owner)) = (actor, control.tenants.get(&tenant)) else { return Ok(Admitted::default()) };
-    draft.tenant = Some(owner.name.clone());
-    let draft = draft.clone();
-    strict::note_set_up(control, view, tenant);
-
-    let Review { concerns, ids, document, .. } = Review::of(control, &actor, tenant, command, now_ms);
-    let noted = |action| {
-        let fields = concerns.iter().map(|one| one.kind.to_owned()).collect::<BTreeSet<_>>().into_iter().collect();
-        let entry = AuditDraft { action, fields, values: None, ..draft.clone() };
-        Ok(Admitted { drafts: Vec::from_iter((!concerns.is_empty()).then_some(entry)), ..Admitted::default() })
+    let (Some(actor), Some(tenant_info)) = (actor, control.tenants.get(&tenant)) else {
+        return Ok(CommandAdmission::default());
     };
-    let forbidden = |why: &str| Err(denied(format!("strict mode: {why}"), &draft));
+    draft.tenant = Some(tenant_info.name.clone());
+    let draft = draft.clone();
+    strict::persist_set_up(control, view, tenant);
+
+    let ConcernCollector { concerns, ids, document, .. } =
+        ConcernCollector::collect(control, &actor, tenant, command, now_ms);
+    let admit_with_audit = |action| {
+        let fields =
+            concerns.iter().map(|candidate| candidate.kind.to_owned()).collect::<BTreeSet<_>>().into_iter().collect();
+        let concern_draft = AuditDraft { action, fields, values: None, ..draft.clone() };
+        Ok(CommandAdmission {
+            drafts: Vec::from_iter((!concerns.is_empty()).then_some(concern_draft)),
+            ..CommandAdmission::default()
+        })
+    };
+    let forbid = |reason: &str| Err(deny(format!("strict mode: {reason}"), &draft));
     if control.drill_tenant == Some(tenant) {
-        return Err(denied("the tenant of drills is managed by `holdfast drill` alone".into(), &draft));
+        return Err(deny("the tenant of drills is managed by `holdfast drill` alone".into(), &draft));
     }
     if control.probe_tenant == Some(tenant) && actor.tenant != tenant {
-        return Err(denied("the tenant of the probes is managed by the probes alone".into(), &draft));
+        return Err(deny("the tenant of the probes is managed by the probes alone".into(), &draft));
     }
-    let demanded = |demand| concerns.iter().find(|one: &&Concern| one.demand == demand);
+    let find_concern = |requirement| concerns.iter().find(|candidate: &&Concern| candidate.requirement == requirement);
     // Grants follow the names of tables, so a swap changes who reads what.
-    let is_change = matches!(command, ControlCommand::SwapTables { .. }) && control.controls_changes(tenant);
-    if concerns.is_empty() || !(control.is_strict(tenant) || is_change) {
-        return noted(audit::Action::AccessBypass);
+    let is_controlled_change =
+        matches!(command, ControlCommand::SwapTables { .. }) && control.has_change_control(tenant);
+    if concerns.is_empty() || !(control.is_strict(tenant) || is_controlled_change) {
+        return admit_with_audit(audit::Action::AccessBypass);
     }
-    if let Some(concern) = demanded(Demand::Never) {
-        return forbidden(&concern.text);
+    if let Some(concern) = find_concern(StrictRequirement::Forbidden) {
+        return forbid(&concern.text);
     }
-    if demanded(Demand::SecondPerson).is_none() && !control.is_set_up(tenant) && !is_change {
-        return noted(audit::Action::AccessSetup);
+    if find_concern(StrictRequirement::SecondPerson).is_none() && !control.is_set_up(tenant) && !is_controlled_change {
+        return admit_with_audit(audit::Action::AccessSetup);
     }
-    if control.second_people(tenant, actor.id, now_ms).is_empty() {
-        return forbidden(proposal::NO_APPROVER);
+    if control.eligible_approvers(tenant, actor.id, now_ms).is_empty() {
+        return forbid(proposal::NO_APPROVER);
     }
-    let effects: Vec<String> = concerns.into_iter().map(|one| one.text).collect();
-    let change = Change { tenant, effects, plan: ids, signers: None };
-    seek_approval(control, view, Proposal { document, ..proposed(change, actor.id, now_ms) }, draft)
+    let effects: Vec<String> = concerns.into_iter().map(|candidate| candidate.text).collect();
+    let change = ControlledChange { tenant, effects, payload: ids, signers: None };
+    seek_approval(control, view, Proposal { document, ..new_proposal(change, actor.id, now_ms) }, draft)
 }
 
 /// Admits a command that change control may postpone.
 fn admit_change(
-    control: &mut Control,
-    view: &mut View,
+    control: &mut ControlState,
+    view: &mut StateView,
     command: &ControlCommand,
     draft: AuditDraft,
     now_ms: u64,
-) -> Result<Admitted, Refusal> {
+) -> Result<CommandAdmission, AdmissionRefusal> {
     let actor = draft.session.and(draft.user.as_deref()).and_then(|login| control.user(login)).cloned();
-    let Some(actor) = actor else { return Ok(Admitted::default()) };
-    if let ControlCommand::Retain { changes, .. } = command
+    let Some(actor) = actor else { return Ok(CommandAdmission::default()) };
+    if let ControlCommand::ChangeRetention { changes, .. } = command
         && deciding_tenants(control, actor.tenant, changes).len() > 1
     {
-        let why = "the approvers of different tenants decide on these changes: send those of each tenant separately";
-        return Err(denied(why.into(), &draft));
+        let reason = "the approvers of different tenants decide on these changes: send those of each tenant separately";
+        return Err(deny(reason.into(), &draft));
     }
-    let mut admitted = match Change::of(control, actor.tenant, command) {
-        None => Admitted::default(),
+    let mut admission = match ControlledChange::from_command(control, actor.tenant, command) {
+        None => CommandAdmission::default(),
         Some(change) => {
-            strict::note_set_up(control, view, change.tenant);
-            let mut act = proposed(change, actor.id, now_ms);
+            strict::persist_set_up(control, view, change.tenant);
+            let mut candidate = new_proposal(change, actor.id, now_ms);
             if let ControlCommand::Settings { diff, .. } = command {
-                act.document.clone_from(diff);
+                candidate.document.clone_from(diff);
             }
-            if control.deciders(&act, now_ms).is_empty() {
-                let why = match act.signers {
+            if control.deciders(&candidate, now_ms).is_empty() {
+                let reason = match candidate.signers {
                     Some(_) => {
                         "nobody else may sign a release off: the safeguard `releases` names the group of signers"
                     }
                     None => proposal::NO_APPROVER,
                 };
-                return Err(denied(why.into(), &draft));
+                return Err(deny(reason.into(), &draft));
             }
-            let tenant = control.tenants.get(&act.tenant).map(|tenant| tenant.name.clone());
-            seek_approval(control, view, act, AuditDraft { tenant, ..draft.clone() })?
+            let tenant = control.tenants.get(&candidate.tenant).map(|tenant| tenant.name.clone());
+            seek_approval(control, view, candidate, AuditDraft { tenant, ..draft.clone() })?
         }
     };
-    if let ControlCommand::Retain { changes, .. } = command {
-        admitted.drafts.extend(retention_drafts(control, changes, &draft));
+    if let ControlCommand::ChangeRetention { changes, .. } = command {
+        admission.drafts.extend(retention_drafts(control, changes, &draft));
     }
-    admitted.signatures.by = Some(actor.id);
-    Ok(admitted)
+    admission.signers.by = Some(actor.id);
+    Ok(admission)
 }
 
-fn proposed(Change { tenant, effects, plan, signers }: Change, by: UserId, at_ms: u64) -> Proposal {
-    let digest = blake3::hash(&encode(&(&effects, plan, &signers))).into();
+fn new_proposal(
+    ControlledChange { tenant, effects, payload, signers }: ControlledChange,
+    author: UserId,
+    at_ms: u64,
+) -> Proposal {
+    let digest = blake3::hash(&encode(&(&effects, payload, &signers))).into();
     let stage = ProposalStage::Waiting;
     let document = String::new();
-    Proposal {
-        id: 0,
-        tenant,
-        author: by,
-        effects,
-        document,
-        digest,
-        created_ms: at_ms,
-        stage,
-        decided_by: None,
-        signers,
-    }
+    Proposal { id: 0, tenant, author, effects, document, digest, created_ms: at_ms, stage, decided_by: None, signers }
 }
 
-fn denied(why: String, draft: &AuditDraft) -> Refusal {
-    Box::new((ControlOutcome::Forbidden(why), AuditDraft { action: Action::Denied, values: None, ..draft.clone() }))
+fn deny(reason: String, draft: &AuditDraft) -> AdmissionRefusal {
+    Box::new((ControlOutcome::Forbidden(reason), AuditDraft { action: Action::Denied, values: None, ..draft.clone() }))
 }
 
 /// Admits an action whose proposal is approved. Otherwise opens that proposal, unless it is waiting already.
 fn seek_approval(
-    control: &mut Control,
-    view: &mut View,
-    act: Proposal,
+    control: &mut ControlState,
+    view: &mut StateView,
+    candidate: Proposal,
     draft: AuditDraft,
-) -> Result<Admitted, Refusal> {
-    let entry = |action, id: u64| AuditDraft { action, resource: Some(format!("proposals/{id}")), ..draft.clone() };
-    let known = proposal::find(control, &act);
-    let own = known.clone().filter(|known| known.stage == ProposalStage::Approved);
-    let own = own.map(|own| Proposal { stage: ProposalStage::Done, document: String::new(), ..own });
-    if let Some(used) =
-        draft.request_id.as_deref().and_then(|request| super::plan::covering(control, &act, request)).or(own)
+) -> Result<CommandAdmission, AdmissionRefusal> {
+    let audit_draft =
+        |action, id: u64| AuditDraft { action, resource: Some(format!("proposals/{id}")), ..draft.clone() };
+    let existing = proposal::find_open(control, &candidate);
+    let approved = existing.clone().filter(|existing| existing.stage == ProposalStage::Approved);
+    let approved =
+        approved.map(|approved| Proposal { stage: ProposalStage::Done, document: String::new(), ..approved });
+    if let Some(used) = draft
+        .request_id
+        .as_deref()
+        .and_then(|request| super::plan::covering_plan(control, &candidate, request))
+        .or(approved)
     {
         let fields = vec![format!("blake3:{}", hex::encode(used.digest))];
-        let done = AuditDraft { fields, values: None, ..entry(audit::Action::ProposalDone, used.id) };
-        let signatures = Signatures { by: Some(used.author), approved_by: used.decided_by };
-        return Ok(Admitted { approval: Some(used), drafts: vec![done], signatures });
+        let done_draft = AuditDraft { fields, values: None, ..audit_draft(audit::Action::ProposalDone, used.id) };
+        let signers = ChangeSigners { by: Some(used.author), approved_by: used.decided_by };
+        return Ok(CommandAdmission { approval: Some(used), drafts: vec![done_draft], signers });
     }
-    let outcome = match known {
+    let outcome = match existing {
         Some(waiting) => ControlOutcome::Proposed(Box::new(waiting)),
-        None => proposal::open(control, view, act),
+        None => proposal::open(control, view, candidate),
     };
-    let entry = match &outcome {
+    let audit_draft = match &outcome {
         ControlOutcome::Proposed(open) => {
             let values = serde_json::json!({"effects": open.effects, "document": open.document}).to_string();
-            AuditDraft { values: Some((None, Some(values))), ..entry(audit::Action::ProposalOpen, open.id) }
+            AuditDraft { values: Some((None, Some(values))), ..audit_draft(audit::Action::ProposalOpen, open.id) }
         }
         _ => AuditDraft { action: Action::Denied, values: None, ..draft.clone() },
     };
-    Err(Box::new((outcome, entry)))
+    Err(Box::new((outcome, audit_draft)))
 }
 
 /// Returns the tenant that a command acts on, and its draft, if the platform can send it or strict mode limits it.
-fn subject(command: &mut ControlCommand) -> Option<(TenantId, &mut AuditDraft)> {
+fn target_tenant(command: &mut ControlCommand) -> Option<(TenantId, &mut AuditDraft)> {
     use ControlCommand as C;
     match command {
-        C::CreateUser { account, draft } | C::UpdateUser { account, draft } | C::KeepUser { account, draft, .. } => {
+        C::CreateUser { account, draft } | C::UpdateUser { account, draft } | C::UpsertUser { account, draft, .. } => {
             Some((account.tenant, draft))
         }
-        C::SetConcept { tenant, draft, .. }
+        C::SetAccessPolicy { tenant, draft, .. }
         | C::SwapTables { tenant, draft, .. }
         | C::SetQuota { tenant, draft, .. }
         | C::SetStorageQuota { tenant, draft, .. }
         | C::Strict { tenant, draft, .. }
-        | C::Erase { change: ErasureChange::Tenant(tenant) | ErasureChange::TakeBack(tenant), draft } => {
+        | C::Erase { change: ErasureChange::Tenant(tenant) | ErasureChange::Undelete(tenant), draft } => {
             Some((*tenant, draft))
         }
         _ => None,
@@ -234,12 +240,15 @@ fn subject(command: &mut ControlCommand) -> Option<(TenantId, &mut AuditDraft)> 
 }
 
 /// Returns an entry for each other tenant whose retention or legal hold is changed. The reasons stay with the author.
-fn retention_drafts(control: &Control, changes: &[RetentionChange], draft: &AuditDraft) -> Vec<AuditDraft> {
-    let tenant = |change: &RetentionChange| match change {
-        RetentionChange::Table(tenant, ..) | RetentionChange::Hold(tenant, _) => control.tenants.get(tenant),
-        RetentionChange::Time(..) => None,
+fn retention_drafts(control: &ControlState, changes: &[RetentionChange], draft: &AuditDraft) -> Vec<AuditDraft> {
+    let affected_tenant = |change: &RetentionChange| match change {
+        RetentionChange::Table(affected_tenant, ..) | RetentionChange::Hold(affected_tenant, _) => {
+            control.tenants.get(affected_tenant)
+        }
+        RetentionChange::Period(..) => None,
     };
-    let names: BTreeSet<&String> = changes.iter().filter_map(tenant).map(|tenant| &tenant.name).collect();
+    let names: BTreeSet<&String> =
+        changes.iter().filter_map(affected_tenant).map(|affected_tenant| &affected_tenant.name).collect();
     let others = names.into_iter().filter(|name| draft.session.is_some() && draft.tenant.as_ref() != Some(*name));
     others.map(|name| AuditDraft { tenant: Some(name.clone()), values: None, ..draft.clone() }).collect()
 }

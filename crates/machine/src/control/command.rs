@@ -1,10 +1,10 @@
 //! The commands to the control plane. The `draft` of each becomes its entry in the audit log.
 
-use super::access::AccessOrder;
+use super::access::AccessCommand;
 use super::erasure::ErasureChange;
 use super::retention::RetentionChange;
 use super::rotation::RotationChange;
-use super::state::{Discarded, ReviewMarks, Source};
+use super::state::{DiscardedData, ReviewMarks, TableProvenance};
 use super::table::TableChange;
 use crate::draft::AuditDraft;
 use identity::access::{AccessPolicy, LogKind};
@@ -55,10 +55,10 @@ pub enum ControlCommand {
     /// An entry for the audit log.
     Audit(AuditDraft),
     /// Gives a new incarnation to a region that lost all its disks. Up to feature version 3.
-    BeginAnew {
+    StartIncarnation {
         region: RegionId,
         /// The incarnation in the cluster description.
-        described: u16,
+        configured: u16,
         draft: AuditDraft,
     },
     /// Changes a table: all changes or none.
@@ -72,7 +72,7 @@ pub enum ControlCommand {
         draft: AuditDraft,
     },
     /// Creates a table with features that `CreateTable` cannot describe, such as indexes and field rules.
-    MakeTable {
+    CreateTableFromChanges {
         tenant: TenantId,
         name: String,
         /// The changes that lead from an empty table to it, in order.
@@ -102,7 +102,7 @@ pub enum ControlCommand {
         draft: AuditDraft,
     },
     /// Changes retention periods or legal holds.
-    Retain {
+    ChangeRetention {
         /// The changes: all or none take effect.
         changes: Vec<RetentionChange>,
         draft: AuditDraft,
@@ -110,13 +110,13 @@ pub enum ControlCommand {
     /// Begins an erasure, or records its progress.
     Erase { change: ErasureChange, draft: AuditDraft },
     /// Removes the entries of the control plane's audit log before this one.
-    Truncate {
+    TruncateAuditLog {
         /// The index of the first entry to keep.
         before: u64,
         draft: AuditDraft,
     },
     /// Creates a user with its profile, or replaces both if nobody has changed them in the meantime.
-    KeepUser {
+    UpsertUser {
         /// The account; with the id 0 it is created. It is either as it was, or has the epoch increased by one.
         account: Account,
         /// The profile, with the version increased by one.
@@ -124,10 +124,10 @@ pub enum ControlCommand {
         draft: AuditDraft,
     },
     /// Replaces a tenant's access policy if nobody has changed it in the meantime.
-    SetConcept {
+    SetAccessPolicy {
         tenant: TenantId,
         /// The policy, with the version increased by one.
-        concept: AccessPolicy,
+        policy: AccessPolicy,
         draft: AuditDraft,
     },
     /// Records until when somebody has reviewed a log.
@@ -142,22 +142,22 @@ pub enum ControlCommand {
     },
     /// Executes an action on an access request or grant, such as approving it.
     Access {
-        order: AccessOrder,
+        access_command: AccessCommand,
         /// The audit draft. Its resource and the hash of the request are filled in when the command is applied.
         draft: AuditDraft,
     },
     /// Begins a rotation of store keys, or notes its progress.
-    Rotate { change: RotationChange, draft: AuditDraft },
+    RotateKeys { change: RotationChange, draft: AuditDraft },
     /// Commits the decision to destroy a deleted tenant or dropped table that is due. Since feature version 3.
-    Destroy { data: Discarded, draft: AuditDraft },
+    Destroy { target: DiscardedData, draft: AuditDraft },
     /// Creates the table into which a table from a backup is restored. Since feature version 3.
-    MakeRestored {
+    CreateRestoredTable {
         tenant: TenantId,
         name: String,
         /// The changes that lead from an empty table to it, in order.
         changes: Vec<TableChange>,
         /// The table in the backup, and the point in time.
-        source: Source,
+        source: TableProvenance,
         draft: AuditDraft,
     },
     /// Swaps the names of two tables. Since feature version 3.
@@ -165,15 +165,15 @@ pub enum ControlCommand {
     /// Changes the strict mode of a tenant, or with the platform's id of the cluster. Since feature version 3.
     Strict { tenant: TenantId, change: StrictChange, draft: AuditDraft },
     /// Approves or refuses a proposal. Since feature version 3.
-    Decide { proposal: u64, by: UserId, is_approved: bool, draft: AuditDraft },
+    DecideProposal { proposal: u64, actor: UserId, is_approved: bool, draft: AuditDraft },
     /// Changes a tenant's register: all changes or none. Since feature version 3.
     Register { tenant: TenantId, changes: Vec<RegisterChange>, draft: AuditDraft },
     /// Creates the tenant in which probes try violations. Since feature version 3.
     CreateProbeTenant { draft: AuditDraft },
     /// Replaces the topology, if nobody has changed it in the meantime. Since feature version 3.
-    Topology { update: Box<super::topology::Update>, draft: AuditDraft },
+    Topology { update: Box<super::topology::TopologyUpdate>, draft: AuditDraft },
     /// Adds or rotates a secret. Since feature version 3.
-    Secrets { order: Box<super::secrets::Order>, draft: AuditDraft },
+    Secrets { secret_command: Box<super::secrets::SecretCommand>, draft: AuditDraft },
     /// Creates the tenant in which drills write. Since feature version 3.
     CreateDrillTenant { draft: AuditDraft },
     /// Opens or ends gaps in the data of regions. Since feature version 4.
@@ -183,15 +183,15 @@ pub enum ControlCommand {
     /// Stores the next version of the settings. Approvers read `diff`. Since feature version 4.
     Settings { version: Box<super::state::SettingsVersion>, diff: String, draft: AuditDraft },
     /// Proposes several requests at once, or carries them out. Since feature version 4.
-    Plan { by: UserId, change: super::plan::PlanChange, draft: AuditDraft },
+    Plan { actor: UserId, change: super::plan::PlanChange, draft: AuditDraft },
     /// Like `SetQuota`, with a limit on stored bytes. Since feature version 4.
     SetStorageQuota { tenant: TenantId, quota: Quota, stored_bytes: u64, draft: AuditDraft },
     /// Like `SignLog`, with the marks at which the next review continues. Since feature version 4.
     SignMarkedLog { log: (TenantId, LogKind, RegionId), until_ms: u64, marks: ReviewMarks, draft: AuditDraft },
     /// Purges some of a tenant's grants that ended long ago. Since feature version 5.
-    PurgeAccesses { tenant: TenantId, draft: AuditDraft },
+    PurgeGrants { tenant: TenantId, draft: AuditDraft },
     /// Executes `command` if the object still has this tag; `draft` records the refusal. Since feature version 5.
-    IfMatch { object: super::tag::Tagged, tag: Option<String>, command: Box<Self>, draft: AuditDraft },
+    IfMatch { object: super::etag::TaggedObject, tag: Option<String>, command: Box<Self>, draft: AuditDraft },
     /// Notes that regions keep their archives of events in blobs. Since feature version 5.
     ShareArchive { draft: AuditDraft },
 }

@@ -1,7 +1,7 @@
 //! The effective account: an account as requests see it, with the roles that [`identity::rights`] lets count.
 
-use super::state::Control;
-use super::user::FALLBACK;
+use super::state::ControlState;
+use super::user::FALLBACK_ID;
 use identity::access::{AccessPolicy, WorkflowStage};
 use identity::rights::{AssignedRole, RightsContext, WithheldReason};
 use identity::{Account, Action, Grant, Profile, Role};
@@ -14,7 +14,7 @@ const GRANTS_MAX: usize = 64;
 static NO_PROFILE: LazyLock<Profile> = LazyLock::new(Profile::default);
 static NO_POLICY: LazyLock<AccessPolicy> = LazyLock::new(Default::default);
 
-impl Control {
+impl ControlState {
     /// Returns the effective account at a time. Every loss of a grant increases its epoch, so that sessions from
     /// before it end. `must_change` is also set if its password has expired, or in strict mode was generated.
     pub fn effective_account(&self, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
@@ -25,8 +25,8 @@ impl Control {
                 grants.push(grant);
             }
         }
-        let losses: u32 = self.access.of(user).map(|access| access.interruption_count(now_ms)).sum();
-        let is_factor_required = self.is_strict(stored.tenant) && self.profile_of(user).service_account.is_none();
+        let losses: u32 = self.access.for_user(user).map(|access| access.interruption_count(now_ms)).sum();
+        let is_factor_required = self.is_strict(stored.tenant) && self.profile_ref(user).service_account.is_none();
         let mut effective = Arc::clone(stored);
         if losses > 0 || is_factor_required || grants != stored.grants {
             let epoch = stored.epoch + losses;
@@ -45,35 +45,41 @@ impl Control {
     /// Returns the next time after `now_ms` at which an effective account can change by the clock alone, in Unix
     /// milliseconds.
     pub fn effective_until_ms(&self, effective: &Account, now_ms: u64) -> u64 {
-        let profile = self.profile_of(effective.id);
-        let owner = profile.service_account.as_ref().map(|program| self.profile_of(program.owner));
+        let profile = self.profile_ref(effective.id);
+        let owner = profile.service_account.as_ref().map(|service_account| self.profile_ref(service_account.owner));
         let attestations = [profile].into_iter().chain(owner).flat_map(|person| person.attestations.values());
-        let accesses = self.access.of(effective.id).flat_map(|access| match access.stage {
+        let grant_times = self.access.for_user(effective.id).flat_map(|access| match access.stage {
             WorkflowStage::Granted(from_ms) => [from_ms, access.request.until_ms],
             _ => [access.request.until_ms; 2],
         });
-        let times =
-            attestations.filter_map(|one| one.until_ms).chain(accesses).chain(self.password_expires_ms(effective));
-        times.chain(self.register_times(effective)).filter(|at_ms| *at_ms > now_ms).min().unwrap_or(u64::MAX)
+        let deadlines = attestations
+            .filter_map(|attestation| attestation.until_ms)
+            .chain(grant_times)
+            .chain(self.password_expires_ms(effective));
+        deadlines
+            .chain(self.register_deadlines(effective))
+            .filter(|deadline_ms| *deadline_ms > now_ms)
+            .min()
+            .unwrap_or(u64::MAX)
     }
 
     /// Returns the roles that a stored account was given, also those that are withheld, as its tenant's instructions
     /// narrow them.
     pub fn roles<'a>(&'a self, account: &'a Account, now_ms: u64) -> Vec<AssignedRole<'a>> {
-        let mut roles = self.instruct(account, self.holder(account, now_ms).roles(), now_ms);
-        let duties = self.unmet_duties(account, now_ms);
+        let mut roles = self.narrow_roles(account, self.rights_context(account, now_ms).roles(), now_ms);
+        let obligations = self.unmet_obligations(account, now_ms);
         for role in roles.iter_mut().filter(|role| !role.grant.role.is_administrator()) {
             match role.withheld {
-                None => role.withheld = WithheldReason::combine(duties.clone()),
+                None => role.withheld = WithheldReason::combine(obligations.clone()),
                 Some(WithheldReason::MissingAttestation(_)) => {
-                    let profile = self.profile_of(account.id);
-                    let policy = self.access.concept(account.tenant);
+                    let profile = self.profile_ref(account.id);
+                    let policy = self.access.policy(account.tenant);
                     let missing =
                         policy.required_attestations.iter().filter(|name| !profile.is_attested(name, now_ms)).cloned();
-                    let all = WithheldReason::combine(
-                        missing.map(WithheldReason::MissingAttestation).chain(duties.clone()).collect(),
+                    let combined = WithheldReason::combine(
+                        missing.map(WithheldReason::MissingAttestation).chain(obligations.clone()).collect(),
                     );
-                    role.withheld = all.or(role.withheld.take());
+                    role.withheld = combined.or(role.withheld.take());
                 }
                 Some(_) => {}
             }
@@ -82,16 +88,16 @@ impl Control {
     }
 
     /// Returns everything that the rights of a stored account depend on.
-    pub fn holder<'a>(&'a self, account: &'a Account, now_ms: u64) -> RightsContext<'a> {
-        let profile = self.profile_of(account.id);
-        let owner = profile.service_account.as_ref().and_then(|program| self.users.get(&program.owner));
+    pub fn rights_context<'a>(&'a self, account: &'a Account, now_ms: u64) -> RightsContext<'a> {
+        let profile = self.profile_ref(account.id);
+        let owner = profile.service_account.as_ref().and_then(|service_account| self.users.get(&service_account.owner));
         let owner = owner.filter(|owner| !owner.disabled && owner.tenant == account.tenant);
-        let active = self.access.of(account.id).filter(|access| access.is_active(now_ms));
+        let active = self.access.for_user(account.id).filter(|access| access.is_active(now_ms));
         RightsContext {
             account,
             profile,
-            owner: owner.map(|owner| self.profile_of(owner.id)),
-            policy: self.access.concepts.get(&account.tenant).map_or(&*NO_POLICY, |policy| &**policy),
+            owner: owner.map(|owner| self.profile_ref(owner.id)),
+            policy: self.access.policies.get(&account.tenant).map_or(&*NO_POLICY, |policy| &**policy),
             access_grants: active.map(|access| (&**access, self.access.signed_roles(access))).collect(),
             is_strict: self.is_strict(account.tenant),
             is_grandfathered: self.access.is_grandfathered(account.tenant, account.id),
@@ -103,26 +109,30 @@ impl Control {
     /// other generated password has `must_change` stored.
     pub fn has_generated_password(&self, account: &Account) -> bool {
         let is_first = self.users.first_key_value().is_some_and(|(id, _)| *id == account.id);
-        is_first && !account.password.is_none() && self.profile_of(account.id).password_history.is_empty()
+        is_first && !account.password.is_none() && self.profile_ref(account.id).password_history.is_empty()
     }
 
     /// Returns whether the owner of a service account is disabled or has left.
     pub fn is_orphaned(&self, user: UserId) -> bool {
-        let program = self.profile_of(user).service_account.as_ref();
-        program.is_some_and(|program| self.users.get(&program.owner).is_none_or(|owner| owner.disabled))
+        let service_account = self.profile_ref(user).service_account.as_ref();
+        service_account
+            .is_some_and(|service_account| self.users.get(&service_account.owner).is_none_or(|owner| owner.disabled))
     }
 
     /// Returns whether a former owner of a service account may know the secret with this session id.
     pub fn is_exposed(&self, user: UserId, secret: SessionId) -> bool {
-        self.is_orphaned(user) || self.access.exposed.get(&user).is_some_and(|secrets| secrets.contains(&secret))
+        self.is_orphaned(user)
+            || self.access.exposed_secrets.get(&user).is_some_and(|secrets| secrets.contains(&secret))
     }
 
     /// Returns whether a secret is that of a directory which strict mode would refuse. It may still disable accounts,
     /// since otherwise no later leaver would lose access.
     pub fn may_only_disable(&self, user: UserId, secret: SessionId, now_ms: u64) -> bool {
         use WithheldReason::{MissingOwner, NotBoundToNetworks, OwnerMissingAttestation, Unapproved};
-        let is_service = self.profile_of(user).service_account.is_some();
-        let Some(account) = self.account(user).filter(|one| is_service && self.is_strict(one.tenant)) else {
+        let is_service_account = self.profile_ref(user).service_account.is_some();
+        let Some(account) =
+            self.account(user).filter(|candidate| is_service_account && self.is_strict(candidate.tenant))
+        else {
             return false;
         };
         let mut roles = self.roles(account, now_ms);
@@ -139,7 +149,7 @@ impl Control {
     }
 
     /// Like [`Self::profile`], but without cloning the `Arc`: every request calls this.
-    fn profile_of(&self, user: UserId) -> &Profile {
-        self.profiles.get(&user).or_else(|| self.profiles.get(&FALLBACK)).map_or(&*NO_PROFILE, |profile| &**profile)
+    fn profile_ref(&self, user: UserId) -> &Profile {
+        self.profiles.get(&user).or_else(|| self.profiles.get(&FALLBACK_ID)).map_or(&*NO_PROFILE, |profile| &**profile)
     }
 }

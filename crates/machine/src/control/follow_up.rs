@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys of records by table, and the ids of recordings by bucket.
-pub type Keys = BTreeMap<TableId, BTreeSet<String>>;
+pub type KeysByTable = BTreeMap<TableId, BTreeSet<String>>;
 
 /// A placeholder for the tables and names that a restore has undone, of which the audit log still has values. Its keys
 /// are `TABLE/KEY`.
-pub const UNDONE: TableId = TableId::new(0);
+pub const UNDONE_TABLE: TableId = TableId::new(0);
 
 /// The values that identify a person, as keyed hashes. No route returns them, since the key would allow guessing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,37 +23,37 @@ pub struct Fingerprints {
 
 /// The data by which an erasure is verified and repeated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FollowUp {
+pub struct ErasureFollowUp {
     pub person: Fingerprints,
     /// The time at which the search began, in Unix milliseconds. Nobody has reviewed later data, so it stays.
     pub searched_ms: u64,
     /// The matches that are not the person's.
-    pub spared: Keys,
+    pub spared: KeysByTable,
     /// The named keys that had no record.
-    pub absent: Keys,
+    pub absent: KeysByTable,
     /// The data subject's request, whose own restrictions give way to the erasure.
     pub request: Option<String>,
     /// The erasure whose follow-up has begun this one.
     pub continues: Option<u64>,
-    pub verification: Option<Verification>,
+    pub verification: Option<ErasureVerification>,
 }
 
 /// The result of the latest search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verification {
+pub struct ErasureVerification {
     pub at_ms: u64,
     /// Whether the erasure and all that continue it had ended before.
     pub is_final: bool,
-    pub remains: Vec<Remains>,
+    pub remains: Vec<ResidualData>,
     /// The matches that a lock or a restriction keeps for now.
-    pub waiting: Keys,
+    pub waiting: KeysByTable,
     /// The places that could not be searched, each with the reason.
     pub unsearched: BTreeSet<String>,
 }
 
 /// Data of the person that an erasure does not remove.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remains {
+pub struct ResidualData {
     pub what: String,
     pub count: u64,
     pub why: String,
@@ -61,30 +61,31 @@ pub struct Remains {
     pub until_ms: Option<u64>,
 }
 
-impl Remains {
-    pub fn one(what: impl Into<String>, why: impl Into<String>, until_ms: Option<u64>) -> Self {
-        Self { what: what.into(), count: 1, why: why.into(), until_ms }
+impl ResidualData {
+    pub fn new(what: impl Into<String>, reason: impl Into<String>, until_ms: Option<u64>) -> Self {
+        Self { what: what.into(), count: 1, why: reason.into(), until_ms }
     }
 
     /// Adds this to a list, which has one item for each place and reason.
-    pub fn add_to(self, all: &mut Vec<Self>) {
-        match all.iter_mut().find(|known| known.what == self.what && known.why == self.why) {
-            Some(known) => {
-                (known.count, known.until_ms) = (known.count + self.count, known.until_ms.max(self.until_ms))
+    pub fn merge_into(self, list: &mut Vec<Self>) {
+        match list.iter_mut().find(|existing| existing.what == self.what && existing.why == self.why) {
+            Some(existing) => {
+                (existing.count, existing.until_ms) =
+                    (existing.count + self.count, existing.until_ms.max(self.until_ms))
             }
-            None => all.push(self),
+            None => list.push(self),
         }
     }
 }
 
-pub fn contains(keys: &Keys, table: TableId, key: &str) -> bool {
+pub fn contains_key(keys: &KeysByTable, table: TableId, key: &str) -> bool {
     keys.get(&table).is_some_and(|keys| keys.contains(key))
 }
 
-pub fn insert(keys: &mut Keys, table: TableId, key: &str) -> bool {
+pub fn insert_key(keys: &mut KeysByTable, table: TableId, key: &str) -> bool {
     keys.entry(table).or_default().insert(key.to_owned())
 }
 
-pub fn each(keys: &Keys) -> impl Iterator<Item = (TableId, &str)> {
+pub fn iter_keys(keys: &KeysByTable) -> impl Iterator<Item = (TableId, &str)> {
     keys.iter().flat_map(|(table, keys)| keys.iter().map(|key| (*table, key.as_str())))
 }

@@ -4,8 +4,8 @@
 
 pub use super::categories::UNCLASSIFIED;
 
-use super::categories::Categories;
-use super::state::Control;
+use super::categories::TableCategories;
+use super::state::ControlState;
 use identity::rights::{AssignedRole, WithheldReason};
 use identity::{Account, Action, Grant, Role};
 use model::register::{RegisterEntry, kind, safeguard, split_list};
@@ -13,9 +13,9 @@ use model::{FieldId, Table, TableId, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The purpose for which the platform's staff see a tenant's events and audit values.
-pub const SECURITY: &str = "security";
+pub const SECURITY_PURPOSE: &str = "security";
 
-impl Control {
+impl ControlState {
     /// Returns whether a tenant's data is processed only as an agreement instructs: it has or had one, or the platform
     /// demands one of every tenant.
     pub fn needs_instructions(&self, tenant: TenantId) -> bool {
@@ -29,18 +29,23 @@ impl Control {
     }
 
     /// Returns the categories of data that a purpose may use, or the reason why it is not instructed.
-    pub fn instructed(&self, tenant: TenantId, purpose: &str, now_ms: u64) -> Result<BTreeSet<&str>, String> {
+    pub fn instructed_categories(
+        &self,
+        tenant: TenantId,
+        purpose: &str,
+        now_ms: u64,
+    ) -> Result<BTreeSet<&str>, String> {
         let agreement = self.agreement(tenant).ok_or("the tenant has no processing agreement")?;
         if !agreement.is_valid(now_ms) {
             return Err("the tenant's processing agreement has ended".into());
         }
-        if agreement.list("purposes").all(|named| named != purpose) {
+        if agreement.list("purposes").all(|listed| listed != purpose) {
             return Err(format!("the processing agreement does not name the purpose '{purpose}'"));
         }
         // The form is `billing: contact, payment; analytics: traffic`.
         let mut limits = agreement.field("limits").split(';').filter_map(|limit| limit.split_once(':'));
         let limit = limits.find(|(name, _)| name.trim() == purpose).map(|(_, categories)| categories);
-        let is_within = |category: &&str| limit.is_none_or(|limit| split_list(limit).any(|named| named == *category));
+        let is_within = |category: &&str| limit.is_none_or(|limit| split_list(limit).any(|listed| listed == *category));
         Ok(agreement.list("categories").filter(is_within).collect())
     }
 
@@ -56,30 +61,31 @@ impl Control {
         if !self.needs_instructions(tenant) {
             return (true, true);
         }
-        let Ok(allowed) = self.instructed(tenant, SECURITY, now_ms) else { return (false, false) };
-        let is_whole = |table| self.categories(tenant, table).all().all(|(_, category)| allowed.contains(category));
-        (true, self.all_tables(tenant).all(is_whole))
+        let Ok(allowed) = self.instructed_categories(tenant, SECURITY_PURPOSE, now_ms) else { return (false, false) };
+        let is_fully_allowed =
+            |table| self.categories(tenant, table).all_fields().all(|(_, category)| allowed.contains(category));
+        (true, self.all_tables(tenant).all(is_fully_allowed))
     }
 
     /// Returns the reason if the instructions keep an account from an action on a table that its roles would allow.
-    pub fn why_not_instructed(&self, account: &Account, action: Action, table: &Table, now_ms: u64) -> Option<String> {
+    pub fn instruction_refusal(&self, account: &Account, action: Action, table: &Table, now_ms: u64) -> Option<String> {
         let allows = |grant: &Grant| {
-            let is_whole =
+            let covers_table =
                 action != Action::RecordDelete || grant.coverage(table.id) == identity::role::TableCoverage::Full;
             let role =
                 if matches!(action, Action::RecordRead | Action::TableRead) { Role::Reader } else { Role::Agent };
             grant.role.includes(role)
                 && !grant.omits(action)
-                && is_whole
+                && covers_table
                 && grant.coverage(table.id) != identity::role::TableCoverage::None
         };
-        let roles = self.holder(account, now_ms).roles();
+        let roles = self.rights_context(account, now_ms).roles();
         let role = roles.into_iter().find(|role| role.withheld.is_none() && allows(&role.grant))?;
-        if let Some(unmet) = self.unmet_duty(account, now_ms) {
+        if let Some(unmet) = self.unmet_obligation(account, now_ms) {
             return Some(unmet.to_string());
         }
-        self.needs_instructions(account.tenant).then(|| match self.allowed(account, &role, now_ms) {
-            Ok(allowed) if self.lacks_categories(account.tenant, table, &allowed) => format!(
+        self.needs_instructions(account.tenant).then(|| match self.allowed_categories(account, &role, now_ms) {
+            Ok(allowed) if self.is_blocked_by_unclassified(account.tenant, table, &allowed) => format!(
                 "the table has fields without a category: an administrator runs `holdfast registers put categories {} \
                  FIELD=CATEGORY`",
                 table.name
@@ -92,27 +98,27 @@ impl Control {
     }
 
     /// Returns whether a role with which an account reads a table has a purpose that may use all these categories.
-    pub fn may_use(&self, account: &Account, table: TableId, categories: &[&str], now_ms: u64) -> bool {
-        let is_fit = |role: &AssignedRole<'_>| {
+    pub fn may_use_categories(&self, account: &Account, table: TableId, categories: &[&str], now_ms: u64) -> bool {
+        let is_suitable = |role: &AssignedRole<'_>| {
             let reads = role.grant.role.includes(Role::Reader) && !role.grant.omits(Action::RecordRead);
-            let is_instructed = |allowed: BTreeSet<&str>| categories.iter().all(|one| allowed.contains(one));
+            let is_instructed = |allowed: BTreeSet<&str>| categories.iter().all(|category| allowed.contains(category));
             reads
                 && role.withheld.is_none()
                 && role.grant.coverage(table) != identity::role::TableCoverage::None
-                && self.allowed(account, role, now_ms).is_ok_and(is_instructed)
+                && self.allowed_categories(account, role, now_ms).is_ok_and(is_instructed)
         };
-        !self.needs_instructions(account.tenant) || self.roles(account, now_ms).iter().any(is_fit)
+        !self.needs_instructions(account.tenant) || self.roles(account, now_ms).iter().any(is_suitable)
     }
 
     /// Returns whether a table has fields beyond these categories, and all of those are unclassified.
-    fn lacks_categories(&self, tenant: TenantId, table: &Table, allowed: &BTreeSet<&str>) -> bool {
+    fn is_blocked_by_unclassified(&self, tenant: TenantId, table: &Table, allowed: &BTreeSet<&str>) -> bool {
         let categories = table.fields.iter().map(|field| self.category(tenant, table.id, field.id));
-        let beyond: BTreeSet<&str> = categories.filter(|category| !allowed.contains(*category)).collect();
-        beyond == BTreeSet::from([UNCLASSIFIED])
+        let disallowed: BTreeSet<&str> = categories.filter(|category| !allowed.contains(*category)).collect();
+        disallowed == BTreeSet::from([UNCLASSIFIED])
     }
 
     /// Narrows roles to what is instructed, and withholds those of which nothing is.
-    pub(super) fn instruct<'a>(
+    pub(super) fn narrow_roles<'a>(
         &'a self,
         account: &Account,
         roles: Vec<AssignedRole<'a>>,
@@ -127,15 +133,17 @@ impl Control {
                 instructed.push(role);
                 continue;
             }
-            let narrowed = self.allowed(account, &role, now_ms).and_then(|allowed| {
-                self.narrowed(account.tenant, &role.grant, &allowed)
+            let narrowed = self.allowed_categories(account, &role, now_ms).and_then(|allowed| {
+                self.narrow_grant(account.tenant, &role.grant, &allowed)
                     .ok_or("its purpose may use none of its fields".into())
             });
             // An auditor checks the processing, and so keeps the entries of the log. Only their values are narrowed.
             if role.grant.role == Role::Auditor && narrowed.as_ref() != Ok(&role.grant) {
-                let kept =
-                    Action::ALL.iter().copied().filter(|one| *one != Action::AuditValues && !role.grant.omits(*one));
-                let grant = Grant { actions: Some(kept.collect()), ..role.grant.clone() };
+                let actions = Action::ALL
+                    .iter()
+                    .copied()
+                    .filter(|action| *action != Action::AuditValues && !role.grant.omits(*action));
+                let grant = Grant { actions: Some(actions.collect()), ..role.grant.clone() };
                 instructed.push(AssignedRole { grant, ..role.clone() });
             }
             instructed.push(match narrowed {
@@ -146,7 +154,7 @@ impl Control {
         instructed
     }
 
-    fn allowed<'a>(
+    fn allowed_categories<'a>(
         &'a self,
         account: &Account,
         role: &AssignedRole<'a>,
@@ -157,26 +165,27 @@ impl Control {
                 "the role has no purpose: an administrator runs `holdfast registers put application {} purpose=...`",
                 account.login
             )),
-            purpose => self.instructed(account.tenant, purpose.unwrap_or_default(), now_ms),
+            purpose => self.instructed_categories(account.tenant, purpose.unwrap_or_default(), now_ms),
         }
     }
 
     /// Returns a grant on the fields of these categories only; `None` if it has no such field.
-    fn narrowed(&self, tenant: TenantId, grant: &Grant, allowed: &BTreeSet<&str>) -> Option<Grant> {
+    fn narrow_grant(&self, tenant: TenantId, grant: &Grant, allowed: &BTreeSet<&str>) -> Option<Grant> {
         let mut tables: BTreeMap<TableId, Option<BTreeSet<FieldId>>> = BTreeMap::new();
         let mut is_narrowed = false;
         for table in self.all_tables(tenant) {
-            let known = self.categories(tenant, table);
-            let mut permitted: Vec<_> = known.present().filter(|(_, category)| allowed.contains(category)).collect();
+            let categories = self.categories(tenant, table);
+            let mut permitted: Vec<_> =
+                categories.current_fields().filter(|(_, category)| allowed.contains(category)).collect();
             let mut is_partial = permitted.len() < table.fields.len();
             // The audit log also has the values of retired fields, and of other tables under this one's name.
             if grant.role == Role::Auditor {
-                is_partial |= known.all().any(|(_, category)| !allowed.contains(category));
-                for (earlier, is_source) in self.predecessors(tenant, table) {
+                is_partial |= categories.all_fields().any(|(_, category)| !allowed.contains(category));
+                for (predecessor, is_source) in self.predecessors(tenant, table) {
                     // A dropped table that was never classified must not hide those that follow it for good.
-                    let is_beyond = |one: &str| !allowed.contains(one) && (is_source || one != UNCLASSIFIED);
-                    is_partial |= earlier.all().any(|(_, category)| is_beyond(category));
-                    permitted.retain(|(field, _)| !earlier.ever_named(&field.name).any(is_beyond));
+                    let is_disallowed = |name: &str| !allowed.contains(name) && (is_source || name != UNCLASSIFIED);
+                    is_partial |= predecessor.all_fields().any(|(_, category)| is_disallowed(category));
+                    permitted.retain(|(field, _)| !predecessor.by_any_name(&field.name).any(is_disallowed));
                 }
             }
             let permitted: BTreeSet<FieldId> = permitted.into_iter().map(|(field, _)| field.id).collect();
@@ -196,11 +205,11 @@ impl Control {
 
     /// Returns the tables whose audit log entries can pass for those of this one: with `true` those that it was
     /// restored from, and the dropped ones of its name, to which a region that is cut off goes on writing.
-    fn predecessors(&self, tenant: TenantId, table: &Table) -> impl Iterator<Item = (Categories<'_>, bool)> {
-        let sources = self.restored_from(tenant, table.id).skip(1);
+    fn predecessors(&self, tenant: TenantId, table: &Table) -> impl Iterator<Item = (TableCategories<'_>, bool)> {
+        let sources = self.restore_lineage(tenant, table.id).skip(1);
         let sources = sources.filter_map(move |id| self.all_tables(tenant).find(|source| source.id == id));
         let dropped = self.dropped_tables(tenant).filter(|(other, _)| other.name == table.name);
-        let all = sources.map(|source| (source, true)).chain(dropped.map(|(other, _)| (other, false)));
-        all.map(move |(other, is_source)| (self.categories(tenant, other), is_source))
+        let tables = sources.map(|source| (source, true)).chain(dropped.map(|(other, _)| (other, false)));
+        tables.map(move |(other, is_source)| (self.categories(tenant, other), is_source))
     }
 }

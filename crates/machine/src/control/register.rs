@@ -1,10 +1,10 @@
 //! The registers of all tenants: their rows, and the changes to them. The crate `controls` validates the contents.
 
-use super::state::{Control, ControlOutcome, Kept};
+use super::state::{ControlOutcome, ControlState, RetentionKind};
 use super::{categories, site_history};
 use crate::draft::AuditDraft;
 use crate::keys;
-use crate::view::View;
+use crate::view::StateView;
 use model::TableId;
 use model::cluster::Cluster;
 use model::codec::encode;
@@ -22,25 +22,25 @@ pub const PROBE_TENANT: &str = "holdfast-probes";
 /// The name of the tenant in which drills write.
 pub const DRILL_TENANT: &str = "holdfast-drills";
 /// The kind of the entries that are requests of data subjects.
-pub const REQUEST: &str = "request";
+pub const REQUEST_KIND: &str = "request";
 
 /// The time for which closed entries stay in full registers, if yearly reports, late events or change feeds read them.
-const CLOSED_KEPT_MS: u64 = 400 * DAY_MS;
+const CLOSED_RETENTION_MS: u64 = 400 * DAY_MS;
 /// The number of entries that a purge removes beyond the excess, because each purge makes every node reload its state.
-const PURGED_ENTRIES: usize = 1_000;
+const PURGE_HEADROOM: usize = 1_000;
 
-static NO_ENTRIES: Register = Register::EMPTY;
+static EMPTY_REGISTER: Register = Register::EMPTY;
 
 /// The people behind a change: its author, and the second person who approved it.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Signatures {
+pub(super) struct ChangeSigners {
     pub by: Option<UserId>,
     pub approved_by: Option<UserId>,
 }
 
-impl Control {
+impl ControlState {
     pub fn register(&self, tenant: TenantId) -> &Register {
-        self.registers.get(&tenant).map_or(&NO_ENTRIES, |register| &**register)
+        self.registers.get(&tenant).map_or(&EMPTY_REGISTER, |register| &**register)
     }
 
     /// Returns the entry that enables a safeguard, one of [`model::register::safeguard`]. It does not expire.
@@ -49,7 +49,7 @@ impl Control {
     }
 
     /// Returns whether a safeguard of the platform binds a tenant. Those of probes and drills hold nobody's data.
-    pub fn binds(&self, tenant: TenantId, name: &str) -> bool {
+    pub fn is_bound_by_safeguard(&self, tenant: TenantId, name: &str) -> bool {
         self.safeguard(TenantId::PLATFORM, name).is_some()
             && ![self.probe_tenant, self.drill_tenant].contains(&Some(tenant))
     }
@@ -69,9 +69,9 @@ impl Control {
     pub fn is_restricted(&self, tenant: TenantId, table: TableId, key: &str) -> bool {
         let register = self.register(tenant);
         let is_open =
-            |table| register.get(kind::RESTRICTION, &restriction_id(table, key)).is_some_and(|one| one.is_open());
+            |table| register.get(kind::RESTRICTION, &restriction_id(table, key)).is_some_and(|entry| entry.is_open());
         register.entries_of_kind(kind::RESTRICTION).next().is_some()
-            && self.relatives(tenant, table).into_iter().any(is_open)
+            && self.related_tables(tenant, table).into_iter().any(is_open)
     }
 
     pub(super) fn insert_entry(&mut self, tenant: TenantId, entry: RegisterEntry) {
@@ -85,28 +85,28 @@ pub fn restriction_id(table: TableId, key: &str) -> String {
 }
 
 /// Makes all changes or none.
-pub(super) fn change(
-    control: &mut Control,
-    view: &mut View,
+pub(super) fn apply_changes(
+    control: &mut ControlState,
+    view: &mut StateView,
     cluster: &Cluster,
     (tenant, mut changes): (TenantId, Vec<RegisterChange>),
-    (signatures, now_ms): (Signatures, u64),
+    (signers, now_ms): (ChangeSigners, u64),
 ) -> ControlOutcome {
-    let Some(owner) = control.tenants.get(&tenant).filter(|_| !control.is_deleted(tenant)) else {
+    let Some(tenant_info) = control.tenants.get(&tenant).filter(|_| !control.is_deleted(tenant)) else {
         return ControlOutcome::Missing;
     };
     let register = control.register(tenant);
     let mut changed = BTreeMap::<EntryKey, RegisterEntry>::new();
-    let of_dropped = add_corrections(control, tenant, &mut changes);
+    let dropped_corrections = add_corrections(control, tenant, &mut changes);
     for change in changes {
         if let RegisterChange::Put(content) = &change
-            && let Some(region) = uninstructed_region(cluster, &owner.allowed_regions, content)
+            && let Some(region) = uninstructed_region(cluster, &tenant_info.allowed_regions, content)
         {
             return ControlOutcome::Invalid(format!("the tenant's data is also in region {region}: name it"));
         }
         // A field that was renamed since the entry was checked would fall to `*`.
         if let RegisterChange::Put(content) = &change
-            && let Some(table) = owner.table(&content.id).filter(|_| content.kind == kind::CATEGORIES)
+            && let Some(table) = tenant_info.table(&content.id).filter(|_| content.kind == kind::CATEGORIES)
             && let Some(name) = control.unknown_field(tenant, table, content)
         {
             return ControlOutcome::Invalid(format!("'{name}' is not a field of the table {}", table.name));
@@ -114,7 +114,7 @@ pub(super) fn change(
         let key = (change.key().0.to_owned(), change.key().1.to_owned());
         let before =
             changed.remove(&key).or_else(|| register.get(&key.0, &key.1).map(|entry| RegisterEntry::clone(entry)));
-        match applied(before, change, signatures, now_ms) {
+        match apply_to_entry(before, change, signers, now_ms) {
             Ok(entry) => drop(changed.insert(key, entry)),
             Err(reason) => return ControlOutcome::Invalid(format!("{} {}: {reason}", key.0, key.1)),
         }
@@ -122,8 +122,9 @@ pub(super) fn change(
     changed.retain(|(kind, id), entry| register.get(kind, id).is_none_or(|stored| **stored != *entry));
     let added = changed.keys().filter(|(kind, id)| register.get(kind, id).is_none()).count();
     let excess = (register.count() + added).saturating_sub(ENTRIES_MAX);
-    let spare = purgeable(control, tenant, now_ms).filter(|entry| !changed.contains_key(&entry.content.key()));
-    if spare.take(excess).count() < excess && added > 0 {
+    let purgeable =
+        purgeable_entries(control, tenant, now_ms).filter(|entry| !changed.contains_key(&entry.content.key()));
+    if purgeable.take(excess).count() < excess && added > 0 {
         return ControlOutcome::Invalid(format!(
             "a tenant has at most {ENTRIES_MAX} entries in its registers: close some"
         ));
@@ -132,24 +133,24 @@ pub(super) fn change(
         if entry.content.kind == kind::CATEGORIES {
             categories::reclassify(control, view, tenant, &entry.content);
         }
-        site_history::keep_entry(control, view, tenant, &entry);
+        site_history::save_previous_entry(control, view, tenant, &entry);
         put(control, view, tenant, entry);
     }
-    for (table, entry) in of_dropped {
+    for (table, entry) in dropped_corrections {
         categories::correct_dropped(control, view, (tenant, table), entry);
     }
-    ControlOutcome::Noted
+    ControlOutcome::Done
 }
 
 /// Adds the changes that carry corrected categories into the copies of their tables, unless a copy has a change of its
 /// own. Returns the entries for dropped copies, which are not in the register.
 fn add_corrections(
-    control: &Control,
+    control: &ControlState,
     tenant: TenantId,
     changes: &mut Vec<RegisterChange>,
 ) -> Vec<(TableId, EntryContent)> {
     let correct = |change: &RegisterChange| match change {
-        RegisterChange::Put(new) if new.kind == kind::CATEGORIES => categories::corrections(control, tenant, new),
+        RegisterChange::Put(new) if new.kind == kind::CATEGORIES => categories::corrected_copies(control, tenant, new),
         _ => Vec::new(),
     };
     let is_dropped =
@@ -164,36 +165,42 @@ fn add_corrections(
 }
 
 /// Returns the closed entries that may make room for new ones.
-pub(super) fn purgeable(control: &Control, tenant: TenantId, now_ms: u64) -> impl Iterator<Item = &Arc<RegisterEntry>> {
+pub(super) fn purgeable_entries(
+    control: &ControlState,
+    tenant: TenantId,
+    now_ms: u64,
+) -> impl Iterator<Item = &Arc<RegisterEntry>> {
     control.register(tenant).entries().filter(move |entry| {
-        let kept_ms = match entry.content.kind.as_str() {
+        let retention_ms = match entry.content.kind.as_str() {
             // A closed agreement still forbids processing, and visits are found through their site.
             kind::AGREEMENT | kind::SAFEGUARD | kind::SITE => return false,
-            kind::RESTRICTION => CLOSED_KEPT_MS.max(control.retention.time_ms(Kept::Changes)),
-            REQUEST | kind::BADGE | kind::RECIPIENT | kind::RELEASE | "certificate" | "server" => CLOSED_KEPT_MS,
+            kind::RESTRICTION => CLOSED_RETENTION_MS.max(control.retention.period_ms(RetentionKind::Changes)),
+            REQUEST_KIND | kind::BADGE | kind::RECIPIENT | kind::RELEASE | "certificate" | "server" => {
+                CLOSED_RETENTION_MS
+            }
             _ => 0,
         };
-        entry.closed_ms.is_some_and(|closed_ms| now_ms.saturating_sub(closed_ms) >= kept_ms)
+        entry.closed_ms.is_some_and(|closed_ms| now_ms.saturating_sub(closed_ms) >= retention_ms)
     })
 }
 
 /// Removes the entries that were closed first, if the registers are over their limit. Returns the audit draft of that.
 pub(super) fn purge(
-    control: &mut Control,
-    view: &mut View,
+    control: &mut ControlState,
+    view: &mut StateView,
     tenant: TenantId,
     now_ms: u64,
     cause: &AuditDraft,
 ) -> Option<AuditDraft> {
     let excess = control.register(tenant).count().checked_sub(ENTRIES_MAX).filter(|excess| *excess > 0)?;
-    let mut closed: Vec<Arc<RegisterEntry>> = purgeable(control, tenant, now_ms).cloned().collect();
+    let mut closed: Vec<Arc<RegisterEntry>> = purgeable_entries(control, tenant, now_ms).cloned().collect();
     closed.sort_by_key(|entry| entry.closed_ms);
-    closed.truncate(excess + PURGED_ENTRIES);
+    closed.truncate(excess + PURGE_HEADROOM);
     let values = serde_json::json!({"entries": closed.len(), "closed_until_ms": closed.last()?.closed_ms});
     for RegisterEntry { content, .. } in closed.iter().map(Arc::as_ref) {
-        view.delete(keys::DATA, key(tenant, content));
+        view.delete(keys::DATA, row_key(tenant, content));
         Arc::make_mut(control.registers.entry(tenant).or_default()).remove(&content.kind, &content.id);
-        site_history::forget_entry(control, view, tenant, &content.key());
+        site_history::delete_entry_history(control, view, tenant, &content.key());
     }
     Some(AuditDraft {
         action: audit::Action::RegisterPurge,
@@ -209,21 +216,21 @@ fn uninstructed_region<'a>(
     allowed: &[model::RegionId],
     content: &EntryContent,
 ) -> Option<&'a str> {
-    let named = content.fields.get("regions").map_or("", String::as_str);
+    let listed = content.fields.get("regions").map_or("", String::as_str);
     let mut used = allowed.iter().filter_map(|id| Some(cluster.region(*id)?.name.as_str()));
     used.find(|region| {
-        content.kind == kind::AGREEMENT && model::register::split_list(named).all(|name| name != *region)
+        content.kind == kind::AGREEMENT && model::register::split_list(listed).all(|name| name != *region)
     })
 }
 
 /// Returns an entry as it is after a change.
-pub(super) fn applied(
+pub(super) fn apply_to_entry(
     before: Option<RegisterEntry>,
     change: RegisterChange,
-    Signatures { by, approved_by }: Signatures,
+    ChangeSigners { by, approved_by }: ChangeSigners,
     now_ms: u64,
 ) -> Result<RegisterEntry, &'static str> {
-    let open =
+    let require_open =
         |before: Option<RegisterEntry>| before.filter(RegisterEntry::is_open).ok_or("there is no such open entry");
     match change {
         RegisterChange::Put(content) => {
@@ -246,10 +253,12 @@ pub(super) fn applied(
                 ..before
             })
         }
-        RegisterChange::Close(_) => Ok(RegisterEntry { closed_ms: Some(now_ms), ..open(before)? }),
-        RegisterChange::Attest(_, evidence) => Ok(attested(open(before)?, Evidence { arrived_ms: now_ms, ..evidence })),
+        RegisterChange::Close(_) => Ok(RegisterEntry { closed_ms: Some(now_ms), ..require_open(before)? }),
+        RegisterChange::Attest(_, evidence) => {
+            Ok(add_evidence(require_open(before)?, Evidence { arrived_ms: now_ms, ..evidence }))
+        }
         RegisterChange::Acknowledge(_, version, user) => {
-            let mut entry = open(before)?;
+            let mut entry = require_open(before)?;
             if entry.version != version {
                 return Err("it has changed since you read it: read it again");
             }
@@ -259,17 +268,17 @@ pub(super) fn applied(
     }
 }
 
-fn attested(mut entry: RegisterEntry, new: Evidence) -> RegisterEntry {
-    let is_same = |known: &Evidence| *known == Evidence { arrived_ms: known.arrived_ms, ..new.clone() };
+fn add_evidence(mut entry: RegisterEntry, new: Evidence) -> RegisterEntry {
+    let is_same = |existing: &Evidence| *existing == Evidence { arrived_ms: existing.arrived_ms, ..new.clone() };
     if entry.evidence.iter().any(is_same) {
         return entry;
     }
     let topic = new.topic.clone();
-    entry.evidence.insert(entry.evidence.partition_point(|known| known.dated_ms <= new.dated_ms), new);
+    entry.evidence.insert(entry.evidence.partition_point(|existing| existing.dated_ms <= new.dated_ms), new);
     let mut excess =
-        entry.evidence.iter().filter(|known| known.topic == topic).count().saturating_sub(EVIDENCE_PER_TOPIC_MAX);
-    entry.evidence.retain(|known| {
-        let is_dropped = excess > 0 && known.topic == topic;
+        entry.evidence.iter().filter(|existing| existing.topic == topic).count().saturating_sub(EVIDENCE_PER_TOPIC_MAX);
+    entry.evidence.retain(|existing| {
+        let is_dropped = excess > 0 && existing.topic == topic;
         excess -= usize::from(is_dropped);
         !is_dropped
     });
@@ -278,21 +287,21 @@ fn attested(mut entry: RegisterEntry, new: Evidence) -> RegisterEntry {
 
 /// Keeps in a restored state what one person must not undo by a restore: the `latest` agreement, safeguards and
 /// restrictions, and the requests through which restrictions are lifted.
-pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
+pub(super) fn carry_over(control: &mut ControlState, view: &mut StateView, latest: &ControlState) {
     for tenant in control.tenants.keys().copied().collect::<Vec<_>>() {
-        let later = latest.register(tenant);
-        let kept = later
+        let latest_register = latest.register(tenant);
+        let carried = latest_register
             .entries_of_kind(kind::AGREEMENT)
-            .chain(later.open_entries(kind::SAFEGUARD))
-            .chain(later.entries_of_kind(REQUEST));
-        kept.for_each(|entry| put(control, view, tenant, RegisterEntry::clone(entry)));
+            .chain(latest_register.open_entries(kind::SAFEGUARD))
+            .chain(latest_register.entries_of_kind(REQUEST_KIND));
+        carried.for_each(|entry| put(control, view, tenant, RegisterEntry::clone(entry)));
         let tables: BTreeSet<TableId> = control.all_tables(tenant).map(|table| table.id).collect();
-        for restriction in later.open_entries(kind::RESTRICTION) {
+        for restriction in latest_register.open_entries(kind::RESTRICTION) {
             let Some((table, key)) = restriction.content.id.split_once('/') else { continue };
             let Ok(table) = table.parse().map(TableId::new) else { continue };
             // A table that was copied or restored after the restored point in time has its records from one that
             // exists.
-            let relative = || latest.relatives(tenant, table).intersection(&tables).next().copied();
+            let relative = || latest.related_tables(tenant, table).intersection(&tables).next().copied();
             let table = if tables.contains(&table) { table } else { relative().unwrap_or(table) };
             let mut entry = RegisterEntry::clone(restriction);
             entry.content.id = restriction_id(table, key);
@@ -302,18 +311,18 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
 }
 
 /// Deletes the register of an erased tenant.
-pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
-    categories::clear(control, view, tenant);
+pub(super) fn clear_tenant(control: &mut ControlState, view: &mut StateView, tenant: TenantId) {
+    categories::clear_tenant(control, view, tenant);
     for entry in control.registers.remove(&tenant).iter().flat_map(|register| register.entries()) {
-        view.delete(keys::DATA, key(tenant, &entry.content));
+        view.delete(keys::DATA, row_key(tenant, &entry.content));
     }
 }
 
-pub(super) fn put(control: &mut Control, view: &mut View, tenant: TenantId, entry: RegisterEntry) {
-    view.put(keys::DATA, key(tenant, &entry.content), encode(&(tenant, &entry)));
+pub(super) fn put(control: &mut ControlState, view: &mut StateView, tenant: TenantId, entry: RegisterEntry) {
+    view.put(keys::DATA, row_key(tenant, &entry.content), encode(&(tenant, &entry)));
     control.insert_entry(tenant, entry);
 }
 
-fn key(tenant: TenantId, content: &EntryContent) -> Vec<u8> {
+fn row_key(tenant: TenantId, content: &EntryContent) -> Vec<u8> {
     [b"R".as_slice(), &tenant.get().to_be_bytes(), content.kind.as_bytes(), b"/", content.id.as_bytes()].concat()
 }

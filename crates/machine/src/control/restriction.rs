@@ -4,7 +4,7 @@
 //! restores of the table, and keeps the named table from being dropped or destroyed.
 
 use super::register::restriction_id;
-use super::state::Control;
+use super::state::ControlState;
 use model::register::{Register, RegisterChange, RegisterEntry, kind};
 use model::{TableId, TenantId};
 use std::collections::BTreeSet;
@@ -19,8 +19,8 @@ pub struct Restrictions {
 
 impl Restrictions {
     /// Returns whether a record is restricted.
-    pub fn has(&self, key: &str) -> bool {
-        self.of_key(key).any(RegisterEntry::is_open)
+    pub fn contains(&self, key: &str) -> bool {
+        self.entries_for_key(key).any(RegisterEntry::is_open)
     }
 
     /// Returns the keys of the restricted records.
@@ -33,7 +33,7 @@ impl Restrictions {
         self.entries().map(|(key, entry)| (changed_ms(entry), key))
     }
 
-    fn of_key(&self, key: &str) -> impl Iterator<Item = &RegisterEntry> {
+    fn entries_for_key(&self, key: &str) -> impl Iterator<Item = &RegisterEntry> {
         let entry = |table: &TableId| self.register.as_ref()?.get(kind::RESTRICTION, &restriction_id(*table, key));
         self.tables.iter().filter_map(entry).map(Arc::as_ref)
     }
@@ -48,12 +48,12 @@ impl Restrictions {
 
 impl PartialEq for Restrictions {
     fn eq(&self, other: &Self) -> bool {
-        let address = |of: &Self| of.register.as_ref().map(Arc::as_ptr);
+        let address = |restrictions: &Self| restrictions.register.as_ref().map(Arc::as_ptr);
         address(self) == address(other) && self.tables == other.tables || self.changes().eq(other.changes())
     }
 }
 
-impl Control {
+impl ControlState {
     /// Returns the restrictions that cover a table or a bucket.
     pub fn restrictions(&self, tenant: TenantId, table: TableId) -> Restrictions {
         match self
@@ -61,17 +61,19 @@ impl Control {
             .get(&tenant)
             .filter(|register| register.entries_of_kind(kind::RESTRICTION).next().is_some())
         {
-            Some(register) => Restrictions { register: Some(register.clone()), tables: self.relatives(tenant, table) },
+            Some(register) => {
+                Restrictions { register: Some(register.clone()), tables: self.related_tables(tenant, table) }
+            }
             None => Restrictions::default(),
         }
     }
 
     /// Returns the requests of a restriction that names this very table, which must therefore stay.
-    pub fn keeping_requests(&self, tenant: TenantId, table: TableId) -> Option<&str> {
-        let start = restriction_id(table, "");
-        let found =
-            self.register(tenant).open_entries(kind::RESTRICTION).find(|entry| entry.content.id.starts_with(&start));
-        found.map(|entry| entry.field("request"))
+    pub fn restricting_requests(&self, tenant: TenantId, table: TableId) -> Option<&str> {
+        let prefix = restriction_id(table, "");
+        let restriction =
+            self.register(tenant).open_entries(kind::RESTRICTION).find(|entry| entry.content.id.starts_with(&prefix));
+        restriction.map(|entry| entry.field("request"))
     }
 }
 
@@ -82,8 +84,8 @@ pub fn parse_id(id: &str) -> Option<(TableId, &str)> {
 }
 
 /// Returns the time for changes of a register. That of restrictions always rises, because it is a position in feeds.
-pub(super) fn time_of(control: &Control, tenant: TenantId, changes: &[RegisterChange], now_ms: u64) -> u64 {
-    if changes.iter().all(|one| one.key().0 != kind::RESTRICTION) {
+pub(super) fn change_time_ms(control: &ControlState, tenant: TenantId, changes: &[RegisterChange], now_ms: u64) -> u64 {
+    if changes.iter().all(|change| change.key().0 != kind::RESTRICTION) {
         return now_ms;
     }
     control

@@ -1,11 +1,11 @@
 //! Retention: a period for each kind of data and for each table, and legal holds, which override all periods.
 
-pub use super::state::{Kept, Retention};
+pub use super::state::{RetentionKind, RetentionSettings};
 
-use super::state::{Control, ControlOutcome};
+use super::state::{ControlOutcome, ControlState};
 use crate::compat::since;
 use crate::keys;
-use crate::view::{View, stored};
+use crate::view::{StateView, decode_row};
 use model::codec::encode;
 use model::duration::{DAY_MS, HOUR_MS};
 use model::register::safeguard;
@@ -16,14 +16,14 @@ use std::io;
 /// Three years, one of them with a leap day.
 const AUDIT_LOG_MS_MIN: u64 = 1_096 * DAY_MS;
 
-impl Kept {
+impl RetentionKind {
     pub const ALL: [Self; 8] = [
         Self::Changes,
         Self::MissingChanges,
         Self::Events,
         Self::Conflicts,
         Self::DroppedTables,
-        Self::Deletions,
+        Self::Tombstones,
         Self::DeletedTenants,
         Self::AuditLog,
     ];
@@ -36,7 +36,7 @@ impl Kept {
             Self::Events => "events",
             Self::Conflicts => "conflicts",
             Self::DroppedTables => "dropped-tables",
-            Self::Deletions => "deletions",
+            Self::Tombstones => "deletions",
             Self::DeletedTenants => "deleted-tenants",
             Self::AuditLog => "audit-log",
         }
@@ -53,14 +53,14 @@ impl Kept {
             Self::DroppedTables | Self::DeletedTenants => 30 * DAY_MS,
             // Earlier releases promised that. A new cluster stores three years.
             Self::AuditLog => 36_500 * DAY_MS,
-            Self::Deletions => HOUR_MS,
+            Self::Tombstones => HOUR_MS,
         }
     }
 
     /// Returns the shortest time that an administrator can set, in milliseconds.
-    pub const fn least_ms(self) -> u64 {
+    pub const fn min_ms(self) -> u64 {
         match self {
-            Self::Changes | Self::MissingChanges | Self::Deletions => HOUR_MS,
+            Self::Changes | Self::MissingChanges | Self::Tombstones => HOUR_MS,
             Self::Events => 8 * DAY_MS,
             Self::Conflicts | Self::DroppedTables | Self::DeletedTenants => DAY_MS,
             Self::AuditLog => AUDIT_LOG_MS_MIN,
@@ -72,7 +72,7 @@ impl Kept {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetentionChange {
     /// Sets the time for a kind of data, in milliseconds.
-    Time(Kept, u64),
+    Period(RetentionKind, u64),
     /// Sets the time after which records of a table are deleted if nobody changes them, in milliseconds; none keeps
     /// them.
     Table(TenantId, TableId, Option<u64>),
@@ -80,21 +80,23 @@ pub enum RetentionChange {
     Hold(TenantId, Option<String>),
 }
 
-impl Retention {
+impl RetentionSettings {
     /// Returns the time for which a kind of data is kept, in milliseconds.
-    pub fn time_ms(&self, kept: Kept) -> u64 {
-        self.times.get(&kept).copied().unwrap_or_else(|| kept.default_ms())
+    pub fn period_ms(&self, kind: RetentionKind) -> u64 {
+        self.periods.get(&kind).copied().unwrap_or_else(|| kind.default_ms())
     }
 
     /// Returns whether somebody has decided on the time for a kind of data.
-    pub fn is_set(&self, kept: Kept) -> bool {
-        self.times.contains_key(&kept)
+    pub fn is_set(&self, kind: RetentionKind) -> bool {
+        self.periods.contains_key(&kind)
     }
 
-    fn set(&mut self, change: RetentionChange) {
+    fn apply(&mut self, change: RetentionChange) {
         match change {
-            RetentionChange::Time(kept, ms) => drop(self.times.insert(kept, ms)),
-            RetentionChange::Table(tenant, table, Some(ms)) => drop(self.tables.insert((tenant, table), ms)),
+            RetentionChange::Period(kind, period_ms) => drop(self.periods.insert(kind, period_ms)),
+            RetentionChange::Table(tenant, table, Some(period_ms)) => {
+                drop(self.tables.insert((tenant, table), period_ms))
+            }
             RetentionChange::Table(tenant, table, None) => drop(self.tables.remove(&(tenant, table))),
             RetentionChange::Hold(tenant, Some(reason)) => drop(self.holds.insert(tenant, reason)),
             RetentionChange::Hold(tenant, None) => drop(self.holds.remove(&tenant)),
@@ -103,57 +105,62 @@ impl Retention {
 
     /// Decodes a stored change and applies it.
     pub(super) fn load_row(&mut self, row: &[u8]) -> io::Result<()> {
-        self.set(stored(row)?);
+        self.apply(decode_row(row)?);
         Ok(())
     }
 }
 
-impl Control {
+impl ControlState {
     /// Returns the time after which a table's unchanged records are deleted, in milliseconds.
     pub fn retention_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
-        let own = self
+        let lifecycle_ms = self
             .details(tenant, table)
             .and_then(|details| details.limits.shortest_period_ms("", |rule| rule.expire_days));
-        self.imposed_ms(tenant, table).into_iter().chain(own).min()
+        self.imposed_retention_ms(tenant, table).into_iter().chain(lifecycle_ms).min()
     }
 
     /// Returns that time as the provider or the agreement has set it. Lifecycle rules can only shorten it.
-    pub fn imposed_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
-        let agreed = self.binds(tenant, safeguard::RETENTION).then(|| self.agreed_ms(tenant, table)).flatten();
+    pub fn imposed_retention_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
+        let agreed = self
+            .is_bound_by_safeguard(tenant, safeguard::RETENTION)
+            .then(|| self.agreed_retention_ms(tenant, table))
+            .flatten();
         self.retention.tables.get(&(tenant, table)).copied().into_iter().chain(agreed).min()
     }
 
     /// Returns the longest retention that the agreement allows a table.
-    pub fn agreed_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
+    pub fn agreed_retention_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
         // It covers only a customer's own tables: neither the platform's, nor the hidden one with the recordings' keys.
         let agreement = self.agreement(tenant).filter(|_| tenant != TenantId::PLATFORM)?;
-        let table = self.all_tables(tenant).find(|one| one.id == table)?;
+        let table = self.all_tables(tenant).find(|candidate| candidate.id == table)?;
         // A copy has the ages of its source, and would lose records before it takes that one's place.
-        let source = |id: &TableId| self.sources.get(&(tenant, *id)).map(|of| of.table).filter(|of| of < id);
-        let is_kept = std::iter::successors(Some(table.id), source).any(|id| {
+        let source = |id: &TableId| {
+            self.table_sources.get(&(tenant, *id)).map(|parent| parent.table).filter(|parent| parent < id)
+        };
+        let is_exempt = std::iter::successors(Some(table.id), source).any(|id| {
             self.all_tables(tenant)
-                .any(|one| one.id == id && agreement.list("kept_tables").any(|name| name == one.name))
+                .any(|candidate| candidate.id == id && agreement.list("kept_tables").any(|name| name == candidate.name))
         });
-        agreed_period(agreement.field("retention")).filter(|_| !is_kept)
+        parse_agreed_period(agreement.field("retention")).filter(|_| !is_exempt)
     }
 
     /// Returns the time for which the audit log keeps the old and new values of a tenant's records, in milliseconds.
     pub fn audit_values_ms(&self, tenant: TenantId) -> u64 {
-        let agreed = self.agreement(tenant).and_then(|agreement| agreed_period(agreement.field("audit_values")));
-        agreed.unwrap_or(u64::MAX).min(self.retention.time_ms(Kept::AuditLog))
+        let agreed = self.agreement(tenant).and_then(|agreement| parse_agreed_period(agreement.field("audit_values")));
+        agreed.unwrap_or(u64::MAX).min(self.retention.period_ms(RetentionKind::AuditLog))
     }
 
     /// Returns the time for which a tenant's events are kept, if its agreement decides that, in milliseconds.
     pub fn event_retention_ms(&self, tenant: TenantId) -> Option<u64> {
-        let agreement = self.agreement(tenant).filter(|_| self.binds(tenant, safeguard::RETENTION))?;
-        agreed_period(agreement.field("event_retention"))
+        let agreement = self.agreement(tenant).filter(|_| self.is_bound_by_safeguard(tenant, safeguard::RETENTION))?;
+        parse_agreed_period(agreement.field("event_retention"))
     }
 
     /// Returns the days for which a table keeps versions. Under a legal hold all keep some, and none is purged.
     pub fn version_days(&self, tenant: TenantId, table: TableId) -> u16 {
         let details = self.table_details.get(&(tenant, table));
         let is_held = self.retention.holds.contains_key(&tenant)
-            && self.edition >= since::HELD_VERSIONS
+            && self.feature_version >= since::HELD_VERSIONS
             && tenant != TenantId::PLATFORM
             && details.is_none_or(|details| details.bucket.is_none());
         details.map_or(0, |details| details.history_days).max(is_held.into())
@@ -161,36 +168,41 @@ impl Control {
 }
 
 /// Parses a period of an agreement. One of less than a day is none: `6m` was meant as months.
-pub fn agreed_period(text: &str) -> Option<u64> {
-    model::duration::parse(text).ok().filter(|ms| *ms >= DAY_MS)
+pub fn parse_agreed_period(text: &str) -> Option<u64> {
+    model::duration::parse(text).ok().filter(|period_ms| *period_ms >= DAY_MS)
 }
 
 /// Gives a copied or restored table the period of its source.
-pub(super) fn inherit(control: &mut Control, view: &mut View, tenant: TenantId, from: TableId, to: TableId) {
-    let period_ms = control.retention.tables.get(&(tenant, from)).filter(|_| control.edition >= since::KEPT_AGES);
-    let changes = Vec::from_iter(period_ms.map(|ms| RetentionChange::Table(tenant, to, Some(*ms))));
-    change(control, view, changes);
+pub(super) fn inherit(control: &mut ControlState, view: &mut StateView, tenant: TenantId, from: TableId, to: TableId) {
+    let period_ms =
+        control.retention.tables.get(&(tenant, from)).filter(|_| control.feature_version >= since::PRESERVED_AGES);
+    let changes = Vec::from_iter(period_ms.map(|source_ms| RetentionChange::Table(tenant, to, Some(*source_ms))));
+    apply_changes(control, view, changes);
 }
 
 /// Makes all changes or none. Each setting has one row, which holds its latest change.
-pub(super) fn change(control: &mut Control, view: &mut View, changes: Vec<RetentionChange>) -> ControlOutcome {
-    let is_known = |change: &RetentionChange| match change {
-        RetentionChange::Time(..) => true,
+pub(super) fn apply_changes(
+    control: &mut ControlState,
+    view: &mut StateView,
+    changes: Vec<RetentionChange>,
+) -> ControlOutcome {
+    let tenant_exists = |change: &RetentionChange| match change {
+        RetentionChange::Period(..) => true,
         RetentionChange::Table(tenant, ..) | RetentionChange::Hold(tenant, _) => control.tenants.contains_key(tenant),
     };
-    if !changes.iter().all(is_known) {
+    if !changes.iter().all(tenant_exists) {
         return ControlOutcome::Missing;
     }
     for change in changes {
         let key = match &change {
-            RetentionChange::Time(kept, _) => [b"p/".as_slice(), kept.name().as_bytes()].concat(),
+            RetentionChange::Period(kind, _) => [b"p/".as_slice(), kind.name().as_bytes()].concat(),
             RetentionChange::Table(tenant, table, _) => {
                 [b"pt".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes()].concat()
             }
             RetentionChange::Hold(tenant, _) => [b"ph".as_slice(), &tenant.get().to_be_bytes()].concat(),
         };
         view.put(keys::DATA, key, encode(&change));
-        control.retention.set(change);
+        control.retention.apply(change);
     }
-    ControlOutcome::Noted
+    ControlOutcome::Done
 }

@@ -1,8 +1,8 @@
 //! The state of the control plane, as every node keeps it in memory, and the outcome of a change to it.
 
-use crate::compat::Edition;
+use crate::compat::FeatureVersion;
 use crate::keys;
-use crate::view::View;
+use crate::view::StateView;
 use identity::access::{AccessGrant, AccessPolicy, GroupRole, LogKind};
 use identity::strict::{Proposal, StrictMode};
 use identity::{Account, Profile, SessionKey};
@@ -27,7 +27,7 @@ pub enum ControlOutcome {
     /// The user was created or changed.
     User(UserId),
     /// The entry was recorded.
-    Noted,
+    Done,
     /// The name is taken, or the object has changed in the meantime.
     Exists,
     /// The object does not exist.
@@ -50,7 +50,7 @@ pub enum ControlOutcome {
 
 /// A version of the control plane's state, on which decisions about requests are based.
 #[derive(Clone, Debug, Default)]
-pub struct Control {
+pub struct ControlState {
     /// The latest versions of the stored settings, by number. Without any, the files of each node count.
     pub settings: BTreeMap<u64, Arc<SettingsVersion>>,
     pub tenants: BTreeMap<TenantId, Arc<Tenant>>,
@@ -62,9 +62,9 @@ pub struct Control {
     /// The profiles of users that were created or changed since the first release, by id.
     pub profiles: BTreeMap<UserId, Arc<Profile>>,
     /// Access requests and grants, and the access policies.
-    pub access: AccessBook,
+    pub access: AccessState,
     /// The strict mode of tenants that have or had it.
-    pub strict: BTreeMap<TenantId, StrictMode>,
+    pub strict_modes: BTreeMap<TenantId, StrictMode>,
     /// The actions that wait for a second person, and the latest that did, by number.
     pub proposals: BTreeMap<u64, Arc<Proposal>>,
     /// The registers of the tenants that have entries.
@@ -74,15 +74,15 @@ pub struct Control {
     /// For the platform's people: each time at which the end of their attestations changed, and the end until then.
     pub(super) earlier_attestations: BTreeMap<UserId, Arc<Vec<(u64, u64)>>>,
     /// For each table, the categories of its retired and renamed fields, which the register lacks.
-    pub(super) pasts: BTreeMap<(TenantId, TableId), Arc<Past>>,
+    pub(super) category_histories: BTreeMap<(TenantId, TableId), Arc<CategoryHistory>>,
     /// The tenant in which probes try violations, once they are set up.
     pub probe_tenant: Option<TenantId>,
     /// The tenant in which drills write, once one has run.
     pub drill_tenant: Option<TenantId>,
     /// The keys that sign sessions, the newest last.
-    pub keys: Vec<SessionKey>,
+    pub session_keys: Vec<SessionKey>,
     /// The keys of online authorities, and the state of rotations of session keys and audit keys.
-    pub secrets: Arc<super::secret_state::Secrets>,
+    pub secrets: Arc<super::secret_state::ClusterSecrets>,
     /// The offline authority's certificates for the keys of online authorities and of API servers, as PEM.
     pub signatures: Arc<BTreeMap<model::topology::Fingerprint, String>>,
     /// The incarnations of regions that lost all their disks.
@@ -92,22 +92,22 @@ pub struct Control {
     /// The limits on the requests of tenants that have some.
     pub quotas: BTreeMap<TenantId, Quota>,
     /// The times for which data is kept.
-    pub retention: Retention,
+    pub retention: RetentionSettings,
     pub erasures: BTreeMap<u64, Arc<Erasure>>,
     /// The rotations of store keys, by number.
-    pub rotations: BTreeMap<u64, Arc<Rotation>>,
+    pub rotations: BTreeMap<u64, Arc<StoreKeyRotation>>,
     /// The erasures whose deletions are not reported yet.
-    pub(super) undeleted: BTreeSet<u64>,
+    pub(super) pending_deletions: BTreeSet<u64>,
     /// The number of each deleted tenant's erasure.
-    pub(super) deleted: BTreeMap<TenantId, u64>,
+    pub(super) deleted_tenants: BTreeMap<TenantId, u64>,
     /// The tenants and tables whose destruction is decided.
-    pub(super) destroyed: BTreeSet<Discarded>,
+    pub(super) destroyed: BTreeSet<DiscardedData>,
     /// The changes that a region had made when it fenced off the data of an erasure, by erasure and region.
-    pub(super) fenced: BTreeMap<(u64, RegionId), VersionVector>,
+    pub(super) erasure_fences: BTreeMap<(u64, RegionId), VersionVector>,
     /// The progress that erasures had made before a restore began them again, by number.
-    pub cuts: BTreeMap<u64, Cut>,
+    pub pre_restore_progress: BTreeMap<u64, PreRestoreProgress>,
     /// The source of each copied or restored table.
-    pub sources: BTreeMap<(TenantId, TableId), Source>,
+    pub table_sources: BTreeMap<(TenantId, TableId), TableProvenance>,
     /// The names that tables had before they were swapped. The audit log has their records under these too.
     pub former_names: BTreeMap<(TenantId, TableId), BTreeSet<String>>,
     /// The topology as of this version. A node may know a later one.
@@ -121,26 +121,26 @@ pub struct Control {
     /// Whether the cluster has come directly from a release with the legacy dialect of SQL.
     pub(super) has_legacy_sql: bool,
     /// The tables that each region has not got back since it lost its disks.
-    pub(super) gaps: BTreeMap<RegionId, Arc<BTreeMap<(TenantId, TableId), Gap>>>,
+    pub(super) gaps: BTreeMap<RegionId, Arc<BTreeMap<(TenantId, TableId), TableGap>>>,
     /// The ids of the files of recordings whose loss somebody has accepted.
     pub(super) lost_files: BTreeMap<TenantId, Arc<BTreeSet<[u8; 16]>>>,
     /// The restores of the cluster.
     pub timeline: Timeline,
     /// The feature version that all nodes support; it never decreases. Its commands and messages may go to any node.
-    pub edition: Edition,
+    pub feature_version: FeatureVersion,
     /// The version number, increased by every change. Caches of derived values use it as a key.
     pub version: u64,
 }
 
-impl Control {
+impl ControlState {
     /// Returns the erasures of a table's records, oldest first, each with its number and its keys in that table.
-    pub fn erasures_of(
+    pub fn table_erasures(
         &self,
         tenant: TenantId,
         table: TableId,
     ) -> impl Iterator<Item = (u64, &Erasure, &BTreeSet<String>)> {
         self.erasures.iter().filter_map(move |(id, erasure)| match &erasure.subject {
-            Subject::Records(keys) if erasure.tenant == tenant => Some((*id, &**erasure, keys.get(&table)?)),
+            ErasureScope::Records(keys) if erasure.tenant == tenant => Some((*id, &**erasure, keys.get(&table)?)),
             _ => None,
         })
     }
@@ -159,8 +159,9 @@ impl Control {
     }
     /// Returns a tenant's accounts, oldest first, also disabled ones and service accounts.
     pub fn accounts_in(&self, tenant: TenantId) -> impl Iterator<Item = &Arc<Account>> {
-        let own = self.users_by_tenant.range((tenant, UserId::new(0))..).take_while(move |(of, _)| *of == tenant);
-        own.filter_map(|(_, id)| self.users.get(id))
+        let tenant_users =
+            self.users_by_tenant.range((tenant, UserId::new(0))..).take_while(move |(owner, _)| *owner == tenant);
+        tenant_users.filter_map(|(_, id)| self.users.get(id))
     }
     /// Returns the indexes and retired fields of a table, if it was ever changed.
     pub fn details(&self, tenant: TenantId, table: TableId) -> Option<Arc<TableDetails>> {
@@ -172,20 +173,21 @@ impl Control {
     }
     /// Returns a tenant's dropped tables, with the times at which they were dropped.
     pub fn dropped_tables(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, u64)> {
-        let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
-        all.filter_map(|(_, details)| details.dropped.as_ref().map(|(table, at_ms)| (table, *at_ms)))
+        let tenant_details = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
+        tenant_details
+            .filter_map(|(_, details)| details.dropped.as_ref().map(|(table, dropped_ms)| (table, *dropped_ms)))
     }
     /// Returns the copies of a tenant's tables that are being made, with the tables that are copied.
-    pub fn copies(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, TableId)> {
-        let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
-        all.filter_map(|(_, details)| details.copying.as_ref().map(|(table, from)| (table, *from)))
+    pub fn running_copies(&self, tenant: TenantId) -> impl Iterator<Item = (&Table, TableId)> {
+        let tenant_details = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
+        tenant_details.filter_map(|(_, details)| details.copying.as_ref().map(|(table, from)| (table, *from)))
     }
     /// Returns all tables of a tenant that may have records, also dropped ones and unfinished copies. Lists of two
     /// versions must not be combined instead: a table that is restored in between would be in neither.
     pub fn all_tables(&self, tenant: TenantId) -> impl Iterator<Item = &Table> {
         let visible = self.tenants.get(&tenant).into_iter().flat_map(|tenant| &tenant.tables);
         let dropped = self.dropped_tables(tenant).map(|(table, _)| table);
-        visible.chain(dropped).chain(self.copies(tenant).map(|(table, _)| table))
+        visible.chain(dropped).chain(self.running_copies(tenant).map(|(table, _)| table))
     }
     /// Returns a region's current incarnation.
     pub fn incarnation(&self, region: &Region) -> u16 {
@@ -202,30 +204,30 @@ impl Control {
     }
 }
 
-pub(super) fn put_tenant(control: &mut Control, view: &mut View, tenant: Tenant) {
+pub(super) fn put_tenant(control: &mut ControlState, view: &mut StateView, tenant: Tenant) {
     view.put(keys::DATA, [b"t".as_slice(), &tenant.id.get().to_be_bytes()].concat(), encode(&tenant));
     control.insert_tenant(tenant);
 }
 
 /// The access policies, access requests and grants of all tenants.
 #[derive(Clone, Debug, Default)]
-pub struct AccessBook {
+pub struct AccessState {
     /// The access policies, by tenant.
-    pub concepts: BTreeMap<TenantId, Arc<AccessPolicy>>,
+    pub policies: BTreeMap<TenantId, Arc<AccessPolicy>>,
     /// The end of the last review of each log, in Unix milliseconds, by tenant, log and region.
-    pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
+    pub reviewed_until_ms: BTreeMap<(TenantId, LogKind, RegionId), u64>,
     /// The marks of those reviews; none for a review from before feature version 4.
-    pub marks: BTreeMap<(TenantId, LogKind, RegionId), Arc<ReviewMarks>>,
+    pub review_marks: BTreeMap<(TenantId, LogKind, RegionId), Arc<ReviewMarks>>,
     /// The grants that are not purged, by number.
-    pub accesses: BTreeMap<u64, Arc<AccessGrant>>,
+    pub grants: BTreeMap<u64, Arc<AccessGrant>>,
     /// The roles that were signed, for the grants whose group has had other roles since.
-    pub(super) signed: BTreeMap<u64, Arc<Vec<GroupRole>>>,
+    pub(super) signed_roles: BTreeMap<u64, Arc<Vec<GroupRole>>>,
     /// The secrets that each service account had when it lost its owner.
-    pub(super) exposed: BTreeMap<UserId, Vec<SessionId>>,
+    pub(super) exposed_secrets: BTreeMap<UserId, Vec<SessionId>>,
     /// The tenants, and the people of other tenants, whose direct roles need the policy's attestations.
-    pub(super) bound: BTreeSet<(TenantId, Option<UserId>)>,
+    pub(super) attestation_required: BTreeSet<(TenantId, Option<UserId>)>,
     /// The numbers of each person's grants.
-    pub(super) of_user: BTreeMap<UserId, BTreeSet<u64>>,
+    pub(super) ids_by_user: BTreeMap<UserId, BTreeSet<u64>>,
 }
 
 /// The marks of a review, by the name of the audit log. Logs of which it has read nothing are left out.
@@ -244,14 +246,14 @@ pub struct ReviewMark {
 
 /// Data that can be restored for a time, and is destroyed after it. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Discarded {
+pub enum DiscardedData {
     Tenant(TenantId),
     Table(TenantId, TableId),
 }
 
 /// The data that an erasure removes. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Subject {
+pub enum ErasureScope {
     /// Everything of the tenant.
     Tenant,
     /// Records, by table and key, with their earlier versions and values. The keys stay known, as in the audit log, so
@@ -263,7 +265,7 @@ pub enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erasure {
     pub tenant: TenantId,
-    pub subject: Subject,
+    pub subject: ErasureScope,
     /// The time of the request, in Unix milliseconds.
     pub at_ms: u64,
     /// The time at which removal begins. A deleted tenant can be restored until then.
@@ -275,7 +277,7 @@ pub struct Erasure {
     /// Whether all such values are removed.
     pub has_all_values: bool,
     /// The regions in which nothing is left.
-    pub regions: BTreeMap<RegionId, Erased>,
+    pub regions: BTreeMap<RegionId, RegionErasureReport>,
     /// The time at which nothing was left anywhere but in backups.
     pub ended_ms: Option<u64>,
     /// The result of its search for recordings. Stored after the others, and only if there was one.
@@ -283,7 +285,7 @@ pub struct Erasure {
     pub recordings: Option<ErasedRecordings>,
     /// Stored last, since feature version 4.
     #[serde(skip)]
-    pub follow_up: Option<super::follow_up::FollowUp>,
+    pub follow_up: Option<super::follow_up::ErasureFollowUp>,
 }
 
 /// The recordings of an erasure. It has no name of a recording or a person, because all regions store it for good.
@@ -303,7 +305,7 @@ pub struct ErasedRecordings {
 
 /// A region's report that nothing of the erased data is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Erased {
+pub struct RegionErasureReport {
     /// The time, in Unix milliseconds.
     pub at_ms: u64,
     /// The number of old and new values that the reporting node has removed from the region's audit log.
@@ -315,7 +317,7 @@ pub struct Erased {
 
 /// The progress of an erasure before a restore restarted it. It tells erased records from new ones with the same keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cut {
+pub struct PreRestoreProgress {
     /// The changes that each region had made at its first fence, for the regions that had reported one.
     pub fences: BTreeMap<RegionId, VersionVector>,
     /// The time at which the erasure had ended, in Unix milliseconds.
@@ -324,7 +326,7 @@ pub struct Cut {
 
 /// A kind of data with a retention period. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Kept {
+pub enum RetentionKind {
     /// Changes that all regions have, for consumers of change feeds.
     Changes,
     /// Changes that a region lacks. It gets a snapshot instead if it returns later.
@@ -336,7 +338,7 @@ pub enum Kept {
     /// Dropped tables, which can be restored during the period.
     DroppedTables,
     /// Tombstones, once all regions have them.
-    Deletions,
+    Tombstones,
     /// Deleted tenants, which can be restored during the period.
     DeletedTenants,
     /// Entries of the audit logs, with old and new values.
@@ -345,8 +347,8 @@ pub enum Kept {
 
 /// The times for which data is kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Retention {
-    pub(super) times: BTreeMap<Kept, u64>,
+pub struct RetentionSettings {
+    pub(super) periods: BTreeMap<RetentionKind, u64>,
     /// The time after which unchanged records are deleted, by table, in milliseconds.
     pub tables: BTreeMap<(TenantId, TableId), u64>,
     /// The reasons of legal holds, by tenant.
@@ -355,7 +357,7 @@ pub struct Retention {
 
 /// A rotation of store keys. It serves as the certificate once all nodes have replaced their keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rotation {
+pub struct StoreKeyRotation {
     /// The time of the request, in Unix milliseconds.
     pub at_ms: u64,
     /// Whether deleted data is removed from the files first, so that no key decrypts it afterwards.
@@ -363,12 +365,12 @@ pub struct Rotation {
     /// The erasures for which this is the first such rotation since their end.
     pub erasures: BTreeSet<u64>,
     /// The nodes that have done their part.
-    pub nodes: BTreeMap<NodeId, Replaced>,
+    pub nodes: BTreeMap<NodeId, KeyReplacement>,
 }
 
 /// A node's report that it has replaced its store key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replaced {
+pub struct KeyReplacement {
     /// The time, in Unix milliseconds.
     pub at_ms: u64,
     /// The name of the new store key; none if the node's data is not encrypted.
@@ -379,10 +381,10 @@ pub struct Replaced {
 
 /// The table from which another one was copied or restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Source {
+pub struct TableProvenance {
     pub table: TableId,
     /// The point in time of the records, in Unix milliseconds.
-    pub moment_ms: u64,
+    pub point_in_time_ms: u64,
     /// Whether the records were restored from a backup, rather than copied.
     pub is_restored: bool,
 }
@@ -393,21 +395,21 @@ pub struct SettingsVersion {
     pub number: u64,
     pub at_ms: u64,
     /// The login of its author.
-    pub by: String,
+    pub author: String,
     pub reason: String,
     /// The changed files, in words.
     pub changes: Vec<String>,
     /// All files, compressed.
-    pub packed: bytes::Bytes,
+    pub compressed: bytes::Bytes,
 }
 
 /// The part of a table's categories that the entry under its current name lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Past {
+pub(super) struct CategoryHistory {
     /// The categories of its retired fields.
     pub retired: BTreeMap<FieldId, String>,
     /// The fields that were renamed from each name.
-    pub names: BTreeMap<String, BTreeSet<FieldId>>,
+    pub former_names: BTreeMap<String, BTreeSet<FieldId>>,
     /// While it is dropped: the entry that it had, or an empty one.
     pub entry: Option<EntryContent>,
 }
@@ -452,9 +454,9 @@ pub struct TableDetails {
 
 impl TableDetails {
     /// Returns the counters of a table that have a minimum.
-    pub fn stock(&self, table: &Table) -> impl Iterator<Item = FieldId> {
-        let has_floor = |field: &&Field| self.rules.get(&field.id).is_some_and(|rule| rule.is_stock(field.merge));
-        table.fields.iter().filter(has_floor).map(|field| field.id)
+    pub fn stock_fields(&self, table: &Table) -> impl Iterator<Item = FieldId> {
+        let is_stock = |field: &&Field| self.rules.get(&field.id).is_some_and(|rule| rule.is_stock(field.merge));
+        table.fields.iter().filter(is_stock).map(|field| field.id)
     }
 
     /// Returns whether a counter had its minimum at the time of an erasure. If not, a later record may legitimately be
@@ -466,24 +468,24 @@ impl TableDetails {
 
 /// The part of a table or bucket that a region lacks. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Gap {
+pub enum TableGap {
     All,
     /// The changes since its backup, without which it could give a unique value twice or purge a locked recording.
-    Latest,
+    LatestChanges,
 }
 
 /// The restores that have led to the current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
     /// The restores, oldest first.
-    pub restores: Vec<Restore>,
+    pub restores: Vec<ClusterRestore>,
     /// The lowest id of new tenants, tables and users.
     pub ids_from: u32,
 }
 
 /// A restore of the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restore {
+pub struct ClusterRestore {
     /// The id of the timeline (the history from this restore on) that it begins, a random number.
     pub id: u64,
     /// The id of the timeline that it branches from.
@@ -491,13 +493,13 @@ pub struct Restore {
     /// The point in time that was restored, in Unix milliseconds; none for the last backup.
     pub at_ms: Option<u64>,
     /// The summary of the backups from which the control plane was restored.
-    pub knowledge: Knowledge,
+    pub knowledge: ControlPlaneSummary,
 }
 
 /// A summary of the control plane in a region's backups, for comparing regions. The control plane must be restored from
 /// backups that lack nothing which those of another region have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Knowledge {
+pub struct ControlPlaneSummary {
     /// The number of restores, and of entries in the control plane's audit log, in the last backup. For a point in time
     /// before the last restore, the upper half of the second number counts the entries up to that point.
     pub progress: (u64, u64),

@@ -4,10 +4,10 @@
 pub use super::state::TableDetails;
 
 use super::relabel;
-use super::state::{Control, ControlOutcome, Discarded, put_tenant};
+use super::state::{ControlOutcome, ControlState, DiscardedData, put_tenant};
 use crate::compat::since;
 use crate::keys;
-use crate::view::{View, stored};
+use crate::view::{StateView, decode_row};
 use model::bucket::{self, BucketLimits, BucketSettings};
 use model::codec::{decode, encode};
 use model::column::ColumnName;
@@ -18,7 +18,7 @@ use std::io;
 use std::sync::Arc;
 
 /// Begins a row of details that has `later_stock` before the others. Any other begins with the id of its tenant.
-const WITH_STOCK: u64 = u64::MAX;
+const STOCK_ROW_TAG: u64 = u64::MAX;
 
 /// A change of a table. Fields have the names that they have after the changes before this one. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -51,37 +51,37 @@ pub enum TableChange {
     /// Sets the field at whose time a record is deleted, which needs an index of its own. Since feature version 3.
     SetExpiry(Option<String>),
     /// Replaces the limits of a bucket. It follows `SetBucket`. Since feature version 4.
-    LimitBucket(BucketLimits),
+    SetBucketLimits(BucketLimits),
     /// Sets the age at which a bucket's files move to object storage. It comes last. Since feature version 5.
-    MoveOut(Option<u32>),
+    SetMoveOutDays(Option<u32>),
 }
 
 pub(super) fn create(
-    control: &mut Control,
-    view: &mut View,
+    control: &mut ControlState,
+    view: &mut StateView,
     tenant: TenantId,
     name: String,
     fields: Vec<(String, FieldKind, MergeRule)>,
 ) -> ControlOutcome {
-    let Some(found) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
+    let Some(existing) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
         return ControlOutcome::Missing;
     };
-    if is_taken(control, found, &name) {
+    if is_name_taken(control, existing, &name) {
         return ControlOutcome::Exists;
     }
-    let mut changed = Tenant::clone(found);
-    let next = next_id(control, found);
-    let numbered = fields.into_iter().zip(1u16..).map(|((name, kind, merge), id)| Field {
+    let mut changed = Tenant::clone(existing);
+    let table_id = next_id(control, existing);
+    let new_fields = fields.into_iter().zip(1u16..).map(|((name, kind, merge), id)| Field {
         id: FieldId::new(id),
         name,
         kind,
         merge,
     });
-    let table = Table { id: next, name, fields: numbered.collect(), version: 1 };
+    let table = Table { id: table_id, name, fields: new_fields.collect(), version: 1 };
     if let Err(error) = table.check() {
         return ControlOutcome::Invalid(error.to_string());
     }
-    relabel::created(control, view, tenant, &table);
+    relabel::on_table_created(control, view, tenant, &table);
     changed.tables.push(table.clone());
     put_tenant(control, view, changed);
     ControlOutcome::Table(table)
@@ -89,30 +89,33 @@ pub(super) fn create(
 
 /// Hides a table and its records.
 pub(super) fn drop(
-    control: &mut Control,
-    view: &mut View,
+    control: &mut ControlState,
+    view: &mut StateView,
     tenant: TenantId,
     table: TableId,
     now_ms: u64,
 ) -> ControlOutcome {
-    let Some(found) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
+    let Some(existing) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
         return ControlOutcome::Missing;
     };
-    let mut owner = Tenant::clone(found);
-    let Some(at) = owner.tables.iter().position(|known| known.id == table) else { return ControlOutcome::Missing };
-    let refers = |other: &&Table| {
-        let details = control.details(tenant, other.id);
-        other.id != table && details.is_some_and(|details| details.rules.values().any(|r| r.references == Some(table)))
+    let mut updated = Tenant::clone(existing);
+    let Some(position) = updated.tables.iter().position(|candidate| candidate.id == table) else {
+        return ControlOutcome::Missing;
     };
-    if let Some(other) = owner.tables.iter().find(refers) {
+    let references_table = |other: &&Table| {
+        let details = control.details(tenant, other.id);
+        other.id != table
+            && details.is_some_and(|details| details.rules.values().any(|rule| rule.references == Some(table)))
+    };
+    if let Some(other) = updated.tables.iter().find(references_table) {
         return ControlOutcome::Invalid(format!("table '{}' refers to it: change or drop that first", other.name));
     }
-    if let Some(requests) = control.keeping_requests(tenant, table) {
+    if let Some(requests) = control.restricting_requests(tenant, table) {
         return ControlOutcome::Invalid(format!("it has restricted records: lift the restriction of {requests} first"));
     }
-    let dropped = owner.tables.remove(at);
-    relabel::dropped(control, view, tenant, &dropped);
-    put_tenant(control, view, owner);
+    let dropped = updated.tables.remove(position);
+    relabel::on_table_dropped(control, view, tenant, &dropped);
+    put_tenant(control, view, updated);
     let details = control.details(tenant, table).map(|details| TableDetails::clone(&details)).unwrap_or_default();
     put_details(control, view, tenant, table, TableDetails { dropped: Some((dropped.clone(), now_ms)), ..details });
     ControlOutcome::Table(dropped)
@@ -120,119 +123,121 @@ pub(super) fn drop(
 
 /// Restores the most recently dropped table of this name, unless its retention period has ended.
 pub(super) fn restore(
-    control: &mut Control,
-    view: &mut View,
+    control: &mut ControlState,
+    view: &mut StateView,
     tenant: TenantId,
     (name, dropped_ms): (&str, Option<u64>),
     now_ms: u64,
 ) -> ControlOutcome {
-    let Some(found) = control.tenants.get(&tenant) else { return ControlOutcome::Missing };
-    let is_restorable = |table: &Table| control.is_restorable(Discarded::Table(tenant, table.id), now_ms);
-    let named = control.dropped_tables(tenant).filter(|(table, _)| table.name == name && is_restorable(table));
-    let last = named
-        .filter(|(_, at_ms)| dropped_ms.is_none_or(|wanted_ms| wanted_ms == *at_ms))
-        .max_by_key(|(_, at_ms)| *at_ms);
+    let Some(existing) = control.tenants.get(&tenant) else { return ControlOutcome::Missing };
+    let is_restorable = |table: &Table| control.is_restorable(DiscardedData::Table(tenant, table.id), now_ms);
+    let candidates = control.dropped_tables(tenant).filter(|(table, _)| table.name == name && is_restorable(table));
+    let last = candidates
+        .filter(|(_, time_ms)| dropped_ms.is_none_or(|wanted_ms| wanted_ms == *time_ms))
+        .max_by_key(|(_, time_ms)| *time_ms);
     let Some((table, _)) = last else { return ControlOutcome::Missing };
-    if is_taken(control, found, name) {
+    if is_name_taken(control, existing, name) {
         return ControlOutcome::Exists;
     }
-    let mut owner = Tenant::clone(found);
+    let mut updated = Tenant::clone(existing);
     let table = table.clone();
-    relabel::returned(control, view, tenant, &table, now_ms);
-    owner.tables.push(table.clone());
-    owner.tables.sort_by_key(|table| table.id);
-    put_tenant(control, view, owner);
+    relabel::on_table_undropped(control, view, tenant, &table, now_ms);
+    updated.tables.push(table.clone());
+    updated.tables.sort_by_key(|table| table.id);
+    put_tenant(control, view, updated);
     let details = control.details(tenant, table.id).map(|details| TableDetails::clone(&details)).unwrap_or_default();
     put_details(control, view, tenant, table.id, TableDetails { dropped: None, ..details });
     ControlOutcome::Table(table)
 }
 
 /// Returns whether a table has this name, or a copy that is being made.
-pub(super) fn is_taken(control: &Control, tenant: &Tenant, name: &str) -> bool {
-    tenant.table_or_bucket(name).is_some() || control.copies(tenant.id).any(|(copy, _)| copy.name == name)
+pub(super) fn is_name_taken(control: &ControlState, tenant: &Tenant, name: &str) -> bool {
+    tenant.table_or_bucket(name).is_some() || control.running_copies(tenant.id).any(|(copy, _)| copy.name == name)
 }
 
 /// Returns the id of the tenant's next table. Ids of dropped tables are not used again.
-pub(super) fn next_id(control: &Control, tenant: &Tenant) -> TableId {
-    let known = tenant.tables.iter().map(|table| table.id.get());
+pub(super) fn next_id(control: &ControlState, tenant: &Tenant) -> TableId {
+    let visible = tenant.tables.iter().map(|table| table.id.get());
     let hidden = control.dropped_tables(tenant.id).map(|(table, _)| table);
-    let hidden = hidden.chain(control.copies(tenant.id).map(|(table, _)| table)).map(|table| table.id.get());
-    TableId::new(known.chain(hidden).max().map_or(1, |last| last + 1).max(control.timeline.ids_from))
+    let hidden = hidden.chain(control.running_copies(tenant.id).map(|(table, _)| table)).map(|table| table.id.get());
+    TableId::new(visible.chain(hidden).max().map_or(1, |last| last + 1).max(control.timeline.ids_from))
 }
 
 /// Creates a table by applying changes to an empty one, for features that [`create`] cannot describe.
-pub(super) fn make(
-    control: &mut Control,
-    view: &mut View,
+pub(super) fn create_from_changes(
+    control: &mut ControlState,
+    view: &mut StateView,
     tenant: TenantId,
     name: String,
     changes: Vec<TableChange>,
 ) -> ControlOutcome {
-    let Some(found) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
+    let Some(existing) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
         return ControlOutcome::Missing;
     };
-    if is_taken(control, found, &name) {
+    if is_name_taken(control, existing, &name) {
         return ControlOutcome::Exists;
     }
-    let mut owner = Tenant::clone(found);
-    let next = next_id(control, found);
-    let mut table = Table { id: next, name, fields: Vec::new(), version: 1 };
+    let mut updated = Tenant::clone(existing);
+    let table_id = next_id(control, existing);
+    let mut table = Table { id: table_id, name, fields: Vec::new(), version: 1 };
     let mut details = TableDetails::default();
-    if let Err(reason) = details.change_all(&mut table, changes) {
+    if let Err(reason) = details.apply_changes(&mut table, changes) {
         return ControlOutcome::Invalid(reason);
     }
-    relabel::created(control, view, tenant, &table);
-    owner.tables.push(table.clone());
-    put_tenant(control, view, owner);
+    relabel::on_table_created(control, view, tenant, &table);
+    updated.tables.push(table.clone());
+    put_tenant(control, view, updated);
     put_details(control, view, tenant, table.id, details);
     ControlOutcome::Table(table)
 }
 
 /// Makes all changes or none. `version` is the one that the caller knows.
-pub(super) fn change(
-    control: &mut Control,
-    view: &mut View,
+pub(super) fn alter(
+    control: &mut ControlState,
+    view: &mut StateView,
     tenant: TenantId,
     table: TableId,
     version: u32,
     changes: Vec<TableChange>,
 ) -> ControlOutcome {
-    let Some(found) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
+    let Some(existing) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
         return ControlOutcome::Missing;
     };
-    let mut owner = Tenant::clone(found);
-    let Some(table) = owner.tables.iter_mut().find(|known| known.id == table) else { return ControlOutcome::Missing };
+    let mut updated = Tenant::clone(existing);
+    let Some(table) = updated.tables.iter_mut().find(|candidate| candidate.id == table) else {
+        return ControlOutcome::Missing;
+    };
     if table.version != version {
         return ControlOutcome::Exists;
     }
     // The copy would get values of the new type in fields of the old one.
     let is_retyped = changes.iter().any(|change| matches!(change, TableChange::ChangeField(..)));
-    if is_retyped && control.copies(tenant).any(|(_, from)| from == table.id) {
+    if is_retyped && control.running_copies(tenant).any(|(_, from)| from == table.id) {
         return ControlOutcome::Invalid("the table is being copied: change its fields once the copy is there".into());
     }
     let mut details =
         control.details(tenant, table.id).map(|details| TableDetails::clone(&details)).unwrap_or_default();
     let before = table.clone();
-    let stock: Vec<FieldId> = details.stock(table).collect();
-    if let Err(reason) = details.change_all(table, changes) {
+    let stock: Vec<FieldId> = details.stock_fields(table).collect();
+    if let Err(reason) = details.apply_changes(table, changes) {
         return ControlOutcome::Invalid(reason);
     }
-    let added: Vec<FieldId> = details.stock(table).filter(|field| !stock.contains(field)).collect();
-    let erased = control.erasures_of(tenant, table.id).filter(|(_, erasure, _)| erasure.deleted.is_some());
-    if let Some((erasure, ..)) = erased.last().filter(|_| control.edition >= since::LATER_STOCK) {
+    let added: Vec<FieldId> = details.stock_fields(table).filter(|field| !stock.contains(field)).collect();
+    let erased = control.table_erasures(tenant, table.id).filter(|(_, erasure, _)| erasure.deleted.is_some());
+    if let Some((erasure, ..)) = erased.last().filter(|_| control.feature_version >= since::LATER_STOCK) {
         details.later_stock.extend(added.into_iter().map(|field| (field, erasure)));
     }
     table.version += 1;
     let table = table.clone();
-    relabel::changed(control, view, tenant, &before, &table);
-    put_tenant(control, view, owner);
+    relabel::on_fields_changed(control, view, tenant, &before, &table);
+    put_tenant(control, view, updated);
     put_details(control, view, tenant, table.id, details);
     ControlOutcome::Table(table)
 }
 
 pub(super) fn put_details(
-    control: &mut Control,
-    view: &mut View,
+    control: &mut ControlState,
+    view: &mut StateView,
     tenant: TenantId,
     table: TableId,
     details: TableDetails,
@@ -250,16 +255,16 @@ pub(super) fn put_details(
         }
         (combines_reads, Some(settings), _) => encode(&(row, combines_reads, settings)),
     };
-    let row = if details.later_stock.is_empty() { row } else { encode(&(WITH_STOCK, &details.later_stock, row)) };
+    let row = if details.later_stock.is_empty() { row } else { encode(&(STOCK_ROW_TAG, &details.later_stock, row)) };
     view.put(keys::DATA, details_key(tenant, table), row);
     control.table_details.insert((tenant, table), Arc::new(details));
 }
 
 /// Decodes a row of [`put_details`], which has `combines_reads`, and `bucket` or `expires_at`, only if they are needed.
 /// The settings of a bucket are longer than the id of a field.
-pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
+pub(super) fn load_details(control: &mut ControlState, row: &[u8]) -> io::Result<()> {
     let (later_stock, row) = match decode::<(u64, _, Vec<u8>)>(row) {
-        Ok((WITH_STOCK, later_stock, inner)) => (later_stock, inner),
+        Ok((STOCK_ROW_TAG, later_stock, inner)) => (later_stock, inner),
         _ => (Default::default(), row.to_vec()),
     };
     let row = row.as_slice();
@@ -275,7 +280,7 @@ pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> 
         .map(|(row, combines_reads, settings)| (row, combines_reads, Some(settings), None))
         .or_else(|_| decode(row).map(|(row, combines_reads, field)| (row, combines_reads, None, Some(field))))
         .or_else(|_| decode(row).map(|(row, combines_reads)| (row, combines_reads, None, None)))
-        .or_else(|_| stored(row).map(|row| (row, false, None, None)))?;
+        .or_else(|_| decode_row(row).map(|row| (row, false, None, None)))?;
     let details = TableDetails { combines_reads, bucket, expires_at, later_stock, ..details };
     control.table_details.insert((tenant, table), Arc::new(details));
     Ok(())
@@ -287,20 +292,22 @@ fn details_key(tenant: TenantId, table: TableId) -> Vec<u8> {
 
 impl TableDetails {
     /// Makes all changes of a table. If one fails, the table must not be used any more.
-    pub fn change_all(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
-        if let [TableChange::SetBucket(settings), ref further @ ..] = changes[..]
-            && further.iter().all(|change| matches!(change, TableChange::LimitBucket(_) | TableChange::MoveOut(_)))
+    pub fn apply_changes(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
+        if let [TableChange::SetBucket(settings), ref rest @ ..] = changes[..]
+            && rest
+                .iter()
+                .all(|change| matches!(change, TableChange::SetBucketLimits(_) | TableChange::SetMoveOutDays(_)))
             && (table.is_bucket() || table.fields.is_empty())
         {
             bucket::check_name(&table.name)?;
             settings.check(&self.bucket.unwrap_or_default())?;
-            let own = Arc::make_mut(&mut self.limits);
-            for change in further {
+            let limits = Arc::make_mut(&mut self.limits);
+            for change in rest {
                 match change {
-                    TableChange::LimitBucket(new) => {
-                        *own = BucketLimits { move_out_days: own.move_out_days, ..new.clone() }
+                    TableChange::SetBucketLimits(new) => {
+                        *limits = BucketLimits { move_out_days: limits.move_out_days, ..new.clone() }
                     }
-                    TableChange::MoveOut(days) => own.move_out_days = *days,
+                    TableChange::SetMoveOutDays(days) => limits.move_out_days = *days,
                     _ => {}
                 }
             }
@@ -313,7 +320,7 @@ impl TableDetails {
         if table.is_bucket() {
             return Err("a bucket has no fields or indexes to change".into());
         }
-        changes.into_iter().try_for_each(|change| self.change(table, change))?;
+        changes.into_iter().try_for_each(|change| self.apply_change(table, change))?;
         self.check_expiry(table)?;
         table.check().map_err(|error| error.to_string())?;
         if !self.is_strong && self.indexes.iter().any(|index| index.unique) {
@@ -322,7 +329,7 @@ impl TableDetails {
         Ok(())
     }
 
-    fn change(&mut self, table: &mut Table, change: TableChange) -> Result<(), String> {
+    fn apply_change(&mut self, table: &mut Table, change: TableChange) -> Result<(), String> {
         let position = |table: &Table, name: &str| {
             table
                 .fields
@@ -335,33 +342,33 @@ impl TableDetails {
                 if table.field(&name).is_some_and(|field| (field.kind, field.merge) == (kind, merge)) {
                     return Ok(());
                 }
-                let id = self.next_field(table)?;
+                let id = self.next_field_id(table)?;
                 table.fields.push(Field { id, name, kind, merge });
             }
             TableChange::RenameFields(names) => {
                 let positions = names.iter().map(|(from, _)| position(table, from)).collect::<Result<Vec<_>, _>>()?;
-                for (at, (_, to)) in positions.into_iter().zip(names) {
-                    table.fields[at].name = to;
+                for (field_index, (_, to)) in positions.into_iter().zip(names) {
+                    table.fields[field_index].name = to;
                 }
             }
             TableChange::RetireField(name) => {
-                let at = position(table, &name)?;
-                let id = table.fields[at].id;
+                let field_index = position(table, &name)?;
+                let id = table.fields[field_index].id;
                 if let Some(index) = self.indexes.iter().find(|index| index.has_field(id)) {
-                    return Err(format!("'{name}' is in the index on {}: drop that first", names(table, index)));
+                    return Err(format!("'{name}' is in the index on {}: drop that first", column_names(table, index)));
                 }
                 self.rules.remove(&id);
-                self.retired.push(table.fields.remove(at));
+                self.retired.push(table.fields.remove(field_index));
             }
             TableChange::AddIndex(names) => {
-                let fields = self.index_fields(table, &names)?;
+                let fields = self.index_columns(table, &names)?;
                 if self.indexes.iter().any(|index| index.fields == fields) {
                     return Ok(());
                 }
                 self.add_index(fields, false)?;
             }
             TableChange::AddUniqueIndex(names) => {
-                let fields = self.index_fields(table, &names)?;
+                let fields = self.index_columns(table, &names)?;
                 check_unique(table, &fields)?;
                 self.is_strong = true;
                 match self.indexes.iter_mut().find(|index| index.fields == fields) {
@@ -371,27 +378,27 @@ impl TableDetails {
             }
             TableChange::SetRule(name, rule) => {
                 let field = &table.fields[position(table, &name)?];
-                rule.check_field(field).map_err(|why| format!("field '{name}': {why}"))?;
+                rule.check_field(field).map_err(|reason| format!("field '{name}': {reason}"))?;
                 match rule == FieldRule::default() {
                     true => self.rules.remove(&field.id),
                     false => self.rules.insert(field.id, rule),
                 };
             }
             TableChange::ChangeField(name, kind, merge) => {
-                let at = position(table, &name)?;
-                self.evolve(table, at, kind, merge)?;
+                let field_index = position(table, &name)?;
+                self.evolve(table, field_index, kind, merge)?;
             }
             TableChange::SetStrong(is_strong) => self.is_strong = is_strong,
             TableChange::SetHistory(days) => self.history_days = days,
             TableChange::SetCombineReads(combines_reads) => self.combines_reads = combines_reads,
             TableChange::SetExpiry(name) => self.set_expiry(table, name.as_deref())?,
-            TableChange::SetBucket(_) | TableChange::LimitBucket(_) | TableChange::MoveOut(_) => {
+            TableChange::SetBucket(_) | TableChange::SetBucketLimits(_) | TableChange::SetMoveOutDays(_) => {
                 return Err("a table cannot become a bucket".into());
             }
             TableChange::DropIndex(names) => {
-                let fields = self.index_fields(table, &names)?;
-                let at = self.indexes.iter().position(|index| index.fields == fields);
-                self.indexes.remove(at.ok_or_else(|| format!("there is no index on {}", names.join(", ")))?);
+                let fields = self.index_columns(table, &names)?;
+                let field_index = self.indexes.iter().position(|index| index.fields == fields);
+                self.indexes.remove(field_index.ok_or_else(|| format!("there is no index on {}", names.join(", ")))?);
             }
         }
         Ok(())
@@ -406,18 +413,17 @@ impl TableDetails {
         Ok(())
     }
 
-    fn index_fields(&self, table: &Table, names: &[String]) -> Result<Vec<Column>, String> {
+    fn index_columns(&self, table: &Table, names: &[String]) -> Result<Vec<Column>, String> {
         let column = |name: &String| {
             let name = ColumnName::parse(name);
             let field = table.field(name.field).ok_or_else(|| format!("there is no field '{}'", name.field))?;
             name.resolve(field.id, field.kind)
         };
         let columns: Result<Vec<Column>, String> = names.iter().map(column).collect();
-        let columns = columns.map_err(|why| format!("an index: {why}"))?;
-        let is_repeated = columns
-            .iter()
-            .enumerate()
-            .any(|(at, one)| columns[..at].iter().any(|other| one.eq_ignore_direction(*other)));
+        let columns = columns.map_err(|reason| format!("an index: {reason}"))?;
+        let is_repeated = columns.iter().enumerate().any(|(position, candidate_column)| {
+            columns[..position].iter().any(|other| candidate_column.eq_ignore_direction(*other))
+        });
         if columns.is_empty() || columns.len() > INDEX_FIELDS_MAX || is_repeated {
             return Err(format!("an index has 1 to {INDEX_FIELDS_MAX} different fields"));
         }
@@ -440,7 +446,7 @@ fn check_unique(table: &Table, columns: &[Column]) -> Result<(), String> {
 }
 
 /// Returns the names of an index's columns, for messages.
-pub fn names(table: &Table, index: &Index) -> String {
+pub fn column_names(table: &Table, index: &Index) -> String {
     let name = |column: &Column| match table.field_by_id(column.field) {
         Some(field) => column.with_name(&field.name).to_string(),
         None => column.field.to_string(),

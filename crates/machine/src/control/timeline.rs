@@ -5,17 +5,17 @@
 //! Invariant: a restore undoes none of the erasures, legal holds, revocations and strict modes in the last backup, and
 //! reuses none of its ids of tenants, tables and users.
 
-pub use super::state::{Knowledge, Restore, Timeline};
+pub use super::state::{ClusterRestore, ControlPlaneSummary, Timeline};
 
-use super::gaps::{self, Tables};
+use super::gaps::{self, TableSet};
 use super::retention::{self, RetentionChange};
-use super::state::{Control, Discarded, Erasure, Subject, TableDetails, put_tenant};
+use super::state::{ControlState, DiscardedData, Erasure, ErasureScope, TableDetails, put_tenant};
 use super::table::put_details;
-use super::{begin, destroy, erasure, strict, topology};
-use crate::compat::Edition;
+use super::{bootstrap, destroy, erasure, strict, topology};
+use crate::compat::FeatureVersion;
 use crate::defects;
 use crate::keys;
-use crate::view::View;
+use crate::view::StateView;
 use identity::SessionKey;
 use model::cluster::Cluster;
 use model::codec::encode;
@@ -29,26 +29,27 @@ use storage::StateStore;
 /// The number of ids that a restore skips, because backups of other regions may use ids that this one does not know.
 const IDS_SKIPPED: u32 = 1_000;
 
-const MOVED_SINCE: &str = "it has moved since the restore point: repeat later locks of its recordings, then lift this";
+const MOVED_HOLD_REASON: &str =
+    "it has moved since the restore point: repeat later locks of its recordings, then lift this";
 
-impl Knowledge {
+impl ControlPlaneSummary {
     /// Summarises `control`, the state at the restored point in time, and `latest`, the state in the last backup.
-    pub fn of(control: &Control, latest: &Control, audit_size: u64) -> Self {
+    pub fn new(control: &ControlState, latest: &ControlState, audit_size: u64) -> Self {
         let versions = |tenant| control.all_tables(tenant).map(|table| (table.id, table.version)).collect::<Vec<_>>();
         let tables: Vec<_> = control.tenants.keys().map(|tenant| (tenant, versions(*tenant))).collect();
         let erasures: Vec<_> = latest.erasures.iter().map(|(id, erasure)| (id, erasure.at_ms)).collect();
-        let mut facts = encode(&(tables, erasures, &latest.retention.holds, &latest.incarnations));
+        let mut encoded = encode(&(tables, erasures, &latest.retention.holds, &latest.incarnations));
         if latest.topology.is_adopted() {
             let nodes = &latest.topology.members;
             let former = &latest.topology.former_nodes;
             let ids: BTreeSet<_> = nodes.keys().chain(former.keys()).collect();
-            facts.extend(encode(&(ids, &control.topology.residences)));
+            encoded.extend(encode(&(ids, &control.topology.residences)));
         }
-        Self { progress: (latest.timeline.restores.len() as u64, audit_size), digest: blake3::hash(&facts).into() }
+        Self { progress: (latest.timeline.restores.len() as u64, audit_size), digest: blake3::hash(&encoded).into() }
     }
 
     /// Returns whether these backups contain something that the others lack.
-    pub fn is_beyond(&self, other: &Self) -> bool {
+    pub fn is_ahead_of(&self, other: &Self) -> bool {
         self.progress > other.progress && self.digest != other.digest
     }
 }
@@ -61,16 +62,16 @@ impl Timeline {
 }
 
 /// The parameters of a new timeline.
-pub struct Beginning<'a> {
-    pub restore: Restore,
+pub struct TimelineParams<'a> {
+    pub restore: ClusterRestore,
     /// The control plane in the last backup.
-    pub latest: &'a Control,
+    pub latest: &'a ControlState,
     /// The region whose backups are restored, and the time of their full one.
     pub backups: (RegionId, u64),
     /// The tables that these backups have.
-    pub tables: &'a Tables,
+    pub tables: &'a TableSet,
     /// Whether the region runs as a copy that reaches no other.
-    pub is_trial: bool,
+    pub is_isolated: bool,
     /// The highest incarnation that any region is known to have had.
     pub incarnation: u16,
     /// The new session key. It is not known which of the earlier sessions were revoked.
@@ -85,56 +86,65 @@ pub struct Beginning<'a> {
 ///
 /// # Errors
 /// Has the kind `InvalidInput` if the description does not fit an adopted cluster.
-pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginning<'_>) -> io::Result<Control> {
-    let latest = beginning.latest;
-    let mut view = View::new(Arc::clone(space));
-    let mut control = Control::load(&**space, cluster)?;
+pub fn start(
+    state_store: &Arc<dyn StateStore>,
+    cluster: &Cluster,
+    params: &TimelineParams<'_>,
+) -> io::Result<ControlState> {
+    let latest = params.latest;
+    let mut view = StateView::new(Arc::clone(state_store));
+    let mut control = ControlState::load(&**state_store, cluster)?;
     let mut timeline = control.timeline.clone();
-    timeline.restores.push(beginning.restore);
+    timeline.restores.push(params.restore);
     timeline.ids_from = highest_id(latest).max(highest_id(&control)).saturating_add(IDS_SKIPPED);
     view.put(keys::DATA, b"n", encode(&timeline));
     for region in &cluster.regions {
-        let next = u16::from(region.id == beginning.backups.0);
-        begin::put_incarnation(&mut control, &mut view, region.id, beginning.incarnation + next);
+        let next = u16::from(region.id == params.backups.0);
+        bootstrap::put_incarnation(&mut control, &mut view, region.id, params.incarnation + next);
     }
     // Replace all session keys (rows `k`), which ends every session.
-    for (key, _) in space.scan(keys::DATA, Bound::Included(b"k"), Bound::Excluded(b"l"), false, usize::MAX)? {
+    for (key, _) in state_store.scan(keys::DATA, Bound::Included(b"k"), Bound::Excluded(b"l"), false, usize::MAX)? {
         view.delete(keys::DATA, key);
     }
-    view.put(keys::DATA, [b"k".as_slice(), &0_u64.to_be_bytes()].concat(), encode(&beginning.key));
+    view.put(keys::DATA, [b"k".as_slice(), &0_u64.to_be_bytes()].concat(), encode(&params.key));
     // Earlier releases cannot load the timeline's row anyway, so the newest feature version is safe.
-    view.put(keys::DATA, b"E", encode(&Edition::NEWEST));
-    view.put(keys::META, keys::META_EDITION, encode(&Edition::NEWEST));
-    drop_copies(&mut control, &mut view);
+    view.put(keys::DATA, b"E", encode(&FeatureVersion::NEWEST));
+    view.put(keys::META, keys::META_FEATURE_VERSION, encode(&FeatureVersion::NEWEST));
+    abandon_copies(&mut control, &mut view);
     carry_holds(&mut control, &mut view, latest);
-    strict::carry(&mut control, &mut view, latest);
-    super::revocations::carry(&mut control, &mut view, latest);
-    super::secrets::carry(&control, &mut view, latest);
-    super::settings::carry(&mut control, &mut view, latest);
-    super::dialect::carry(&mut view, latest);
-    super::register::carry(&mut control, &mut view, latest);
-    super::relabel::carry(&mut control, &mut view, latest, beginning.now_ms);
-    carry_erasures(&mut control, &mut view, cluster, beginning);
+    strict::carry_over(&mut control, &mut view, latest);
+    super::revocations::carry_over(&mut control, &mut view, latest);
+    super::secrets::carry_over(&control, &mut view, latest);
+    super::settings::carry_over(&mut control, &mut view, latest);
+    super::dialect::carry_over(&mut view, latest);
+    super::register::carry_over(&mut control, &mut view, latest);
+    super::relabel::carry_over(&mut control, &mut view, latest, params.now_ms);
+    carry_erasures(&mut control, &mut view, cluster, params);
     if control.topology.is_adopted() || latest.topology.is_adopted() {
         let advice = "correct that in cluster.toml; `holdfast backups describe` prints the nodes of the restore point";
-        reseed(&mut control, &mut view, cluster, beginning)
+        reseed_topology(&mut control, &mut view, cluster, params)
             .map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, format!("{reason}: {advice}")))?;
     }
     // The other regions report what their backups have when they rejoin.
     for region in cluster.regions.iter().map(|region| region.id) {
-        let tables = if region == beginning.backups.0 { beginning.tables } else { &Tables::new() };
-        gaps::open(&mut control, &mut view, region, tables, !beginning.is_trial);
+        let tables = if region == params.backups.0 { params.tables } else { &TableSet::new() };
+        gaps::open(&mut control, &mut view, region, tables, !params.is_isolated);
     }
-    space.write(view.take_batch())?;
-    Control::load(&**space, cluster)
+    state_store.write(view.take_batch())?;
+    ControlState::load(&**state_store, cluster)
 }
 
 /// Replaces the topology by one with the described nodes, and removes the missing regions from all tenants.
-fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) -> Result<(), String> {
+fn reseed_topology(
+    control: &mut ControlState,
+    view: &mut StateView,
+    cluster: &Cluster,
+    params: &TimelineParams<'_>,
+) -> Result<(), String> {
     let before = Arc::clone(&control.topology);
-    let latest = beginning.latest;
-    let mut next = before.reseed(&latest.topology, cluster, beginning.now_ms)?;
-    if !beginning.is_trial {
+    let latest = params.latest;
+    let mut next = before.reseed(&latest.topology, cluster, params.now_ms)?;
+    if !params.is_isolated {
         next.inherit_revocations(&before, &latest.topology)?;
     }
     next.losses.clone_from(&before.losses);
@@ -145,7 +155,7 @@ fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: 
             continue;
         }
         let allowed_regions = next.restore_residence(&before, &tenant);
-        let has_data = !tenant.allowed_regions.is_empty() && !latest.is_destroyed(Discarded::Tenant(id));
+        let has_data = !tenant.allowed_regions.is_empty() && !latest.is_destroyed(DiscardedData::Tenant(id));
         if has_data && allowed_regions.is_empty() {
             let names: Vec<_> = tenant.allowed_regions.iter().map(|region| before.region_name(*region)).collect();
             return Err(format!("tenant {} was only in {}, which is not described", tenant.name, names.join(", ")));
@@ -154,12 +164,12 @@ fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: 
             put_tenant(control, view, Tenant { allowed_regions, ..Tenant::clone(&tenant) });
         }
     }
-    view.put(keys::DATA, topology::ROW, encode(&next));
+    view.put(keys::DATA, topology::ROW_KEY, encode(&next));
     control.set_topology(next);
     Ok(())
 }
 
-fn highest_id(control: &Control) -> u32 {
+fn highest_id(control: &ControlState) -> u32 {
     let tables =
         control.tenants.keys().flat_map(|tenant| control.all_tables(*tenant)).map(|table| table.id.get().into());
     let ids = control.tenants.keys().map(|id| id.get()).chain(control.users.keys().map(|id| id.get())).chain(tables);
@@ -167,7 +177,7 @@ fn highest_id(control: &Control) -> u32 {
 }
 
 /// Abandons unfinished copies of tables, as tables dropped at time 0. The pre-images that they need are in no backup.
-fn drop_copies(control: &mut Control, view: &mut View) {
+fn abandon_copies(control: &mut ControlState, view: &mut StateView) {
     for ((tenant, table), details) in control.table_details.clone() {
         if let Some((copy, _)) = details.copying.clone() {
             let details = TableDetails { copying: None, dropped: Some((copy, 0)), ..TableDetails::clone(&details) };
@@ -177,70 +187,81 @@ fn drop_copies(control: &mut Control, view: &mut View) {
 }
 
 /// Adds the holds that were placed later. Those that were released later stay, unless their tenant was destroyed since.
-fn carry_holds(control: &mut Control, view: &mut View, latest: &Control) {
-    let is_gone = |tenant| latest.is_destroyed(Discarded::Tenant(tenant));
+fn carry_holds(control: &mut ControlState, view: &mut StateView, latest: &ControlState) {
+    let is_destroyed = |tenant| latest.is_destroyed(DiscardedData::Tenant(tenant));
     let placed = latest.retention.holds.iter().filter(|(tenant, _)| control.tenants.contains_key(tenant));
     let placed = placed.map(|(tenant, reason)| RetentionChange::Hold(*tenant, Some(reason.clone())));
-    let ended = control.retention.holds.keys().filter(|tenant| is_gone(**tenant));
+    let ended = control.retention.holds.keys().filter(|tenant| is_destroyed(**tenant));
     // The locks that single recordings got later are in the backups of regions that do not get their tenant back.
-    let has_moved = |owner: &&Arc<Tenant>| {
-        let has_lock = |table: &model::Table| table.is_bucket() && latest.needs_latest(owner.id, table.id);
-        let regions = latest.tenants.get(&owner.id).map_or(&[][..], |last| &last.allowed_regions);
-        owner.tables.iter().any(has_lock) && !regions.is_empty() && !regions.iter().any(|id| owner.allows_region(*id))
+    let has_moved = |tenant_info: &&Arc<Tenant>| {
+        let has_lock =
+            |table: &model::Table| table.is_bucket() && latest.needs_latest_changes(tenant_info.id, table.id);
+        let regions = latest.tenants.get(&tenant_info.id).map_or(&[][..], |newest| &newest.allowed_regions);
+        tenant_info.tables.iter().any(has_lock)
+            && !regions.is_empty()
+            && !regions.iter().any(|id| tenant_info.allows_region(*id))
     };
-    let is_free = |owner: &&Arc<Tenant>| !is_gone(owner.id) && !control.retention.holds.contains_key(&owner.id);
-    let moved = control.tenants.values().filter(has_moved).filter(is_free);
-    let moved = moved.map(|owner| RetentionChange::Hold(owner.id, Some(MOVED_SINCE.into())));
+    let is_unheld = |tenant_info: &&Arc<Tenant>| {
+        !is_destroyed(tenant_info.id) && !control.retention.holds.contains_key(&tenant_info.id)
+    };
+    let moved = control.tenants.values().filter(has_moved).filter(is_unheld);
+    let moved = moved.map(|tenant_info| RetentionChange::Hold(tenant_info.id, Some(MOVED_HOLD_REASON.into())));
     let changes = moved.chain(placed).chain(ended.map(|tenant| RetentionChange::Hold(*tenant, None))).collect();
-    retention::change(control, view, changes);
+    retention::apply_changes(control, view, changes);
 }
 
 /// Replaces the erasures by those of the last backup, and restarts those whose data the restore may have brought back.
-fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) {
-    let latest = beginning.latest;
-    let (region, full_ms) = beginning.backups;
+fn carry_erasures(control: &mut ControlState, view: &mut StateView, cluster: &Cluster, params: &TimelineParams<'_>) {
+    let latest = params.latest;
+    let (region, full_ms) = params.backups;
     let regions: Vec<RegionId> = cluster.regions.iter().map(|region| region.id).collect();
     // The rows of fences, erasures and cuts.
     for kind in [b'f', b'g', b'o'] {
         view.delete_range(keys::DATA, vec![kind], vec![kind + 1]);
     }
-    control.fenced = latest.fenced.clone();
-    control.cuts = latest.cuts.clone();
-    for data in latest.destroyed.iter().filter(|data| matches!(data, Discarded::Tenant(_))) {
-        destroy::put(control, view, *data);
+    control.erasure_fences = latest.erasure_fences.clone();
+    control.pre_restore_progress = latest.pre_restore_progress.clone();
+    for target in latest.destroyed.iter().filter(|target| matches!(target, DiscardedData::Tenant(_))) {
+        destroy::mark_destroyed(control, view, *target);
     }
-    for (id, known) in &latest.erasures {
-        let known = Erasure { subject: subject_in(control, latest, known), ..Erasure::clone(known) };
-        erasure::put(control, view, *id, known.clone());
+    for (id, carried) in &latest.erasures {
+        let carried = Erasure { subject: map_erasure_scope(control, latest, carried), ..Erasure::clone(carried) };
+        erasure::put(control, view, *id, carried.clone());
         erasure::restart(control, view, *id, &regions);
         // A region that was removed has not reported, and has the data again at an earlier point in time.
-        let is_later = known.ended_ms.zip(beginning.restore.at_ms).is_some_and(|(ended_ms, at_ms)| ended_ms >= at_ms);
-        let has_moved = latest.topology.residences.contains_key(&known.tenant);
-        let is_back = (known.is_in_backups(region, full_ms) || is_later && has_moved)
-            && !beginning.defect.has(defects::ERASED_RETURNS);
+        let is_later = carried.ended_ms.zip(params.restore.at_ms).is_some_and(|(ended_ms, at_ms)| ended_ms >= at_ms);
+        let has_moved = latest.topology.residences.contains_key(&carried.tenant);
+        let is_data_restored = (carried.is_in_backups(region, full_ms) || is_later && has_moved)
+            && !params.defect.has(defects::ERASED_RETURNS);
         // Store it as ended if there is nothing to erase: the tenant did not exist yet, or the erasure had ended and
         // the backups lack its data. It stays known for later restores.
-        if !control.tenants.contains_key(&known.tenant) || known.ended_ms.is_some() && !is_back {
-            erasure::put(control, view, *id, Erasure { ended_ms: known.ended_ms.or(Some(beginning.now_ms)), ..known });
+        if !control.tenants.contains_key(&carried.tenant) || carried.ended_ms.is_some() && !is_data_restored {
+            erasure::put(control, view, *id, Erasure { ended_ms: carried.ended_ms.or(Some(params.now_ms)), ..carried });
         }
     }
 }
 
 /// Maps an erasure's tables to a restored control plane: a table that was itself restored later maps to its source.
-fn subject_in(control: &Control, latest: &Control, erasure: &Erasure) -> Subject {
-    let Subject::Records(records) = &erasure.subject else { return Subject::Tenant };
-    let mut all: BTreeMap<TableId, BTreeSet<String>> = records.clone();
+fn map_erasure_scope(control: &ControlState, latest: &ControlState, erasure: &Erasure) -> ErasureScope {
+    let ErasureScope::Records(records) = &erasure.subject else { return ErasureScope::Tenant };
+    let mut mapped: BTreeMap<TableId, BTreeSet<String>> = records.clone();
     for (table, keys) in records {
-        let mut lineage = latest.restored_from(erasure.tenant, *table);
-        let known = lineage.find(|table| control.all_tables(erasure.tenant).any(|known| known.id == *table));
-        all.entry(known.unwrap_or(*table)).or_default().extend(keys.iter().cloned());
-        let names = |of: &Control| -> BTreeSet<String> {
-            let present = of.all_tables(erasure.tenant).filter(|one| one.id == *table).map(|one| &one.name);
-            present.chain(of.former_names.get(&(erasure.tenant, *table)).into_iter().flatten()).cloned().collect()
+        let mut lineage = latest.restore_lineage(erasure.tenant, *table);
+        let restored = lineage.find(|table| control.all_tables(erasure.tenant).any(|restored| restored.id == *table));
+        mapped.entry(restored.unwrap_or(*table)).or_default().extend(keys.iter().cloned());
+        let names = |state: &ControlState| -> BTreeSet<String> {
+            let current = state
+                .all_tables(erasure.tenant)
+                .filter(|candidate| candidate.id == *table)
+                .map(|candidate| &candidate.name);
+            current.chain(state.former_names.get(&(erasure.tenant, *table)).into_iter().flatten()).cloned().collect()
         };
         for name in names(latest).difference(&names(control)) {
-            all.entry(super::follow_up::UNDONE).or_default().extend(keys.iter().map(|key| format!("{name}/{key}")));
+            mapped
+                .entry(super::follow_up::UNDONE_TABLE)
+                .or_default()
+                .extend(keys.iter().map(|key| format!("{name}/{key}")));
         }
     }
-    Subject::Records(all)
+    ErasureScope::Records(mapped)
 }

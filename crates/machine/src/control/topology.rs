@@ -3,21 +3,21 @@
 //! Invariant: an update takes effect only if its epoch is the current one plus one, and it leaves no tenant in a region
 //! that the cluster lacks.
 
-use super::state::{Control, ControlOutcome, put_tenant};
+use super::state::{ControlOutcome, ControlState, put_tenant};
 use super::{erasure, platform};
 use crate::keys;
-use crate::view::View;
+use crate::view::StateView;
 use model::codec::encode;
 use model::{RegionId, Tenant, TenantId, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub const ROW: &[u8] = b"T";
+pub const ROW_KEY: &[u8] = b"T";
 
 /// The next topology, and what changes with it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Update {
+pub struct TopologyUpdate {
     pub topology: Topology,
     /// The new regions of tenants, the home first.
     pub tenants: BTreeMap<TenantId, Vec<RegionId>>,
@@ -25,14 +25,19 @@ pub struct Update {
     pub effects: Vec<String>,
 }
 
-impl From<Topology> for Update {
+impl From<Topology> for TopologyUpdate {
     fn from(topology: Topology) -> Self {
         Self { topology, tenants: BTreeMap::new(), effects: Vec::new() }
     }
 }
 
-pub(super) fn replace(control: &mut Control, view: &mut View, update: Update, now_ms: u64) -> ControlOutcome {
-    let Update { topology, tenants, .. } = update;
+pub(super) fn replace(
+    control: &mut ControlState,
+    view: &mut StateView,
+    update: TopologyUpdate,
+    now_ms: u64,
+) -> ControlOutcome {
+    let TopologyUpdate { topology, tenants, .. } = update;
     if topology.epoch != control.topology.epoch + 1 {
         return ControlOutcome::Exists;
     }
@@ -50,22 +55,22 @@ pub(super) fn replace(control: &mut Control, view: &mut View, update: Update, no
             put_tenant(control, view, Tenant { allowed_regions, ..Tenant::clone(&old) });
         }
     }
-    super::rotation::exempt(control, view, &topology);
-    view.put(keys::DATA, ROW, encode(&topology));
+    super::rotation::exempt_new_nodes(control, view, &topology);
+    view.put(keys::DATA, ROW_KEY, encode(&topology));
     control.set_topology(topology);
-    erasure::end_complete(control, view, now_ms);
-    ControlOutcome::Noted
+    erasure::end_all_complete(control, view, now_ms);
+    ControlOutcome::Done
 }
 
-impl Control {
+impl ControlState {
     /// Returns whether the cluster changes its topology by itself.
-    pub fn heals(&self) -> bool {
+    pub fn is_healing_enabled(&self) -> bool {
         self.topology.extension.healing.is_enabled.unwrap_or(self.heals_by_default)
     }
 
     /// Sets the topology, and with it the regions of the platform's own tenant.
     pub(super) fn set_topology(&mut self, topology: Topology) {
-        self.insert_tenant(platform::tenant(&topology.cluster));
+        self.insert_tenant(platform::platform_tenant(&topology.cluster));
         self.topology = Arc::new(topology);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The reasons are shown to the tenant, so they never name another one.
 
-use super::state::Control;
+use super::state::ControlState;
 use identity::Account;
 use model::TenantId;
 use model::register::{Register, RegisterEntry, kind, safeguard};
@@ -10,54 +10,55 @@ use model::register::{Register, RegisterEntry, kind, safeguard};
 /// The category of events, and of alerts and incidents about them.
 pub const SECURITY_EVENTS: &str = "security-events";
 /// The kind of the entries that a recipient's field `nda` names.
-const NDA: &str = "nda";
+const NDA_KIND: &str = "nda";
 /// The countries of the European Economic Area (ISO 3166-1): those of the EU, Iceland, Liechtenstein and Norway.
-const EEA: [&str; 30] = [
+const EEA_COUNTRIES: [&str; 30] = [
     "AT", "BE", "BG", "CY", "CZ", "DE", "DK", "EE", "ES", "FI", "FR", "GR", "HR", "HU", "IE", "IS", "IT", "LI", "LT",
     "LU", "LV", "MT", "NL", "NO", "PL", "PT", "RO", "SE", "SI", "SK",
 ];
 
 /// The countries with an adequacy decision of the European Commission (GDPR article 45).
-const ADEQUATE: [&str; 15] = ["AD", "AR", "CA", "CH", "FO", "GB", "GG", "IL", "IM", "JE", "JP", "KR", "NZ", "US", "UY"];
+const ADEQUACY_COUNTRIES: [&str; 15] =
+    ["AD", "AR", "CA", "CH", "FO", "GB", "GG", "IL", "IM", "JE", "JP", "KR", "NZ", "US", "UY"];
 
 /// Returns whether a country, by its code, is in the European Economic Area.
 pub fn is_in_eea(country: &str) -> bool {
-    EEA.iter().any(|known| known.eq_ignore_ascii_case(country))
+    EEA_COUNTRIES.iter().any(|code| code.eq_ignore_ascii_case(country))
 }
 
 pub fn has_adequacy_decision(country: &str) -> bool {
-    ADEQUATE.contains(&country)
+    ADEQUACY_COUNTRIES.contains(&country)
 }
 
 /// A recipient, with the register that has it and its NDA.
 #[derive(Clone, Copy)]
-pub struct Recipient<'a> {
+pub struct RegisteredRecipient<'a> {
     pub entry: &'a RegisterEntry,
     pub register: &'a Register,
 }
 
-impl Control {
+impl ControlState {
     /// Returns whether sinks and backups must name a recipient for a tenant's data.
     pub fn needs_recipient(&self, tenant: TenantId) -> bool {
         self.safeguard(TenantId::PLATFORM, safeguard::RECIPIENTS).is_some() || self.needs_instructions(tenant)
     }
 
     /// Returns a recipient of the tenant's register or else of the platform's, even one that has ended.
-    pub fn recipient(&self, tenant: TenantId, id: &str) -> Option<Recipient<'_>> {
+    pub fn recipient(&self, tenant: TenantId, id: &str) -> Option<RegisteredRecipient<'_>> {
         [tenant, TenantId::PLATFORM].into_iter().find_map(|owner| {
             let register = self.register(owner);
-            Some(Recipient { entry: register.get(kind::RECIPIENT, id).map(|entry| &**entry)?, register })
+            Some(RegisteredRecipient { entry: register.get(kind::RECIPIENT, id).map(|entry| &**entry)?, register })
         })
     }
 
     /// Returns the recipient to which an account belongs, also once its entry has ended.
-    pub fn recipient_of(&self, account: &Account) -> Option<&str> {
+    pub fn account_recipient(&self, account: &Account) -> Option<&str> {
         let application = self.register(account.tenant).get(kind::APPLICATION, account.login.as_str())?;
         Some(application.field("recipient")).filter(|id| !id.is_empty())
     }
 
     /// Returns the recipient of a sink or backup. The platform runs those, so no tenant's entry replaces its own.
-    pub fn configured_recipient(&self, tenant: TenantId, id: &str) -> Option<Recipient<'_>> {
+    pub fn configured_recipient(&self, tenant: TenantId, id: &str) -> Option<RegisteredRecipient<'_>> {
         self.recipient(TenantId::PLATFORM, id).or_else(|| self.recipient(tenant, id))
     }
 
@@ -68,7 +69,7 @@ impl Control {
         recipient: &str,
         categories: &[&str],
         now_ms: u64,
-    ) -> Result<Recipient<'_>, String> {
+    ) -> Result<RegisteredRecipient<'_>, String> {
         self.check_recipient(tenant, (recipient, self.configured_recipient(tenant, recipient)), categories, now_ms)
     }
 
@@ -79,63 +80,64 @@ impl Control {
         recipient: &str,
         categories: &[&str],
         now_ms: u64,
-    ) -> Result<Recipient<'_>, String> {
+    ) -> Result<RegisteredRecipient<'_>, String> {
         self.check_recipient(tenant, (recipient, self.recipient(tenant, recipient)), categories, now_ms)
     }
 
     fn check_recipient<'a>(
         &self,
         tenant: TenantId,
-        (recipient, found): (&str, Option<Recipient<'a>>),
+        (recipient, registered): (&str, Option<RegisteredRecipient<'a>>),
         categories: &[&str],
         now_ms: u64,
-    ) -> Result<Recipient<'a>, String> {
-        let found = found.ok_or_else(|| {
+    ) -> Result<RegisteredRecipient<'a>, String> {
+        let registered = registered.ok_or_else(|| {
             format!("the recipient '{recipient}' is not registered: see `holdfast registers list recipient`")
         })?;
-        let unregistered = first_missing(found.entry, categories)
-            .map(|category| found.reason(&format!("is not registered for the category '{category}'")));
+        let unregistered = first_missing_category(registered.entry, categories)
+            .map(|category| registered.refusal(&format!("is not registered for the category '{category}'")));
         let checks = [
-            found.check_validity(now_ms),
-            found.check_security(now_ms),
-            found.check_safeguard(),
-            if self.has_baseline() { found.check_adequacy() } else { Ok(()) },
-            found.check_contract(),
+            registered.check_validity(now_ms),
+            registered.check_security(now_ms),
+            registered.check_safeguard(),
+            if self.has_baseline() { registered.check_adequacy() } else { Ok(()) },
+            registered.check_contract(),
             unregistered.map_or(Ok(()), Err),
-            found.check_nda(categories, now_ms),
-            self.check_instructed(tenant, found, categories, now_ms),
+            registered.check_nda(categories, now_ms),
+            self.check_instructed(tenant, registered, categories, now_ms),
         ];
         let reasons: Vec<String> = checks.into_iter().filter_map(Result::err).collect();
-        if reasons.is_empty() { Ok(found) } else { Err(reasons.join("; ")) }
+        if reasons.is_empty() { Ok(registered) } else { Err(reasons.join("; ")) }
     }
 
     /// Checks that the tenant's agreement names a recipient, and allows its purpose these categories.
     fn check_instructed(
         &self,
         tenant: TenantId,
-        found: Recipient<'_>,
+        registered: RegisteredRecipient<'_>,
         categories: &[&str],
         now_ms: u64,
     ) -> Result<(), String> {
         if !self.needs_instructions(tenant) {
             return Ok(());
         }
-        let recipient = &found.entry.content.id;
-        let purpose = found.purpose();
-        let instructed = self.instructed(tenant, purpose, now_ms).map_err(|why| format!("{recipient}: {why}"))?;
+        let recipient = &registered.entry.content.id;
+        let purpose = registered.purpose();
+        let instructed =
+            self.instructed_categories(tenant, purpose, now_ms).map_err(|reason| format!("{recipient}: {reason}"))?;
         if self.agreement(tenant).is_none_or(|agreement| agreement.list("recipients").all(|id| id != recipient)) {
-            return Err(found.reason("is not named in the processing agreement"));
+            return Err(registered.refusal("is not named in the processing agreement"));
         }
         match categories.iter().find(|category| !instructed.contains(**category)) {
             Some(category) => {
-                Err(found.reason(&format!("has the purpose '{purpose}', which may not use '{category}'")))
+                Err(registered.refusal(&format!("has the purpose '{purpose}', which may not use '{category}'")))
             }
             None => Ok(()),
         }
     }
 }
 
-impl<'a> Recipient<'a> {
+impl<'a> RegisteredRecipient<'a> {
     pub fn purpose(self) -> &'a str {
         self.entry.field("purpose")
     }
@@ -151,8 +153,8 @@ impl<'a> Recipient<'a> {
     }
 
     pub fn check_security(self, now_ms: u64) -> Result<(), String> {
-        let lack = "has no recent evidence of its security that has passed: attest the topic `security`";
-        self.require(self.entry.is_attested("security", now_ms), lack)
+        let violation = "has no recent evidence of its security that has passed: attest the topic `security`";
+        self.require(self.entry.is_attested("security", now_ms), violation)
     }
 
     /// Checks chapter V of the GDPR. Clauses and corporate rules count only with an assessment of the country's law.
@@ -161,19 +163,19 @@ impl<'a> Recipient<'a> {
             _ if self.is_in_eea() => Ok(()),
             "adequacy" => Ok(()),
             "scc" | "bcr" => {
-                let lack = "is outside the EEA without a transfer impact assessment: set `assessment`";
-                self.require(!self.entry.field("assessment").is_empty(), lack)
+                let violation = "is outside the EEA without a transfer impact assessment: set `assessment`";
+                self.require(!self.entry.field("assessment").is_empty(), violation)
             }
-            _ => Err(self.reason("is outside the EEA without a transfer safeguard: set `transfer_tool`")),
+            _ => Err(self.refusal("is outside the EEA without a transfer safeguard: set `transfer_tool`")),
         }
     }
 
     /// Checks that a claimed adequacy decision is known, or named.
     pub fn check_adequacy(self) -> Result<(), String> {
         let is_known = self.is_in_eea() || has_adequacy_decision(self.entry.field("country"));
-        let holds =
+        let is_met =
             is_known || self.entry.field("transfer_tool") != "adequacy" || !self.entry.field("assessment").is_empty();
-        self.require(holds, "is in a country without a known adequacy decision: name a newer one in `assessment`")
+        self.require(is_met, "is in a country without a known adequacy decision: name a newer one in `assessment`")
     }
 
     /// Checks that a sub-processor has a written contract (GDPR article 28(4)).
@@ -183,26 +185,26 @@ impl<'a> Recipient<'a> {
     }
 
     pub fn check_nda(self, categories: &[&str], now_ms: u64) -> Result<(), String> {
-        let nda = self.register.get(NDA, self.entry.field("nda")).filter(|nda| nda.is_valid(now_ms));
-        let nda = nda.ok_or_else(|| self.reason("has no valid NDA: register one, and name it in `nda`"))?;
-        match first_missing(nda, categories) {
-            Some(category) => Err(self.reason(&format!("has an NDA that does not cover the category '{category}'"))),
+        let nda = self.register.get(NDA_KIND, self.entry.field("nda")).filter(|nda| nda.is_valid(now_ms));
+        let nda = nda.ok_or_else(|| self.refusal("has no valid NDA: register one, and name it in `nda`"))?;
+        match first_missing_category(nda, categories) {
+            Some(category) => Err(self.refusal(&format!("has an NDA that does not cover the category '{category}'"))),
             None => Ok(()),
         }
     }
 
-    fn require(self, holds: bool, lack: &str) -> Result<(), String> {
-        if holds { Ok(()) } else { Err(self.reason(lack)) }
+    fn require(self, is_met: bool, violation: &str) -> Result<(), String> {
+        if is_met { Ok(()) } else { Err(self.refusal(violation)) }
     }
 
-    fn reason(self, lack: &str) -> String {
-        format!("the recipient '{}' {lack}", self.entry.content.id)
+    fn refusal(self, violation: &str) -> String {
+        format!("the recipient '{}' {violation}", self.entry.content.id)
     }
 }
 
 /// Returns the first category that an entry's field `categories` lacks.
-fn first_missing<'c>(entry: &RegisterEntry, categories: &[&'c str]) -> Option<&'c str> {
-    categories.iter().copied().find(|category| entry.list("categories").all(|named| named != *category))
+fn first_missing_category<'c>(entry: &RegisterEntry, categories: &[&'c str]) -> Option<&'c str> {
+    categories.iter().copied().find(|category| entry.list("categories").all(|listed| listed != *category))
 }
 
 #[cfg(test)]
@@ -228,29 +230,29 @@ mod tests {
     }
 
     /// Returns a cluster whose platform has the recipient `r`, and whose tenant has an agreement, with these changes.
-    fn control(recipient: &str, agreement: &str) -> Control {
-        let mut control = Control::default();
+    fn control(recipient: &str, agreement: &str) -> ControlState {
+        let mut control = ControlState::default();
         let recipient = format!("country=DE purpose=support categories=traffic,contact,payment nda=n {recipient}");
         let agreement = format!("purposes=support categories=traffic recipients=r {agreement}");
         control.insert_entry(TenantId::PLATFORM, entry(kind::RECIPIENT, "r", &recipient));
-        control.insert_entry(TenantId::PLATFORM, entry(NDA, "n", "categories=traffic,contact"));
+        control.insert_entry(TenantId::PLATFORM, entry(NDA_KIND, "n", "categories=traffic,contact"));
         control.insert_entry(ACME, entry(kind::AGREEMENT, kind::AGREEMENT_ID, &agreement));
         control
     }
 
-    fn refusal(control: &Control, category: &str, now_ms: u64) -> Option<String> {
+    fn refusal(control: &ControlState, category: &str, now_ms: u64) -> Option<String> {
         control.check_transfer(ACME, "r", &[category], now_ms).err()
     }
 
     #[test]
-    fn a_transfer_passes_inside_the_eea_or_with_a_safeguard() {
+    fn transfer_is_allowed_in_eea_or_with_safeguard() {
         for fields in ["", "country=CH transfer_tool=adequacy", "country=IN transfer_tool=scc assessment=tia-1"] {
             assert_eq!(refusal(&control(fields, ""), "traffic", NOW_MS), None, "{fields}");
         }
     }
 
     #[test]
-    fn each_missing_condition_refuses_with_its_reason() {
+    fn each_unmet_condition_gives_its_own_reason() {
         let cases = [
             ("", "", "traffic", 2_000, "evidence of its security"),
             ("", "", "traffic", 3_000, "has expired"),
@@ -265,24 +267,24 @@ mod tests {
             ("", "recipients=other", "traffic", NOW_MS, "not named in the processing agreement"),
         ];
         for (recipient, agreement, category, now_ms, reason) in cases {
-            let found = refusal(&control(recipient, agreement), category, now_ms).unwrap_or_default();
-            assert!(found.contains(reason), "{reason}: {found}");
+            let actual = refusal(&control(recipient, agreement), category, now_ms).unwrap_or_default();
+            assert!(actual.contains(reason), "{reason}: {actual}");
         }
     }
 
     #[test]
-    fn a_tenant_replaces_the_platforms_recipient_only_for_its_exports() {
+    fn tenant_recipient_overrides_platform_only_for_exports() {
         let mut control = control("country=IN", "");
         control.insert_entry(ACME, entry(kind::RECIPIENT, "r", "country=DE purpose=support categories=traffic nda=n"));
-        control.insert_entry(ACME, entry(NDA, "n", "categories=traffic"));
+        control.insert_entry(ACME, entry(NDA_KIND, "n", "categories=traffic"));
         assert_eq!(refusal(&control, "traffic", NOW_MS), None);
         let reason = control.check_delivery(ACME, "r", &["traffic"], NOW_MS).err().unwrap();
         assert!(reason.contains("without a transfer safeguard"), "{reason}");
     }
 
     #[test]
-    fn a_recipient_of_one_tenant_does_not_count_for_another() {
-        let mut control = Control::default();
+    fn recipients_are_isolated_between_tenants() {
+        let mut control = ControlState::default();
         control.insert_entry(TenantId::new(8), entry(kind::RECIPIENT, "r", "country=DE"));
         assert!(refusal(&control, "traffic", NOW_MS).unwrap().contains("is not registered"));
     }

@@ -1,9 +1,9 @@
 //! Accounts and their profiles: creating and changing them.
 
-use super::state::{Control, ControlOutcome};
+use super::state::{ControlOutcome, ControlState};
 
 use crate::keys;
-use crate::view::View;
+use crate::view::StateView;
 use identity::profile::CRITICAL_PASSWORD_MS_MAX;
 use identity::{Account, Profile, Role};
 use model::codec::encode;
@@ -13,19 +13,24 @@ use std::sync::Arc;
 
 /// The id of the shared profile of accounts that have none, because they are unchanged since the first release. No
 /// account has this id, so in a command it also means "create".
-pub(super) const FALLBACK: UserId = UserId::new(0);
+pub(super) const FALLBACK_ID: UserId = UserId::new(0);
 
 /// The time of the command in Unix milliseconds, if profiles may be written; `None` in the first release's log.
-pub(super) type Since = Option<u64>;
+pub(super) type ProfileTime = Option<u64>;
 
 /// Creates the shared profile once. Passwords that are older than profiles age from this time on.
-pub(super) fn begin_profiles(control: &mut Control, view: &mut View, since: Since) {
-    if let Some(now_ms) = since.filter(|_| !control.profiles.contains_key(&FALLBACK)) {
-        put_profile(control, view, FALLBACK, Profile { password_set_ms: now_ms, ..Profile::default() });
+pub(super) fn ensure_fallback_profile(control: &mut ControlState, view: &mut StateView, profile_time_ms: ProfileTime) {
+    if let Some(now_ms) = profile_time_ms.filter(|_| !control.profiles.contains_key(&FALLBACK_ID)) {
+        put_profile(control, view, FALLBACK_ID, Profile { password_set_ms: now_ms, ..Profile::default() });
     }
 }
 
-pub(super) fn create(control: &mut Control, view: &mut View, mut account: Account, since: Since) -> ControlOutcome {
+pub(super) fn create(
+    control: &mut ControlState,
+    view: &mut StateView,
+    mut account: Account,
+    profile_time_ms: ProfileTime,
+) -> ControlOutcome {
     if control.user_ids.contains_key(account.login.as_str()) {
         return ControlOutcome::Exists;
     }
@@ -40,13 +45,18 @@ pub(super) fn create(control: &mut Control, view: &mut View, mut account: Accoun
     );
     let id = account.id;
     put(control, view, account);
-    if let Some(password_ms) = since {
+    if let Some(password_ms) = profile_time_ms {
         put_profile(control, view, id, Profile { password_set_ms: password_ms, ..Profile::default() });
     }
     ControlOutcome::User(id)
 }
 
-pub(super) fn update(control: &mut Control, view: &mut View, account: Account, since: Since) -> ControlOutcome {
+pub(super) fn update(
+    control: &mut ControlState,
+    view: &mut StateView,
+    account: Account,
+    profile_time_ms: ProfileTime,
+) -> ControlOutcome {
     let Some(current) = control.users.get(&account.id).cloned() else { return ControlOutcome::Missing };
     // Compare and set: any change in the meantime has increased the epoch.
     if account.epoch != current.epoch + 1 || account.login != current.login || account.tenant != current.tenant {
@@ -55,7 +65,7 @@ pub(super) fn update(control: &mut Control, view: &mut View, account: Account, s
     if let Err(error) = account.validate() {
         return ControlOutcome::Invalid(error.to_string());
     }
-    if let Some(now_ms) = since {
+    if let Some(now_ms) = profile_time_ms {
         let profile = control.profile(account.id).after_account_change(&current, &account, now_ms);
         put_profile(control, view, account.id, profile);
     }
@@ -66,20 +76,22 @@ pub(super) fn update(control: &mut Control, view: &mut View, account: Account, s
 
 /// Creates or replaces an account with its profile.
 pub(super) fn upsert(
-    control: &mut Control,
-    view: &mut View,
+    control: &mut ControlState,
+    view: &mut StateView,
     account: Account,
     profile: Profile,
-    since: Since,
+    profile_time_ms: ProfileTime,
 ) -> ControlOutcome {
     let is_taken = |name: &String| {
-        control.linked(account.tenant).any(|(other, known)| other.id != account.id && known.eq_ignore_ascii_case(name))
+        control
+            .linked_accounts(account.tenant)
+            .any(|(other, existing)| other.id != account.id && existing.eq_ignore_ascii_case(name))
     };
     if profile.sso_name.as_ref().is_some_and(is_taken) {
         return ControlOutcome::Invalid("another account has this name at the identity provider".into());
     }
-    if account.id == FALLBACK {
-        let outcome = create(control, view, account, since);
+    if account.id == FALLBACK_ID {
+        let outcome = create(control, view, account, profile_time_ms);
         if let ControlOutcome::User(id) = outcome {
             let password_ms = control.profile(id).password_set_ms;
             put_profile(control, view, id, Profile { password_set_ms: password_ms, ..profile });
@@ -93,32 +105,32 @@ pub(super) fn upsert(
     let is_unchanged = control.users.get(&account.id).is_some_and(|current| **current == account);
     let id = account.id;
     if !is_unchanged {
-        let outcome = update(control, view, account, since);
+        let outcome = update(control, view, account, profile_time_ms);
         if !matches!(outcome, ControlOutcome::User(_)) {
             return outcome;
         }
     }
     // The password's age and the `earlier` passwords are not the caller's to set; a person who left keeps none.
-    let known = control.profile(id);
-    let earlier = if profile.has_left { Vec::new() } else { known.password_history.clone() };
-    let profile = Profile { password_set_ms: known.password_set_ms, password_history: earlier, ..profile };
+    let existing = control.profile(id);
+    let earlier = if profile.has_left { Vec::new() } else { existing.password_history.clone() };
+    let profile = Profile { password_set_ms: existing.password_set_ms, password_history: earlier, ..profile };
     put_profile(control, view, id, profile);
     ControlOutcome::User(id)
 }
 
-pub(super) fn put(control: &mut Control, view: &mut View, account: Account) {
+pub(super) fn put(control: &mut ControlState, view: &mut StateView, account: Account) {
     view.put(keys::DATA, [b"u".as_slice(), &account.id.get().to_be_bytes()].concat(), encode(&account));
     control.insert_user(account);
 }
 
-pub(super) fn put_profile(control: &mut Control, view: &mut View, user: UserId, profile: Profile) {
+pub(super) fn put_profile(control: &mut ControlState, view: &mut StateView, user: UserId, profile: Profile) {
     view.put(keys::DATA, [b"a".as_slice(), &user.get().to_be_bytes()].concat(), encode(&(user, &profile)));
     control.profiles.insert(user, Arc::new(profile));
 }
 
-impl Control {
+impl ControlState {
     /// Returns a tenant's accounts that its identity provider knows, oldest first, each with its name there.
-    pub fn linked(&self, tenant: TenantId) -> impl Iterator<Item = (&Arc<Account>, &str)> {
+    pub fn linked_accounts(&self, tenant: TenantId) -> impl Iterator<Item = (&Arc<Account>, &str)> {
         self.profiles.iter().filter_map(move |(user, profile)| {
             let name = profile.sso_name.as_deref()?;
             Some((self.users.get(user).filter(|account| account.tenant == tenant)?, name))
@@ -126,7 +138,7 @@ impl Control {
     }
 
     /// Returns a tenant's linked accounts that have an `externalId`.
-    pub fn with_external_id(&self, tenant: TenantId, id: &str) -> Vec<UserId> {
+    pub fn users_with_external_id(&self, tenant: TenantId, id: &str) -> Vec<UserId> {
         let quoted = serde_json::Value::from(id).to_string();
         let has_id = |user: &UserId| {
             let profile = self.profile(*user);
@@ -134,34 +146,35 @@ impl Control {
             profile.scim_attributes.as_ref().is_some_and(|text| text.contains(&quoted))
                 && profile.external_id().as_deref() == Some(id)
         };
-        self.linked(tenant).map(|(account, _)| account.id).filter(has_id).collect()
+        self.linked_accounts(tenant).map(|(account, _)| account.id).filter(has_id).collect()
     }
 
     /// Returns whether an account's next profile gains the `externalId` of another. Accounts that already share one can
     /// still be changed and disabled.
-    pub fn takes_external_id(&self, account: &Account, next: &Profile) -> bool {
-        let id_of = |profile: &Profile| profile.sso_name.as_ref().and(profile.external_id());
-        let gained = id_of(next).filter(|id| Some(id) != id_of(&self.profile(account.id)).as_ref());
-        gained.is_some_and(|id| !self.with_external_id(account.tenant, &id).is_empty())
+    pub fn duplicates_external_id(&self, account: &Account, next: &Profile) -> bool {
+        let external_id = |profile: &Profile| profile.sso_name.as_ref().and(profile.external_id());
+        let gained = external_id(next).filter(|id| Some(id) != external_id(&self.profile(account.id)).as_ref());
+        gained.is_some_and(|id| !self.users_with_external_id(account.tenant, &id).is_empty())
     }
 
     /// Returns an account's profile.
     pub fn profile(&self, user: UserId) -> Arc<Profile> {
-        self.profiles.get(&user).or_else(|| self.profiles.get(&FALLBACK)).cloned().unwrap_or_default()
+        self.profiles.get(&user).or_else(|| self.profiles.get(&FALLBACK_ID)).cloned().unwrap_or_default()
     }
 
     /// Returns the time at which an account's password expires, in Unix milliseconds; `None` without one, and until
     /// the first entry after the first release.
     pub fn password_expires_ms(&self, account: &Account) -> Option<u64> {
         let profile = self.profile(account.id);
-        let can_expire =
-            self.profiles.contains_key(&FALLBACK) && profile.service_account.is_none() && !account.password.is_none();
+        let can_expire = self.profiles.contains_key(&FALLBACK_ID)
+            && profile.service_account.is_none()
+            && !account.password.is_none();
         let is_critical = || {
             account.tenant == TenantId::PLATFORM
                 || account.grants.iter().any(|grant| !Role::Agent.includes(grant.role))
-                || self.access.concept(account.tenant).approvers(None).any(|id| id == account.id)
+                || self.access.policy(account.tenant).approvers(None).any(|id| id == account.id)
         };
-        can_expire.then(|| match self.binds(account.tenant, safeguard::GRANTS) && is_critical() {
+        can_expire.then(|| match self.is_bound_by_safeguard(account.tenant, safeguard::GRANTS) && is_critical() {
             true => profile.password_set_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX),
             false => profile.password_expires_ms(account),
         })
@@ -169,6 +182,6 @@ impl Control {
 
     /// Returns the person who requests access for an account: its own, or the owner of a service account.
     pub fn requester(&self, user: UserId) -> UserId {
-        self.profile(user).service_account.as_ref().map_or(user, |program| program.owner)
+        self.profile(user).service_account.as_ref().map_or(user, |service_account| service_account.owner)
     }
 }

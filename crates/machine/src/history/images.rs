@@ -6,13 +6,13 @@
 //! log.
 
 use crate::compat::replay;
-use crate::data::{Began, Step};
-use crate::history::Version;
-use crate::history::deletion::key_of;
+use crate::data::{Executor, VersionTimes};
+use crate::history::RecordVersion;
+use crate::history::deletion::deletion_note_key;
 use crate::keys;
 use crate::reads::page::PAGE_BYTES;
-use crate::reads::reader::Reader;
-use crate::view::stored;
+use crate::reads::reader::PartitionReader;
+use crate::view::decode_row;
 use model::codec::encode;
 use model::{FieldState, Hlc, Origin, PartitionId, Record, Stamp, TenantId, VersionVector};
 use replication::{Change, ChangeHeader, Op, WriteContext};
@@ -20,14 +20,14 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Bound;
 
-/// The size at which [`Reader::changes_between`] gives up, in bytes.
-const BETWEEN_BYTES_MAX: usize = 4 * PAGE_BYTES;
+/// The size at which [`PartitionReader::changes_between`] gives up, in bytes.
+const CHANGE_RANGE_BYTES_MAX: usize = 4 * PAGE_BYTES;
 
 /// The record before and after an operation, each `None` if it did not exist.
 #[derive(Debug)]
-pub struct Images {
-    pub old: Option<Version>,
-    pub new: Option<Version>,
+pub struct ChangeImages {
+    pub old: Option<RecordVersion>,
+    pub new: Option<RecordVersion>,
     /// The changes that had taken effect in this region before it.
     pub applied: VersionVector,
     /// The stored size of both, in bytes.
@@ -35,76 +35,81 @@ pub struct Images {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Note {
-    old: Option<Pointer>,
-    new: Option<Pointer>,
+struct ImageNote {
+    old: Option<VersionPointer>,
+    new: Option<VersionPointer>,
     applied: VersionVector,
 }
 
 /// A reference to a version. The digest detects a row with another state: after a time without history, or a tenant's
 /// move.
 #[derive(Serialize, Deserialize)]
-struct Pointer {
-    began: Hlc,
+struct VersionPointer {
+    start_hlc: Hlc,
     digest: [u8; 8],
 }
 
-impl Pointer {
-    fn to(began: Hlc, record: &Record) -> Option<Self> {
-        record.exists().then(|| Self { began, digest: digest(record) })
+impl VersionPointer {
+    fn new(start_hlc: Hlc, record: &Record) -> Option<Self> {
+        record.exists().then(|| Self { start_hlc, digest: state_digest(record) })
     }
 }
 
 /// Identifies the state that readers see. A register's stamp identifies its value, which is left out.
-fn digest(record: &Record) -> [u8; 8] {
+fn state_digest(record: &Record) -> [u8; 8] {
     let merged = |state: &FieldState| (!matches!(state, FieldState::Register { .. })).then(|| state.value());
     let fields: Vec<_> = record.visible_fields().map(|(id, state)| (id, state.stamp(), merged(state))).collect();
     *blake3::hash(&encode(&fields)).as_bytes().first_chunk().expect("a hash has 32 bytes")
 }
 
-fn note_key(partition: PartitionId, change: Stamp, op: &Op) -> Vec<u8> {
-    [key_of(partition, change, op).as_slice(), b"v"].concat()
+fn image_note_key(partition: PartitionId, stamp: Stamp, op: &Op) -> Vec<u8> {
+    [deletion_note_key(partition, stamp, op).as_slice(), b"v"].concat()
 }
 
-impl Step<'_> {
+impl Executor<'_> {
     /// Writes the note of an operation that has turned `old` into `new`.
-    pub(crate) fn note_images(
+    pub(crate) fn put_image_note(
         &mut self,
         writer: WriteContext<'_>,
         op: &Op,
         old: Option<&Record>,
         new: &Record,
-        began: Began,
+        version_times: VersionTimes,
     ) {
         let stamp = writer.stamp;
         let partition = writer.tenant.partition(self.machine.partitions);
         // A snapshot may have brought the effects of this change and of later ones already.
-        let is_joined =
-            self.state.values.joined.get(&partition).is_some_and(|far| stamp.sequence <= far.get(stamp.origin));
-        if self.edition < replay::THIRD || is_joined || op.is_handover() {
+        let is_from_snapshot = self
+            .state
+            .values
+            .merged_vectors
+            .get(&partition)
+            .is_some_and(|merged_vector| stamp.sequence <= merged_vector.get(stamp.origin));
+        if self.feature_version < replay::THIRD || is_from_snapshot || op.is_handover() {
             return;
         }
-        let note = Note {
-            old: old.and_then(|old| Pointer::to(began.old, old)),
-            new: Pointer::to(began.new, new),
+        let note = ImageNote {
+            old: old.and_then(|old| VersionPointer::new(version_times.old, old)),
+            new: VersionPointer::new(version_times.new, new),
             applied: self.state.values.vector(partition),
         };
-        self.view.put(keys::DUTY, note_key(partition, stamp, op), encode(&note));
+        self.view.put(keys::AUXILIARY, image_note_key(partition, stamp, op), encode(&note));
     }
 }
 
-impl Reader {
+impl PartitionReader {
     /// Returns the images of an operation of a change, or `None` if this region lacks one of them.
-    pub fn images(&self, change: &ChangeHeader, op: &Op) -> io::Result<Option<Images>> {
-        let Some(row) = self.space.get(keys::DUTY, &note_key(self.partition, change.stamp(), op))? else {
+    pub fn images(&self, header: &ChangeHeader, op: &Op) -> io::Result<Option<ChangeImages>> {
+        let Some(row) = self.state_store.get(keys::AUXILIARY, &image_note_key(self.partition, header.stamp(), op))?
+        else {
             return Ok(None);
         };
-        let Note { old, new, applied } = stored(&row)?;
-        let mut images = Images { old: None, new: None, applied, size_bytes: 0 };
+        let ImageNote { old, new, applied } = decode_row(&row)?;
+        let mut images = ChangeImages { old: None, new: None, applied, size_bytes: 0 };
         for (pointer, image) in [(old, &mut images.old), (new, &mut images.new)] {
             let Some(pointer) = pointer else { continue };
-            let Some((record, size_bytes)) = self.pointed_at(change.tenant, op, &pointer)? else { return Ok(None) };
-            *image = Some((pointer.began, record));
+            let Some((record, size_bytes)) = self.load_version(header.tenant, op, &pointer)? else { return Ok(None) };
+            *image = Some((pointer.start_hlc, record));
             images.size_bytes += size_bytes;
         }
         Ok(Some(images))
@@ -117,20 +122,20 @@ impl Reader {
         let from = Bound::Excluded(from.as_slice());
         let to = Bound::Included(to.as_slice());
         let count = usize::try_from(last.saturating_sub(after)).unwrap_or(usize::MAX);
-        let rows = self.space.scan_bounded(keys::CHANGE, from, to, false, count, BETWEEN_BYTES_MAX)?;
+        let rows = self.state_store.scan_bounded(keys::CHANGE, from, to, false, count, CHANGE_RANGE_BYTES_MAX)?;
         if rows.len() < count {
             return Ok(None);
         }
-        rows.iter().map(|(_, row)| stored(row)).collect::<io::Result<Vec<Change>>>().map(Some)
+        rows.iter().map(|(_, row)| decode_row(row)).collect::<io::Result<Vec<Change>>>().map(Some)
     }
 
     /// Returns a version with its stored size. A record that has not changed since history began is its own version.
-    fn pointed_at(&self, tenant: TenantId, op: &Op, pointer: &Pointer) -> io::Result<Option<(Record, usize)>> {
-        let version = keys::version(&keys::versions(tenant, op.table, &op.key), pointer.began);
+    fn load_version(&self, tenant: TenantId, op: &Op, pointer: &VersionPointer) -> io::Result<Option<(Record, usize)>> {
+        let version = keys::version(&keys::versions(tenant, op.table, &op.key), pointer.start_hlc);
         for (keyspace, key) in [(keys::HISTORY, version), (keys::DATA, keys::record(tenant, op.table, &op.key))] {
-            let Some(row) = self.space.get(keyspace, &key)? else { continue };
-            let record: Record = stored(&row)?;
-            if digest(&record) == pointer.digest {
+            let Some(row) = self.state_store.get(keyspace, &key)? else { continue };
+            let record: Record = decode_row(&row)?;
+            if state_digest(&record) == pointer.digest {
                 return Ok(Some((record, row.len())));
             }
         }

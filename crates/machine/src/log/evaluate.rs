@@ -9,11 +9,11 @@
 //! effect, which proves that nothing was written in between.
 
 use crate::command::Outcome;
-use crate::compat::edition;
-use crate::data::{Basis, Begun, DataMachine, Step};
+use crate::compat::effective_feature_version;
+use crate::data::{DataMachine, Executor, PartialEntry, WorkingStateStatus};
 use crate::keys;
-use crate::log::entry::{EFFECTS_BYTES, EFFECTS_BYTES_MAX, Effects, Entry, WRITTEN};
-use crate::view::View;
+use crate::log::entry::{CommandEntry, EFFECTS_BYTES_MAX, EFFECTS_BYTES_TARGET, Effects, RESULT_WRITTEN};
+use crate::view::StateView;
 use bytes::Bytes;
 use model::codec::{decode, encode};
 use std::collections::BTreeSet;
@@ -26,36 +26,36 @@ const CHUNK_ROWS_MIN: usize = 16;
 
 /// A log entry that is ready to be proposed.
 #[derive(Debug)]
-pub struct Prepared {
+pub struct PreparedEntry {
     /// The encoded entry.
     pub entry: Vec<u8>,
     /// The outcomes of the commands in the entry, if the leader has evaluated them.
     outcomes: Option<Vec<Bytes>>,
 }
 
-impl Prepared {
+impl PreparedEntry {
     /// Prepares an entry whose commands every replica executes.
-    pub fn commands(entry: &Entry) -> Self {
+    pub fn from_commands(entry: &CommandEntry) -> Self {
         Self { entry: entry.encode(), outcomes: None }
     }
 
     /// Prepares an entry with the effects of evaluated commands.
-    pub(crate) fn effects(encoded: Vec<u8>, outcomes: Vec<Bytes>) -> Self {
+    pub(crate) fn from_effects(encoded: Vec<u8>, outcomes: Vec<Bytes>) -> Self {
         Self { entry: encoded, outcomes: Some(outcomes) }
     }
 
     /// Returns the number of commands in the entry: the first ones of those that were given, and at least one.
     #[cfg(test)]
-    pub fn count(&self) -> usize {
-        let logged = || Entry::decode(&self.entry).map_or(0, |entry| entry.commands.len());
+    pub fn command_count(&self) -> usize {
+        let logged = || CommandEntry::decode(&self.entry).map_or(0, |entry| entry.commands.len());
         self.outcomes.as_ref().map_or_else(logged, Vec::len)
     }
 
     /// Returns the encoded outcomes, given the result of applying the entry. Returns `None` if the entry changed
     /// nothing, so that the commands have to be evaluated again.
-    pub fn outcomes(self, result: &[u8]) -> Option<Vec<Bytes>> {
+    pub fn into_outcomes(self, result: &[u8]) -> Option<Vec<Bytes>> {
         match self.outcomes {
-            Some(outcomes) => (result == WRITTEN).then_some(outcomes),
+            Some(outcomes) => (result == RESULT_WRITTEN).then_some(outcomes),
             // A result that cannot be decoded has no outcomes; its callers learn that the outcome is unknown.
             None => Some(decode(result).unwrap_or_default()),
         }
@@ -63,9 +63,9 @@ impl Prepared {
 }
 
 /// A state machine whose leader prepares log entries.
-pub trait Prepare: Send + Sync + 'static {
-    /// Prepares commands for the log. `base` is the index of the last applied entry, read before the call.
-    fn prepare(&self, base: u64, entry: Entry) -> io::Result<Prepared>;
+pub trait PrepareEntry: Send + Sync + 'static {
+    /// Prepares commands for the log. `base_index` is the index of the last applied entry, read before the call.
+    fn prepare(&self, base_index: u64, entry: CommandEntry) -> io::Result<PreparedEntry>;
 
     /// Returns whether the next entry should wait for the copy of a partition.
     fn is_congested(&self) -> bool {
@@ -75,33 +75,33 @@ pub trait Prepare: Send + Sync + 'static {
 
 /// The result of one attempt to evaluate an entry. All but `Complete` lead to another attempt.
 enum Evaluation {
-    Complete(Prepared),
+    Complete(PreparedEntry),
     /// The effects do not fit into one entry from the command with this index on.
     TooLarge(usize),
     /// The command with this index panicked.
     Panicked(usize),
 }
 
-impl Prepare for DataMachine {
+impl PrepareEntry for DataMachine {
     fn is_congested(&self) -> bool {
         self.applied.lock().tap.as_ref().is_some_and(|tap| tap.backlog_bytes > tap.backlog_bytes_max)
     }
 
-    fn prepare(&self, base: u64, mut entry: Entry) -> io::Result<Prepared> {
-        entry.edition = edition(entry.edition, &*self.space)?;
+    fn prepare(&self, base_index: u64, mut entry: CommandEntry) -> io::Result<PreparedEntry> {
+        entry.feature_version = effective_feature_version(entry.feature_version, &*self.state_store)?;
         let mut panicked = BTreeSet::new();
         loop {
-            match self.evaluate(base, &entry, &panicked)? {
+            match self.evaluate(base_index, &entry, &panicked)? {
                 Evaluation::Complete(prepared) => return Ok(prepared),
                 // The effects of one command exceed an entry, so the command is logged, and each replica executes it.
                 Evaluation::TooLarge(0) => {
                     entry.commands.truncate(1);
-                    return Ok(Prepared::commands(&entry));
+                    return Ok(PreparedEntry::from_commands(&entry));
                 }
-                Evaluation::TooLarge(at) => entry.commands.truncate(at),
-                Evaluation::Panicked(at) => {
+                Evaluation::TooLarge(index) => entry.commands.truncate(index),
+                Evaluation::Panicked(index) => {
                     tracing::error!(group = %self.group, "command panicked during evaluation, and changed nothing");
-                    panicked.insert(at);
+                    panicked.insert(index);
                 }
             }
         }
@@ -110,52 +110,52 @@ impl Prepare for DataMachine {
 
 impl DataMachine {
     /// Evaluates commands on the applied state. Those that `panicked` in an earlier attempt are skipped as malformed.
-    fn evaluate(&self, base: u64, entry: &Entry, panicked: &BTreeSet<usize>) -> io::Result<Evaluation> {
-        let Entry { wall_ms, nonce, edition, .. } = *entry;
+    fn evaluate(&self, base_index: u64, entry: &CommandEntry, panicked: &BTreeSet<usize>) -> io::Result<Evaluation> {
+        let CommandEntry { wall_ms, nonce, feature_version, .. } = *entry;
         let mut state = self.state.lock();
         self.refresh(&mut state)?;
         // If the evaluation ends early, the state is loaded again.
-        state.basis = Basis::Unknown;
-        state.log_writer.begin(nonce);
-        let mut view = View::new(Arc::clone(&self.space));
-        let mut step = Step {
+        state.status = WorkingStateStatus::Stale;
+        state.log_writer.start_entry(nonce);
+        let mut view = StateView::new(Arc::clone(&self.state_store));
+        let mut executor = Executor {
             machine: self,
             state: &mut state,
             view: &mut view,
             wall_ms,
-            edition,
-            begun: Begun::default(),
-            position: None,
+            feature_version,
+            partial_entry: PartialEntry::default(),
+            raft_position: None,
             is_awaited: true,
             read_bytes: 0,
         };
         let mut outcomes: Vec<Bytes> = Vec::with_capacity(entry.commands.len());
-        for (at, command) in entry.commands.iter().enumerate() {
+        for (index, command) in entry.commands.iter().enumerate() {
             let outcome = match decode(command) {
-                Ok(command) if !panicked.contains(&at) => {
-                    match catch_unwind(AssertUnwindSafe(|| step.execute(command))) {
+                Ok(command) if !panicked.contains(&index) => {
+                    match catch_unwind(AssertUnwindSafe(|| executor.execute(command))) {
                         Ok(Err(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
-                            return Ok(Evaluation::TooLarge(at));
+                            return Ok(Evaluation::TooLarge(index));
                         }
                         Ok(outcome) => outcome?,
-                        Err(_) => return Ok(Evaluation::Panicked(at)),
+                        Err(_) => return Ok(Evaluation::Panicked(index)),
                     }
                 }
                 _ => Outcome::Malformed,
             };
-            if step.view.size_bytes() > EFFECTS_BYTES_MAX {
-                return Ok(Evaluation::TooLarge(at));
+            if executor.view.size_bytes() > EFFECTS_BYTES_MAX {
+                return Ok(Evaluation::TooLarge(index));
             }
             outcomes.push(encode(&outcome).into());
-            if step.view.size_bytes() >= EFFECTS_BYTES {
+            if executor.view.size_bytes() >= EFFECTS_BYTES_TARGET {
                 break;
             }
         }
         state.save(&mut view);
-        view.put(keys::META, keys::META_EDITION, encode(&edition));
-        state.basis = Basis::Proposed(nonce);
+        view.put(keys::META, keys::META_FEATURE_VERSION, encode(&feature_version));
+        state.status = WorkingStateStatus::Proposed(nonce);
         let batch = storage::chunks::pack(view.take_batch(), keys::CHUNKED, CHUNK_ROWS_MIN)?;
-        let effects = Effects { base, wall_ms, nonce, writes: batch.as_bytes().into() };
-        Ok(Evaluation::Complete(Prepared::effects(effects.compress(), outcomes)))
+        let effects = Effects { base_index, wall_ms, nonce, writes: batch.as_bytes().into() };
+        Ok(Evaluation::Complete(PreparedEntry::from_effects(effects.encode_compressed(), outcomes)))
     }
 }

@@ -9,15 +9,15 @@
 //! Invariant: `close_export` succeeds only if the partition is sealed, the scan is complete and the tap is empty, so
 //! the target has been sent an exact copy.
 
-use crate::command::partition::{Closing, Move, MoveCommand};
-use crate::command::snapshot::after;
+use crate::command::partition::{MoveAttempt, MoveCommand, SealedPartition};
+use crate::command::snapshot::next_key;
 use crate::data::DataMachine;
 use crate::keys;
-use crate::reads::internal::has_more;
-use crate::state::ownership::{Ownerships, Stage};
-use crate::state::rows::{self, Range};
-use crate::state::tap::Tap;
-use crate::state::values::{Applied, Values};
+use crate::reads::internal::hit_scan_limit;
+use crate::state::ownership::{OwnershipStage, OwnershipTable};
+use crate::state::rows::{self, RowRange};
+use crate::state::tap::WriteTap;
+use crate::state::values::{AppliedState, GroupValues};
 use bytes::Bytes;
 use model::RegionId;
 use replication::convergence::DigestSum;
@@ -33,99 +33,101 @@ const BACKLOG_BYTES: usize = 512 << 10;
 const SCAN_BYTES_MIN: usize = 4 << 10;
 const SCAN_ROWS: usize = 2_000;
 /// The size of the rows that are compared at once, in bytes. It exceeds [`BACKLOG_BYTES`], so the comparison ends.
-const COMPARED_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 20 };
+const COMPARE_BATCH_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 20 };
 /// The size limit of a chunk, in bytes. A batch needs several only for large records, which may exceed a log entry.
-const PIECE_BYTES_MAX: usize = if cfg!(test) { 8 << 10 } else { 2 << 20 };
+const CHUNK_BYTES_MAX: usize = if cfg!(test) { 8 << 10 } else { 2 << 20 };
 
 /// The progress of reading a partition.
-pub struct Export {
-    attempt: Move,
+pub struct PartitionExport {
+    attempt: MoveAttempt,
     /// The rows that have not been scanned yet.
-    ranges: VecDeque<Range>,
+    unscanned: VecDeque<RowRange>,
     /// The ranges in which the target may have rows of an earlier attempt.
-    doubtful: VecDeque<Range>,
+    uncompared: VecDeque<RowRange>,
     /// All ranges found so far, with their original bounds.
-    listed: BTreeSet<Range>,
+    known_ranges: BTreeSet<RowRange>,
     /// The sequence number of the next chunk.
     next_sequence: u64,
 }
 
-impl Export {
+impl PartitionExport {
     /// Returns whether every row has been sent once.
     pub fn is_scanned(&self) -> bool {
-        self.ranges.is_empty() && self.doubtful.is_empty()
+        self.unscanned.is_empty() && self.uncompared.is_empty()
     }
 
     /// Turns a new export into one that continues an earlier import.
     pub fn resume(&mut self) {
-        self.ranges.clear();
-        self.doubtful = self.listed.iter().cloned().collect();
+        self.unscanned.clear();
+        self.uncompared = self.known_ranges.iter().cloned().collect();
     }
 
     /// Returns the range for which the target's rows are needed next.
-    pub fn to_compare(&self) -> Option<Span> {
-        self.doubtful.front().cloned().map(|(keyspace, from, to)| (keyspace.0, from, to))
+    pub fn next_range_to_compare(&self) -> Option<ExportRange> {
+        self.uncompared.front().cloned().map(|(keyspace, from, to)| (keyspace.0, from, to))
     }
 
-    fn pieces(&mut self, batch: &Batch) -> Vec<MoveCommand> {
+    fn split_into_chunks(&mut self, batch: &Batch) -> Vec<MoveCommand> {
         let attempt = self.attempt;
         let first = self.next_sequence;
-        let chunks = batch.as_bytes().chunks(PIECE_BYTES_MAX);
+        let chunks = batch.as_bytes().chunks(CHUNK_BYTES_MAX);
         self.next_sequence += chunks.len() as u64;
-        let piece = |(chunk, sequence)| MoveCommand::Import {
+        let to_command = |(chunk, sequence)| MoveCommand::Import {
             attempt,
             sequence,
             bytes: Bytes::copy_from_slice(chunk),
             is_last: sequence + 1 == self.next_sequence,
         };
-        chunks.zip(first..).map(piece).collect()
+        chunks.zip(first..).map(to_command).collect()
     }
 }
 
 /// A keyspace, the first key, and the one after the last.
-pub type Span = (u8, Vec<u8>, Vec<u8>);
+pub type ExportRange = (u8, Vec<u8>, Vec<u8>);
 
 /// The tenants of an import, and the hashes of some of its rows.
 #[derive(serde::Serialize, serde::Deserialize)]
-pub struct Imported {
+pub struct ImportedHashes {
     tenants: BTreeSet<model::TenantId>,
     hashes: BTreeMap<Vec<u8>, [u8; 32]>,
 }
 
-fn tap_of(applied: &mut Applied, attempt: Move) -> io::Result<&mut Tap> {
-    let lost = || io::Error::other("export aborted: too far behind the writes, or the state was replaced");
-    applied.tap.as_mut().filter(|tap| tap.attempt == attempt).ok_or_else(lost)
+fn active_tap(applied: &mut AppliedState, attempt: MoveAttempt) -> io::Result<&mut WriteTap> {
+    let overflow_error = || io::Error::other("export aborted: too far behind the writes, or the state was replaced");
+    applied.tap.as_mut().filter(|tap| tap.attempt == attempt).ok_or_else(overflow_error)
 }
 
 impl DataMachine {
     /// Begins to read an open partition, and ends any other export. [`DataMachine::end_export`] must follow.
-    pub fn begin_export(&self, attempt: Move) -> io::Result<Export> {
+    pub fn start_export(&self, attempt: MoveAttempt) -> io::Result<PartitionExport> {
         // The tap comes before the scan, so that no write falls between them.
-        self.applied.lock().tap = Some(Tap::new(attempt, self.partitions));
+        self.applied.lock().tap = Some(WriteTap::new(attempt, self.partitions));
         // Tenants whose first rows come later are in the tap.
-        let scan = || rows::of_tenants_in(&*self.space, attempt.partition, self.partitions);
+        let scan = || rows::occupied_tenant_ranges(&*self.state_store, attempt.partition, self.partitions);
         let ranges = self.while_open(attempt.partition, scan)?.into_iter();
-        let listed: BTreeSet<Range> =
-            ranges.chain(rows::of_partition(attempt.partition)).chain(rows::shared()).collect();
-        let ranges =
-            listed.iter().filter_map(|range| self.occupied(range.clone()).transpose()).collect::<io::Result<_>>()?;
-        Ok(Export { attempt, ranges, doubtful: VecDeque::new(), listed, next_sequence: 0 })
+        let known_ranges: BTreeSet<RowRange> =
+            ranges.chain(rows::partition_ranges(attempt.partition)).chain(rows::shared_ranges()).collect();
+        let ranges = known_ranges
+            .iter()
+            .filter_map(|range| self.trim_to_last_row(range.clone()).transpose())
+            .collect::<io::Result<_>>()?;
+        Ok(PartitionExport { attempt, unscanned: ranges, uncompared: VecDeque::new(), known_ranges, next_sequence: 0 })
     }
 
     /// Ends a range at its last row. Later rows are in the tap, and a scan of them would chase the change log.
-    fn occupied(&self, (keyspace, from, to): Range) -> io::Result<Option<Range>> {
-        let last = self.space.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), true, 1)?.pop();
-        Ok(last.map(|(key, _)| (keyspace, from, after(&key))))
+    fn trim_to_last_row(&self, (keyspace, from, to): RowRange) -> io::Result<Option<RowRange>> {
+        let last = self.state_store.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), true, 1)?.pop();
+        Ok(last.map(|(key, _)| (keyspace, from, next_key(&key))))
     }
 
-    pub fn end_export(&self, attempt: Move) {
+    pub fn end_export(&self, attempt: MoveAttempt) {
         self.applied.lock().tap.take_if(|tap| tap.attempt == attempt);
         // Wake the recovery task: it decides on a sealed partition that nobody sends any more.
         self.ownership_changed.send_replace(());
     }
 
     /// Returns the move whose rows this node is sending.
-    pub fn exported(&self) -> Option<Move> {
+    pub fn current_export(&self) -> Option<MoveAttempt> {
         self.applied.lock().tap.as_ref().map(|tap| tap.attempt)
     }
 
@@ -135,103 +137,116 @@ impl DataMachine {
     }
 
     /// Returns the size of the rewritten rows if they exceed one batch.
-    pub fn backlog_bytes(&self, export: &Export) -> io::Result<Option<usize>> {
-        let size_bytes = tap_of(&mut self.applied.lock(), export.attempt)?.backlog_bytes;
+    pub fn backlog_bytes(&self, export: &PartitionExport) -> io::Result<Option<usize>> {
+        let size_bytes = active_tap(&mut self.applied.lock(), export.attempt)?.backlog_bytes;
         Ok((size_bytes > BACKLOG_BYTES).then_some(size_bytes))
     }
 
     /// Returns the commands with the next batch, all of which must reach the target; none if it has every row.
-    pub fn next_pieces(&self, export: &mut Export) -> io::Result<Vec<MoveCommand>> {
-        let mut batch = self.rewritten(export.attempt)?;
+    pub fn next_chunks(&self, export: &mut PartitionExport) -> io::Result<Vec<MoveCommand>> {
+        let mut batch = self.take_rewritten_rows(export.attempt)?;
         let rewritten_bytes = batch.as_bytes().len();
-        self.scan_into(&mut batch, &mut export.ranges)?;
-        tap_of(&mut self.applied.lock(), export.attempt)?.scanned_bytes +=
+        self.scan_into(&mut batch, &mut export.unscanned)?;
+        active_tap(&mut self.applied.lock(), export.attempt)?.scanned_bytes +=
             (batch.as_bytes().len() - rewritten_bytes) as u64;
         if export.is_scanned() {
-            tap_of(&mut self.applied.lock(), export.attempt)?.backlog_bytes_max = BACKLOG_BYTES;
+            active_tap(&mut self.applied.lock(), export.attempt)?.backlog_bytes_max = BACKLOG_BYTES;
         }
-        Ok(export.pieces(&batch))
+        Ok(export.split_into_chunks(&batch))
     }
 
     /// Returns the next rewritten rows.
-    fn rewritten(&self, attempt: Move) -> io::Result<Batch> {
-        let (ranges, written) = tap_of(&mut self.applied.lock(), attempt)?.take(BACKLOG_BYTES);
+    fn take_rewritten_rows(&self, attempt: MoveAttempt) -> io::Result<Batch> {
+        let (ranges, written) = active_tap(&mut self.applied.lock(), attempt)?.take(BACKLOG_BYTES);
         let mut batch = Batch::default();
         ranges.into_iter().for_each(|(keyspace, from, to)| batch.delete_range(keyspace, from, to));
         // The current value is sent, not the one that was written. If it changes again, its key is in the tap again.
         for (keyspace, key) in written {
-            let value = self.space.get(keyspace, &key)?;
+            let value = self.state_store.get(keyspace, &key)?;
             batch.push((keyspace, &key, value.as_deref().map_or(Update::Delete, Update::Put)));
         }
         Ok(batch)
     }
 
     /// Returns the first rows that an import has in a range, or `None` unless this replica has the attempt.
-    pub fn imported(&self, attempt: Move, (keyspace, from, to): &Span) -> io::Result<Option<Imported>> {
-        let space = self.space.snapshot()?;
-        let stage = Ownerships::load(&*space)?.ownership(attempt.partition, self.group, self.groups).stage;
-        let Stage::Importing(import) = stage else { return Ok(None) };
+    pub fn imported_hashes(
+        &self,
+        attempt: MoveAttempt,
+        (keyspace, from, to): &ExportRange,
+    ) -> io::Result<Option<ImportedHashes>> {
+        let state_store = self.state_store.snapshot()?;
+        let stage = OwnershipTable::load(&*state_store)?.ownership(attempt.partition, self.group, self.groups).stage;
+        let OwnershipStage::Importing(import) = stage else { return Ok(None) };
         let start = Bound::Included(from.as_slice());
         let end = Bound::Excluded(to.as_slice());
-        let rows = space.scan_bounded(storage::Keyspace(*keyspace), start, end, false, SCAN_ROWS, COMPARED_BYTES)?;
+        let rows = state_store.scan_bounded(
+            storage::Keyspace(*keyspace),
+            start,
+            end,
+            false,
+            SCAN_ROWS,
+            COMPARE_BATCH_BYTES,
+        )?;
         let hashes = rows.into_iter().map(|(key, value)| (key, blake3::hash(&value).into())).collect();
-        Ok((import.attempt == attempt).then_some(Imported { tenants: import.tenants, hashes }))
+        Ok((import.attempt == attempt).then_some(ImportedHashes { tenants: import.tenants, hashes }))
     }
 
-    /// Like [`Self::next_pieces`] while [`Export::to_compare`] names a range: sends only what differs from the target.
-    pub fn compare(
+    /// Like [`Self::next_chunks`] while [`PartitionExport::next_range_to_compare`] names a range: sends only what differs from the target.
+    pub fn next_differing_chunks(
         &self,
-        export: &mut Export,
-        Imported { tenants, mut hashes }: Imported,
+        export: &mut PartitionExport,
+        ImportedHashes { tenants, mut hashes }: ImportedHashes,
     ) -> io::Result<Vec<MoveCommand>> {
-        let mut batch = self.rewritten(export.attempt)?;
+        let mut batch = self.take_rewritten_rows(export.attempt)?;
         // The target may have rows in ranges that are empty here by now.
-        for range in tenants.into_iter().flat_map(rows::of_tenant) {
-            if export.listed.insert(range.clone()) {
-                export.doubtful.push_back(range);
+        for range in tenants.into_iter().flat_map(rows::tenant_ranges) {
+            if export.known_ranges.insert(range.clone()) {
+                export.uncompared.push_back(range);
             }
         }
-        let Some((keyspace, from, to)) = export.doubtful.pop_front() else { return Ok(export.pieces(&batch)) };
-        let Some(mut end) = hashes.last_key_value().map(|(last, _)| after(last)) else {
-            export.ranges.extend(self.occupied((keyspace, from, to))?);
-            return Ok(export.pieces(&batch));
+        let Some((keyspace, from, to)) = export.uncompared.pop_front() else {
+            return Ok(export.split_into_chunks(&batch));
         };
-        let rows = self.space.scan_bounded(
+        let Some(mut end) = hashes.last_key_value().map(|(last, _)| next_key(last)) else {
+            export.unscanned.extend(self.trim_to_last_row((keyspace, from, to))?);
+            return Ok(export.split_into_chunks(&batch));
+        };
+        let rows = self.state_store.scan_bounded(
             keyspace,
             Bound::Included(&from),
             Bound::Excluded(&end),
             false,
             SCAN_ROWS,
-            COMPARED_BYTES,
+            COMPARE_BATCH_BYTES,
         )?;
-        if let Some((last, _)) = rows.last().filter(|_| has_more(&rows, SCAN_ROWS, COMPARED_BYTES)) {
-            end = after(last);
+        if let Some((last, _)) = rows.last().filter(|_| hit_scan_limit(&rows, SCAN_ROWS, COMPARE_BATCH_BYTES)) {
+            end = next_key(last);
         }
         let compared_bytes: usize = rows.iter().map(|(key, value)| key.len() + value.len()).sum();
-        tap_of(&mut self.applied.lock(), export.attempt)?.scanned_bytes += compared_bytes as u64;
+        active_tap(&mut self.applied.lock(), export.attempt)?.scanned_bytes += compared_bytes as u64;
         for (key, value) in &rows {
             if hashes.remove(key) != Some(blake3::hash(value).into()) {
                 batch.put(keyspace, key, value);
             }
         }
         hashes.keys().filter(|key| **key < end).for_each(|key| batch.delete(keyspace, key));
-        export.doubtful.push_front((keyspace, end, to));
-        Ok(export.pieces(&batch))
+        export.uncompared.push_front((keyspace, end, to));
+        Ok(export.split_into_chunks(&batch))
     }
 
-    fn scan_into(&self, batch: &mut Batch, ranges: &mut VecDeque<Range>) -> io::Result<()> {
+    fn scan_into(&self, batch: &mut Batch, ranges: &mut VecDeque<RowRange>) -> io::Result<()> {
         // More is scanned than was written, so the scan overtakes the rows that are inserted ahead of it.
-        let end_bytes = 2 * batch.as_bytes().len() + self.sizes.piece_bytes.max(SCAN_BYTES_MIN);
+        let end_bytes = 2 * batch.as_bytes().len() + self.sizes.chunk_bytes.max(SCAN_BYTES_MIN);
         while batch.as_bytes().len() < end_bytes
             && let Some((keyspace, from, to)) = ranges.pop_front()
         {
-            let left_bytes = end_bytes - batch.as_bytes().len();
+            let remaining_bytes = end_bytes - batch.as_bytes().len();
             let start = Bound::Included(from.as_slice());
             let end = Bound::Excluded(to.as_slice());
-            let rows = self.space.scan_bounded(keyspace, start, end, false, SCAN_ROWS, left_bytes)?;
+            let rows = self.state_store.scan_bounded(keyspace, start, end, false, SCAN_ROWS, remaining_bytes)?;
             rows.iter().for_each(|(key, value)| batch.put(keyspace, key, value));
-            if let Some((last, _)) = rows.last().filter(|_| has_more(&rows, SCAN_ROWS, left_bytes)) {
-                ranges.push_front((keyspace, after(last), to));
+            if let Some((last, _)) = rows.last().filter(|_| hit_scan_limit(&rows, SCAN_ROWS, remaining_bytes)) {
+                ranges.push_front((keyspace, next_key(last), to));
             }
         }
         Ok(())
@@ -239,39 +254,41 @@ impl DataMachine {
 
     /// Returns the command that opens the partition in the target. Fails unless this node has applied the seal of this
     /// attempt, and has sent every row.
-    pub fn close_export(&self, export: &Export) -> io::Result<MoveCommand> {
+    pub fn close_export(&self, export: &PartitionExport) -> io::Result<MoveCommand> {
         let attempt = export.attempt;
         let partition = export.attempt.partition;
         // Held to the end, so that no entry is applied between the reads below.
         let mut applied = self.applied.lock();
-        let is_sent = tap_of(&mut applied, attempt)?.is_empty() && export.is_scanned();
-        let closing = self.closing(export, &applied.values)?;
+        let is_sent = active_tap(&mut applied, attempt)?.is_empty() && export.is_scanned();
+        let sealed = self.sealed_state(export, &applied.values)?;
         // Read the stage from the store, and last, because a Raft snapshot replaces the store before the values in
         // memory.
-        let stage = Ownerships::load(&*self.space)?.ownership(partition, self.group, self.groups).stage;
-        if !is_sent || stage != Stage::Sealed(attempt) {
+        let stage = OwnershipTable::load(&*self.state_store)?.ownership(partition, self.group, self.groups).stage;
+        if !is_sent || stage != OwnershipStage::Sealed(attempt) {
             return Err(io::Error::other("partition is not sealed for this attempt, or has unsent rows"));
         }
-        Ok(MoveCommand::Open(attempt, closing))
+        Ok(MoveCommand::Open(attempt, sealed))
     }
 
     /// Gathers what the target needs beside the chunks: the means to verify its copy, and the partition's share of
     /// `meta`. Chunks do not carry that share, because the target must not act on it before it opens the partition.
-    fn closing(&self, export: &Export, values: &Values) -> io::Result<Closing> {
+    fn sealed_state(&self, export: &PartitionExport, values: &GroupValues) -> io::Result<SealedPartition> {
         let partition = export.attempt.partition;
-        let sum = self.buckets(partition)?.into_values().fold(DigestSum::ZERO, DigestSum::plus);
+        let sum = self.bucket_hashes(partition)?.into_values().fold(DigestSum::ZERO, DigestSum::plus);
         let key = |region| keys::transfer(partition, RegionId::new(region));
         let from = key(0);
         let to = key(u16::MAX);
-        let transfers = self.space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+        let transfers =
+            self.state_store.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         // A region's row of progress covers all partitions of the group, so only this one's vector is taken.
-        let progress = values.progress.iter().filter_map(|(region, all)| Some((*region, all.get(&partition)?.clone())));
-        Ok(Closing {
-            pieces: export.next_sequence,
+        let progress =
+            values.progress.iter().filter_map(|(region, vectors)| Some((*region, vectors.get(&partition)?.clone())));
+        Ok(SealedPartition {
+            chunk_count: export.next_sequence,
             sum,
             hlc: values.scalars.hlc,
             positions: values.positions.get(&partition).cloned().unwrap_or_default(),
-            joined: values.joined.get(&partition).cloned(),
+            merged_vector: values.merged_vectors.get(&partition).cloned(),
             transfers: transfers.into_iter().map(|(key, row)| (keys::transfer_region(&key), row)).collect(),
             progress: progress.collect(),
         })

@@ -7,8 +7,8 @@
 use crate::data::DataMachine;
 use crate::defects;
 use crate::keys;
-use crate::state::ownership::{Ownership, Ownerships, Route, Stage};
-use crate::view::stored;
+use crate::state::ownership::{Ownership, OwnershipStage, OwnershipTable, PartitionRoute};
+use crate::view::decode_row;
 use model::{GroupId, PartitionId, TableId, TenantId};
 use std::collections::BTreeSet;
 use std::io;
@@ -19,18 +19,19 @@ use tokio::sync::watch;
 pub const MOVED: io::ErrorKind = io::ErrorKind::StaleNetworkFileHandle;
 
 /// Returns the partitions that are open in the state of a group.
-pub fn owned_in(
-    space: &dyn StateStore,
+pub fn open_partitions(
+    state_store: &dyn StateStore,
     group: GroupId,
     partitions: u16,
     groups: u16,
 ) -> io::Result<BTreeSet<PartitionId>> {
-    let ownerships = Ownerships::load(space)?;
-    let is_open = |partition: &PartitionId| ownerships.ownership(*partition, group, groups).stage == Stage::Open;
+    let ownerships = OwnershipTable::load(state_store)?;
+    let is_open =
+        |partition: &PartitionId| ownerships.ownership(*partition, group, groups).stage == OwnershipStage::Open;
     Ok((0..partitions).map(PartitionId::new).filter(is_open).collect())
 }
 
-fn moved(partition: PartitionId) -> io::Error {
+fn moved_error(partition: PartitionId) -> io::Error {
     io::Error::new(MOVED, format!("partition {} is moving, or is in another group", partition.get()))
 }
 
@@ -41,8 +42,8 @@ impl DataMachine {
     }
 
     /// Like [`DataMachine::owns`], but reads the store, which changes first. It confirms an earlier read of rows.
-    pub fn has_open(&self, partition: PartitionId) -> bool {
-        self.require_open(&*self.space, partition).is_ok()
+    pub fn is_open_in_store(&self, partition: PartitionId) -> bool {
+        self.require_open(&*self.state_store, partition).is_ok()
     }
 
     /// Returns a number that rises with each move of a partition to or from this group.
@@ -60,7 +61,7 @@ impl DataMachine {
     }
 
     /// Returns the whole route of any partition. Only the home group knows.
-    pub fn full_route(&self, partition: PartitionId) -> Route {
+    pub fn full_route(&self, partition: PartitionId) -> PartitionRoute {
         self.ownerships.load().route(partition, self.groups)
     }
 
@@ -70,16 +71,18 @@ impl DataMachine {
     }
 
     /// Returns the partitions that are being imported, are sealed, or are being sent by this node.
-    pub fn moving(&self) -> BTreeSet<PartitionId> {
-        let exported = self.exported();
+    pub fn moving_partitions(&self) -> BTreeSet<PartitionId> {
+        let exported = self.current_export();
         let ownerships = self.ownerships.load();
-        let rows =
-            ownerships.rows.iter().filter(|(_, row)| matches!(row.stage, Stage::Importing(_) | Stage::Sealed(_)));
+        let rows = ownerships
+            .rows
+            .iter()
+            .filter(|(_, row)| matches!(row.stage, OwnershipStage::Importing(_) | OwnershipStage::Sealed(_)));
         rows.map(|(partition, _)| *partition).chain(exported.map(|attempt| attempt.partition)).collect()
     }
 
     /// Notifies after an ownership or a route has changed, or an export has ended.
-    pub fn ownership_changes(&self) -> watch::Receiver<()> {
+    pub fn subscribe_ownership(&self) -> watch::Receiver<()> {
         self.ownership_changed.subscribe()
     }
 
@@ -87,12 +90,12 @@ impl DataMachine {
     pub fn tenant_bytes(&self, tenant: TenantId) -> u64 {
         let from = tenant.get().to_be_bytes();
         let to = (tenant.get() + 1).to_be_bytes();
-        self.space.range_bytes(keys::DATA, &from, &to).unwrap_or(0)
+        self.state_store.range_bytes(keys::DATA, &from, &to).unwrap_or(0)
     }
 
     /// Like [`Self::tenant_bytes`], for one table.
     pub fn table_bytes(&self, tenant: TenantId, table: TableId) -> u64 {
-        self.space
+        self.state_store
             .range_bytes(keys::DATA, &keys::record(tenant, table, ""), &keys::table_end(tenant, table))
             .unwrap_or(0)
     }
@@ -101,26 +104,26 @@ impl DataMachine {
     pub(crate) fn is_open(&self, partition: PartitionId, row: Option<&Ownership>) -> bool {
         match row.map(|ownership| &ownership.stage) {
             None => partition.group(self.groups) == self.group,
-            Some(Stage::Open) => true,
-            Some(Stage::Sealed(_)) => self.has(defects::SEAL_IGNORED),
-            Some(Stage::Gone | Stage::Importing(_)) => false,
+            Some(OwnershipStage::Open) => true,
+            Some(OwnershipStage::Sealed(_)) => self.has_defect(defects::SEAL_IGNORED),
+            Some(OwnershipStage::Gone | OwnershipStage::Importing(_)) => false,
         }
     }
 
     /// Fails with [`MOVED`] unless a state of this group has a partition open.
-    pub(crate) fn require_open(&self, space: &dyn StateStore, partition: PartitionId) -> io::Result<()> {
+    pub(crate) fn require_open(&self, state_store: &dyn StateStore, partition: PartitionId) -> io::Result<()> {
         let row: Option<Ownership> =
-            space.get(keys::META, &keys::ownership(partition))?.as_deref().map(stored).transpose()?;
-        if self.is_open(partition, row.as_ref()) { Ok(()) } else { Err(moved(partition)) }
+            state_store.get(keys::META, &keys::ownership(partition))?.as_deref().map(decode_row).transpose()?;
+        if self.is_open(partition, row.as_ref()) { Ok(()) } else { Err(moved_error(partition)) }
     }
 
     /// Reads from the live state, and fails with [`MOVED`] unless the partition was open before and after.
     pub(crate) fn while_open<T>(&self, partition: PartitionId, read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         if !self.owns(partition) {
-            return Err(moved(partition));
+            return Err(moved_error(partition));
         }
-        let found = read()?;
+        let result = read()?;
         // The copy in memory changes only after the rows, so it may be too late for this check.
-        self.require_open(&*self.space, partition).map(|()| found)
+        self.require_open(&*self.state_store, partition).map(|()| result)
     }
 }

@@ -1,12 +1,12 @@
 //! Counting records. With an index range and no further conditions, only the index is read.
 
-use crate::command::{IndexRange, PAGE_BYTES, Plan, Search};
+use crate::command::{IndexRange, PAGE_BYTES, RecordSearch, SearchPlan};
 use crate::keys;
-use crate::reads::merge::Merge;
-use crate::reads::reader::Reader;
-use crate::records::index::record_of;
+use crate::reads::merge::SpanMerger;
+use crate::reads::reader::PartitionReader;
+use crate::records::index::entry_record_key;
 use crate::records::mask;
-use crate::view::stored;
+use crate::view::decode_row;
 use model::filter::Filter;
 use model::index::prefix_end;
 use model::{FieldId, Record, TableId, TenantId};
@@ -16,26 +16,26 @@ use std::io;
 use std::ops::Bound;
 
 /// The number of rows that are read at once. Between them, the caller may end the count.
-const ROWS_AT_ONCE: usize = 10_000;
+const BATCH_ROWS: usize = 10_000;
 /// The size of records in bytes after which the caller may end the count too.
-const BYTES_AT_ONCE: usize = 16 * PAGE_BYTES;
+const BATCH_BYTES: usize = 16 * PAGE_BYTES;
 
 impl IndexRange {
     /// Returns whether a stored record fulfils all conditions.
-    pub(crate) fn holds(&self, record: &Record) -> bool {
+    pub(crate) fn matches(&self, record: &Record) -> bool {
         let record = resolve_record(record, &self.evolved);
         self.conditions.iter().all(|condition| condition.matches(&record))
     }
 }
 
-impl Search {
+impl RecordSearch {
     /// Returns whether a stored record fulfils the filter.
-    pub(crate) fn holds(&self, key: &str, record: &Record) -> bool {
+    pub(crate) fn matches(&self, key: &str, record: &Record) -> bool {
         self.filter == Filter::EVERYTHING || self.filter.matches(key, &resolve_record(record, &self.evolved))
     }
 }
 
-impl Reader {
+impl PartitionReader {
     /// Counts the existing records of a table or of an index range that pass a [field mask](crate::records::mask).
     /// Returns `None` if `may_continue` ended the count.
     pub fn count(
@@ -55,31 +55,31 @@ impl Reader {
                     Some(to) => [&start[..], to].concat(),
                     None => prefix_end(start.clone()).unwrap_or_default(),
                 };
-                (keys::DUTY, [&start[..], &range.from].concat(), end)
+                (keys::AUXILIARY, [&start[..], &range.from].concat(), end)
             }
         };
         let mut count = 0;
         let mut rows = 0;
         let mut size_bytes = 0;
-        for row in view.rows(keyspace, Bound::Included(&first), Bound::Excluded(&end), ROWS_AT_ONCE) {
+        for row in view.rows(keyspace, Bound::Included(&first), Bound::Excluded(&end), BATCH_ROWS) {
             let (row, value) = row?;
             let is_match = match range {
                 None => {
-                    let record: Record = stored(&value)?;
-                    record.exists() && mask::passes(fields, &record)
+                    let record: Record = decode_row(&value)?;
+                    record.exists() && mask::is_visible(fields, &record)
                 }
                 Some(range) if range.conditions.is_empty() && fields.is_none() => true,
                 Some(range) => {
-                    let key = record_of(&row, &value).unwrap_or_default();
+                    let key = entry_record_key(&row, &value).unwrap_or_default();
                     let (record, record_bytes) = self.record(tenant, table, key)?.unzip();
                     size_bytes += record_bytes.unwrap_or(0);
-                    record.is_some_and(|record| range.holds(&record) && mask::passes(fields, &record))
+                    record.is_some_and(|record| range.matches(&record) && mask::is_visible(fields, &record))
                 }
             };
             count += u64::from(is_match);
             rows = rows + 1;
             size_bytes = size_bytes + value.len();
-            if rows >= ROWS_AT_ONCE || size_bytes >= BYTES_AT_ONCE {
+            if rows >= BATCH_ROWS || size_bytes >= BATCH_BYTES {
                 if !may_continue() {
                     return Ok(None);
                 }
@@ -90,29 +90,29 @@ impl Reader {
         Ok(Some(count))
     }
 
-    /// Counts the matching records of a search, like [`Reader::count`].
-    pub fn count_found(
+    /// Counts the matching records of a search, like [`PartitionReader::count`].
+    pub fn count_matches(
         &self,
         tenant: TenantId,
         table: TableId,
-        search: &Search,
+        search: &RecordSearch,
         fields: Option<&BTreeSet<FieldId>>,
         may_continue: impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
         let view = self.view();
         let mut count = 0;
-        if let Plan::Table { from, to, .. } = &search.plan {
+        if let SearchPlan::Table { from, to, .. } = &search.plan {
             let key = |key: &str| keys::record(tenant, table, key);
             let first = key(from);
             let end = to.as_deref().map_or_else(|| keys::table_end(tenant, table), key);
             if first >= end {
                 return Ok(Some(0));
             }
-            for row in view.rows(keys::DATA, Bound::Included(&first), Bound::Excluded(&end), ROWS_AT_ONCE) {
+            for row in view.rows(keys::DATA, Bound::Included(&first), Bound::Excluded(&end), BATCH_ROWS) {
                 let (row, value) = row?;
-                let record: Record = stored(&value)?;
-                let is_visible = record.exists() && mask::passes(fields, &record);
-                count += u64::from(is_visible && search.holds(keys::record_key(&row), &record));
+                let record: Record = decode_row(&value)?;
+                let is_visible = record.exists() && mask::is_visible(fields, &record);
+                count += u64::from(is_visible && search.matches(keys::record_key(&row), &record));
                 if !may_continue() {
                     return Ok(None);
                 }
@@ -120,12 +120,14 @@ impl Reader {
             return Ok(Some(count));
         }
         // The order does not matter, so hidden columns need no sorting.
-        let merge = Merge::open(&view, (tenant, table), search.plan.spans(), None, false)?;
-        for entry in merge.entries(&view, ROWS_AT_ONCE) {
+        let merge = SpanMerger::open(&view, (tenant, table), search.plan.spans(), None, false)?;
+        for entry in merge.entries(&view, BATCH_ROWS) {
             let entry = entry?;
-            let key = record_of(&entry.0, &entry.1).unwrap_or_default();
+            let key = entry_record_key(&entry.0, &entry.1).unwrap_or_default();
             count += u64::from(self.record(tenant, table, key)?.is_some_and(|(record, _)| {
-                search.holds(key, &record) && mask::passes(fields, &record) && merge.is_first(&entry, &record)
+                search.matches(key, &record)
+                    && mask::is_visible(fields, &record)
+                    && merge.is_first_entry(&entry, &record)
             }));
             if !may_continue() {
                 return Ok(None);

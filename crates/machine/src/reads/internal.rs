@@ -4,8 +4,8 @@
 
 use crate::command::{Lease, PAGE_BYTES};
 use crate::data::DataMachine;
-use crate::reads::reader::Reader;
-use crate::view::stored;
+use crate::reads::reader::PartitionReader;
+use crate::view::decode_row;
 use crate::{defects, keys};
 use model::{Hlc, Origin, PartitionId, TenantId, VersionVector};
 use replication::{AppliedPosition, Change, Conflict, convergence};
@@ -17,34 +17,34 @@ use storage::StateStore;
 /// The highest number of leased tasks of a region.
 pub const LEASES_MAX: usize = 1_024;
 /// The number of rows of a task's state that are read at once.
-const TASK_ROWS_AT_ONCE: usize = 4_096;
+const TASK_ROWS_BATCH: usize = 4_096;
 /// The size in bytes at which a read of changes ends, after the current one. The result may include changes that the
 /// caller skips, such as those of other tenants.
 const CHANGES_BYTES: usize = 4 * PAGE_BYTES;
 
 /// The relation of a replica to a position that another region has reached, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Continuation {
+pub enum HistoryRelation {
     /// It has the change at that position, or has purged it.
-    Continues,
+    Consistent,
     /// It has fewer changes.
-    Lacks,
+    Behind,
     /// It has another change with that number, or other ones before it.
-    Forks,
+    Diverged,
 }
 
 impl DataMachine {
     /// Compares the changes of `origin` in `partition` with another region's position, by their hash chains.
-    pub fn continuation(
+    pub fn compare_history(
         &self,
         partition: PartitionId,
         origin: Origin,
         other: AppliedPosition,
-    ) -> io::Result<Continuation> {
+    ) -> io::Result<HistoryRelation> {
         Ok(match self.position_at(partition, origin, other.sequence)? {
-            Some(own) if own.sequence < other.sequence => Continuation::Lacks,
-            Some(own) if own != other && !self.has(defects::CHAINS_UNCOMPARED) => Continuation::Forks,
-            _ => Continuation::Continues,
+            Some(local) if local.sequence < other.sequence => HistoryRelation::Behind,
+            Some(local) if local != other && !self.has_defect(defects::CHAINS_UNCOMPARED) => HistoryRelation::Diverged,
+            _ => HistoryRelation::Consistent,
         })
     }
 
@@ -60,10 +60,10 @@ impl DataMachine {
         if last.sequence <= sequence {
             return Ok(Some(last));
         }
-        let row = reader.space.get(keys::CHANGE, &keys::change(partition, origin, sequence))?;
+        let row = reader.state_store.get(keys::CHANGE, &keys::change(partition, origin, sequence))?;
         Ok(row
             .as_deref()
-            .map(stored::<Change>)
+            .map(decode_row::<Change>)
             .transpose()?
             .map(|change| AppliedPosition { sequence, chain: change.chain }))
     }
@@ -78,28 +78,28 @@ impl DataMachine {
     ) -> io::Result<Vec<Change>> {
         let from = keys::change(partition, origin, after);
         let to = keys::change(partition, origin, u64::MAX);
-        let scan = || self.space.scan(keys::CHANGE, Bound::Excluded(&from), Bound::Included(&to), false, limit);
-        self.while_open(partition, scan)?.iter().map(|(_, value)| stored(value)).collect()
+        let scan = || self.state_store.scan(keys::CHANGE, Bound::Excluded(&from), Bound::Included(&to), false, limit);
+        self.while_open(partition, scan)?.iter().map(|(_, value)| decode_row(value)).collect()
     }
 
-    /// Returns changes of `origin` in `partition`, starting at the sequence number `at`, in ascending or descending
+    /// Returns changes of `origin` in `partition`, starting at the sequence number `start`, in ascending or descending
     /// order: at most `limit`, and not more than the size limit. Also returns whether there may be more.
     pub fn changes_from(
         &self,
         partition: PartitionId,
         origin: Origin,
-        at: Bound<u64>,
+        start: Bound<u64>,
         backwards: bool,
         limit: usize,
     ) -> io::Result<(Vec<Change>, bool)> {
-        self.while_open(partition, || changes_from(&*self.space, partition, origin, at, backwards, limit))
+        self.while_open(partition, || scan_changes(&*self.state_store, partition, origin, start, backwards, limit))
     }
 
     /// Returns the convergence hashes of a partition, by bucket.
-    pub fn buckets(&self, partition: PartitionId) -> io::Result<BTreeMap<u16, convergence::DigestSum>> {
+    pub fn bucket_hashes(&self, partition: PartitionId) -> io::Result<BTreeMap<u16, convergence::DigestSum>> {
         let from = keys::bucket(partition, 0);
         let to = keys::bucket(partition, u16::MAX);
-        let rows = self.space.scan(
+        let rows = self.state_store.scan(
             keys::BUCKET,
             Bound::Included(&from),
             Bound::Included(&to),
@@ -120,11 +120,11 @@ impl DataMachine {
         let applied = self.applied.lock();
         let mut digests = Vec::with_capacity(applied.values.positions.len());
         for (partition, _) in applied.values.open_positions() {
-            let joined = applied.values.joined.get(partition);
-            if joined.is_some_and(|joined| !applied.values.vector(*partition).covers(joined)) {
+            let merged_vector = applied.values.merged_vectors.get(partition);
+            if merged_vector.is_some_and(|merged_vector| !applied.values.vector(*partition).covers(merged_vector)) {
                 continue;
             }
-            let buckets = self.buckets(*partition)?;
+            let buckets = self.bucket_hashes(*partition)?;
             let total = buckets.values().fold(convergence::DigestSum::ZERO, |total, sum| total.plus(*sum));
             digests.push((*partition, applied.values.vector(*partition), total.to_bytes()));
         }
@@ -142,11 +142,12 @@ impl DataMachine {
         let start = keys::conflict(tenant, after.unwrap_or_default());
         let end = (tenant.get() + 1).to_be_bytes();
         let from = if after.is_some() { Bound::Excluded(start.as_slice()) } else { Bound::Included(start.as_slice()) };
-        let scan = || self.space.scan_bounded(keys::CONFLICT, from, Bound::Excluded(&end), false, limit, PAGE_BYTES);
+        let scan =
+            || self.state_store.scan_bounded(keys::CONFLICT, from, Bound::Excluded(&end), false, limit, PAGE_BYTES);
         let rows = self.while_open(tenant.partition(self.partitions), scan)?;
-        let more = has_more(&rows, limit, PAGE_BYTES);
-        let conflicts = rows.into_iter().map(|(key, value)| Ok((key[8..].to_vec(), stored(&value)?)));
-        Ok((conflicts.collect::<io::Result<_>>()?, more))
+        let has_more = hit_scan_limit(&rows, limit, PAGE_BYTES);
+        let conflicts = rows.into_iter().map(|(key, value)| Ok((key[8..].to_vec(), decode_row(&value)?)));
+        Ok((conflicts.collect::<io::Result<_>>()?, has_more))
     }
 
     /// Returns whether a tenant has conflicts that were found before a time.
@@ -154,14 +155,14 @@ impl DataMachine {
         let from = keys::conflict(tenant, &(u64::MAX - before.bits()).to_be_bytes());
         let end = (tenant.get() + 1).to_be_bytes();
         let range = (Bound::Included(from.as_slice()), Bound::Excluded(end.as_slice()));
-        let scan = || self.space.scan(keys::CONFLICT, range.0, range.1, false, 1);
+        let scan = || self.state_store.scan(keys::CONFLICT, range.0, range.1, false, 1);
         Ok(!self.while_open(tenant.partition(self.partitions), scan)?.is_empty())
     }
 
     /// Returns at most `limit` ingested events, starting at the number `from`.
     pub fn events(&self, from: u64, limit: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
         let rows =
-            self.space.scan(keys::EVENT, Bound::Included(&keys::number(from)), Bound::Unbounded, false, limit)?;
+            self.state_store.scan(keys::EVENT, Bound::Included(&keys::number(from)), Bound::Unbounded, false, limit)?;
         Ok(rows
             .into_iter()
             .filter_map(|(key, value)| Some((u64::from_be_bytes(key.try_into().ok()?), value)))
@@ -169,27 +170,28 @@ impl DataMachine {
     }
 
     pub fn leases(&self) -> io::Result<BTreeMap<String, Lease>> {
-        let rows = self.space.scan(keys::DUTY, Bound::Included(b"l"), Bound::Excluded(b"m"), false, LEASES_MAX)?;
+        let rows =
+            self.state_store.scan(keys::AUXILIARY, Bound::Included(b"l"), Bound::Excluded(b"m"), false, LEASES_MAX)?;
         rows.into_iter()
             .filter_map(|(key, value)| Some((keys::lease_task(&key)?.to_owned(), value)))
-            .map(|(task, value)| Ok((task, stored(&value)?)))
+            .map(|(task, value)| Ok((task, decode_row(&value)?)))
             .collect()
     }
 
     /// Returns the rows of a task's state whose keys begin with `prefix`, in order.
     pub fn task_rows(&self, task: &str, prefix: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let from = keys::duty_row(task, prefix);
-        let skip = from.len() - prefix.len();
+        let from = keys::task_row(task, prefix);
+        let prefix_len = from.len() - prefix.len();
         let to = model::index::prefix_end(from.clone());
         let to = to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut rows = Vec::new();
         let mut after = None::<Vec<u8>>;
         loop {
             let start = after.as_deref().map_or(Bound::Included(from.as_slice()), Bound::Excluded);
-            let part = self.space.scan(keys::DUTY, start, to, false, TASK_ROWS_AT_ONCE)?;
-            let is_last = part.len() < TASK_ROWS_AT_ONCE;
-            after = part.last().map(|(key, _)| key.clone());
-            rows.extend(part.into_iter().map(|(key, value)| (key[skip..].to_vec(), value)));
+            let batch = self.state_store.scan(keys::AUXILIARY, start, to, false, TASK_ROWS_BATCH)?;
+            let is_last = batch.len() < TASK_ROWS_BATCH;
+            after = batch.last().map(|(key, _)| key.clone());
+            rows.extend(batch.into_iter().map(|(key, value)| (key[prefix_len..].to_vec(), value)));
             if is_last {
                 return Ok(rows);
             }
@@ -197,10 +199,10 @@ impl DataMachine {
     }
 }
 
-impl Reader {
+impl PartitionReader {
     /// Returns at most `limit` changes that a consumer of a change feed has not `seen`, in causal order, and its vector
     /// after them. Only an empty list means that there are no more. Returns `None` if some have been purged.
-    pub fn changes_beyond(
+    pub fn unseen_changes(
         &self,
         seen: &VersionVector,
         limit: usize,
@@ -209,49 +211,49 @@ impl Reader {
         let mut origins: Vec<(VecDeque<Change>, bool)> = Vec::new();
         for (origin, _) in self.vector().iter().filter(|(origin, last)| seen.get(*origin) < *last) {
             let from = seen.get(origin);
-            let at = Bound::Excluded(from);
-            let (changes, more) = changes_from(&*self.space, self.partition, origin, at, false, limit)?;
+            let start = Bound::Excluded(from);
+            let (changes, has_more) = scan_changes(&*self.state_store, self.partition, origin, start, false, limit)?;
             if changes.first().is_none_or(|first| first.header.sequence > from + 1) && !self.ignores_gaps {
                 return Ok(None);
             }
-            origins.push((changes.into(), more));
+            origins.push((changes.into(), has_more));
         }
-        let mut found = Vec::new();
+        let mut ordered = Vec::new();
         let mut seen = seen.clone();
         // Stop when an origin with unread changes runs out: those of other origins may depend on them.
-        while found.len() < limit && !origins.iter().any(|(changes, more)| changes.is_empty() && *more) {
+        while ordered.len() < limit && !origins.iter().any(|(changes, has_more)| changes.is_empty() && *has_more) {
             // Time stamps alone are not in causal order after a clock that was ahead.
             let rank = |change: &Change| (!seen.covers(&change.header.deps), change.header.stamp());
             let queues = origins.iter_mut().map(|(changes, _)| changes).filter(|changes| !changes.is_empty());
             let next = queues.min_by_key(|changes| changes.front().map(rank));
             let Some(change) = next.and_then(VecDeque::pop_front) else { break };
             seen.raise(change.header.origin, change.header.sequence);
-            found.push(change);
+            ordered.push(change);
         }
-        Ok(Some((found, seen)))
+        Ok(Some((ordered, seen)))
     }
 }
 
-fn changes_from(
-    space: &dyn StateStore,
+fn scan_changes(
+    state_store: &dyn StateStore,
     partition: PartitionId,
     origin: Origin,
-    at: Bound<u64>,
+    start: Bound<u64>,
     backwards: bool,
     limit: usize,
 ) -> io::Result<(Vec<Change>, bool)> {
     let key = |sequence| keys::change(partition, origin, sequence);
-    let at = at.map(key);
+    let start = start.map(key);
     let first = key(0);
     let last = key(u64::MAX);
-    let at = at.as_ref().map(|key| &key[..]);
-    let (from, to) = if backwards { (Bound::Included(&first[..]), at) } else { (at, Bound::Included(&last[..])) };
-    let rows = space.scan_bounded(keys::CHANGE, from, to, backwards, limit, CHANGES_BYTES)?;
-    let more = has_more(&rows, limit, CHANGES_BYTES);
-    Ok((rows.iter().map(|(_, value)| stored(value)).collect::<io::Result<_>>()?, more))
+    let start = start.as_ref().map(|key| &key[..]);
+    let (from, to) = if backwards { (Bound::Included(&first[..]), start) } else { (start, Bound::Included(&last[..])) };
+    let rows = state_store.scan_bounded(keys::CHANGE, from, to, backwards, limit, CHANGES_BYTES)?;
+    let has_more = hit_scan_limit(&rows, limit, CHANGES_BYTES);
+    Ok((rows.iter().map(|(_, value)| decode_row(value)).collect::<io::Result<_>>()?, has_more))
 }
 
 /// Whether a scan may have ended because of its limits.
-pub(crate) fn has_more(rows: &[(Vec<u8>, Vec<u8>)], limit: usize, bytes_max: usize) -> bool {
+pub(crate) fn hit_scan_limit(rows: &[(Vec<u8>, Vec<u8>)], limit: usize, bytes_max: usize) -> bool {
     rows.len() >= limit || rows.iter().map(|(_, value)| value.len()).sum::<usize>() >= bytes_max
 }

@@ -1,8 +1,8 @@
 //! Generated keys. A key is made from the stamp of its transaction, so it is unique without randomness, sorts by time,
 //! and can be made again from the stored result of a request, in any region.
 
-use crate::command::{Condition, OperationChange, Outcome, Transact};
-use crate::data::Step;
+use crate::command::{OperationChange, Outcome, RecordTransaction, WriteCondition};
+use crate::data::Executor;
 use crate::draft::AuditDraft;
 use model::{Hlc, Stamp};
 use std::io;
@@ -16,17 +16,21 @@ pub fn key(stamp: Stamp, operation: usize) -> String {
     format!("{:016x}{region:04x}{incarnation:04x}{:06x}{operation:02x}", hlc.bits(), sequence & 0xff_ffff)
 }
 
-impl Step<'_> {
+impl Executor<'_> {
     /// Generates the key of each `NewKey` operation, and appends it to the operation's resource. The first such key is
     /// also appended to the resource of `read_audit`.
-    pub(crate) fn generate_keys(&mut self, transact: &mut Transact, view: Option<&mut AuditDraft>) -> io::Result<()> {
-        if transact.operations.iter().all(|operation| operation.condition != Condition::NewKey) {
+    pub(crate) fn generate_keys(
+        &mut self,
+        transaction: &mut RecordTransaction,
+        read_audit: Option<&mut AuditDraft>,
+    ) -> io::Result<()> {
+        if transaction.operations.iter().all(|operation| operation.condition != WriteCondition::NewKey) {
             return Ok(());
         }
-        let stamp = self.stamp_of(transact)?;
-        let mut resource = view.and_then(|view| view.resource.as_mut());
-        for (index, operation) in transact.operations.iter_mut().enumerate() {
-            if operation.condition == Condition::NewKey {
+        let stamp = self.predict_stamp(transaction)?;
+        let mut resource = read_audit.and_then(|read_audit| read_audit.resource.as_mut());
+        for (index, operation) in transaction.operations.iter_mut().enumerate() {
+            if operation.condition == WriteCondition::NewKey {
                 operation.key = key(stamp, index);
                 operation.resource.push_str(&operation.key);
                 if let Some(resource) = resource.take() {
@@ -38,19 +42,20 @@ impl Step<'_> {
     }
 
     /// Returns the stamp that a transaction has had, or gets if it is written next. Changes nothing.
-    fn stamp_of(&mut self, transact: &Transact) -> io::Result<Stamp> {
-        if let Some(idempotency) = &transact.idempotency
-            && let Some(Outcome::Written(written)) = self.replay(transact.tenant, idempotency, &transact.operations)?
+    fn predict_stamp(&mut self, transaction: &RecordTransaction) -> io::Result<Stamp> {
+        if let Some(idempotency) = &transaction.idempotency
+            && let Some(Outcome::Written(result)) =
+                self.replay_outcome(transaction.tenant, idempotency, &transaction.operations)?
         {
-            return Ok(written.stamp);
+            return Ok(result.stamp);
         }
         let mut latest = Hlc::ZERO;
-        for operation in &transact.operations {
-            if operation.condition != Condition::NewKey && operation.change != OperationChange::Check {
-                let old = self.load(transact.tenant, operation.table, &operation.key)?;
+        for operation in &transaction.operations {
+            if operation.condition != WriteCondition::NewKey && operation.change != OperationChange::Check {
+                let old = self.load_record(transaction.tenant, operation.table, &operation.key)?;
                 latest = latest.max(old.map(|old| old.version().hlc).unwrap_or_default());
             }
         }
-        Ok(self.next_header(transact, latest).stamp())
+        Ok(self.peek_header(transaction, latest).stamp())
     }
 }

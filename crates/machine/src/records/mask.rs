@@ -6,7 +6,7 @@ use model::{FieldId, Index, Record};
 use std::collections::BTreeSet;
 
 /// Returns whether a record passes a mask: there is no mask, or the record has one of its fields.
-pub(crate) fn passes(mask: Option<&BTreeSet<FieldId>>, record: &Record) -> bool {
+pub(crate) fn is_visible(mask: Option<&BTreeSet<FieldId>>, record: &Record) -> bool {
     mask.is_none_or(|mask| record.visible_fields().any(|(id, _)| mask.contains(&id)))
 }
 

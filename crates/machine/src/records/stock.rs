@@ -10,11 +10,11 @@
 //! Invariant: no unit of stock is spent twice, because a region hands over no more than it holds, and spends no more
 //! than it holds beyond the debts.
 
-pub use crate::command::write::{Handover, Want};
+pub use crate::command::write::{StockHandover, StockShortfall};
 
-use crate::command::write::KnownResidence;
+use crate::command::write::ResidenceInfo;
 use crate::command::{Deferral, Outcome};
-use crate::data::Step;
+use crate::data::Executor;
 use crate::defects;
 use crate::draft::AuditDraft;
 use model::counter::CounterAccount;
@@ -26,7 +26,7 @@ use std::io;
 
 /// The stock of a counter as one region sees it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Stock {
+pub(crate) struct StockBalance {
     /// The sum of this region's accounts.
     pub(crate) held: i128,
     /// The stock of the other regions.
@@ -38,7 +38,7 @@ pub(crate) struct Stock {
 
 /// A region that takes and hands over stock.
 #[derive(Clone, Copy)]
-pub(crate) struct Holder<'a> {
+pub(crate) struct StockHolder<'a> {
     origin: Origin,
     home: RegionId,
     /// The tenant's regions; `None` if they cannot have changed.
@@ -47,20 +47,22 @@ pub(crate) struct Holder<'a> {
     inherits: bool,
 }
 
-impl Holder<'_> {
-    pub(crate) fn stock(self, state: Option<&FieldState>) -> Stock {
+impl StockHolder<'_> {
+    pub(crate) fn balance(self, state: Option<&FieldState>) -> StockBalance {
         let is_earlier_incarnation = |origin: &Origin| origin.region == self.origin.region && *origin != self.origin;
         // True only with a planted defect.
         let is_orphan = |account: &CounterAccount| {
-            !self.inherits && matches!(account, CounterAccount::Own(of) if is_earlier_incarnation(of))
+            !self.inherits && matches!(account, CounterAccount::Own(owner) if is_earlier_incarnation(owner))
         };
         let mut held: BTreeMap<RegionId, i128> = BTreeMap::new();
-        for (account, left) in state.into_iter().flat_map(FieldState::balances).filter(|(of, _)| !is_orphan(of)) {
+        for (account, balance) in
+            state.into_iter().flat_map(FieldState::balances).filter(|(owner, _)| !is_orphan(owner))
+        {
             let holder = account.holder(self.home);
-            let is_present = self.regions.is_none_or(|regions| regions.contains(&holder));
-            *held.entry(if is_present { holder } else { self.home }).or_default() += i128::from(left);
+            let is_current = self.regions.is_none_or(|regions| regions.contains(&holder));
+            *held.entry(if is_current { holder } else { self.home }).or_default() += i128::from(balance);
         }
-        Stock {
+        StockBalance {
             held: held.remove(&self.origin.region).unwrap_or(0),
             elsewhere: held.values().filter(|held| **held > 0).sum(),
             debts: -held.values().filter(|held| **held < 0).sum::<i128>(),
@@ -68,29 +70,35 @@ impl Holder<'_> {
     }
 }
 
-impl Step<'_> {
-    pub(crate) fn holder<'a>(&self, home: RegionId, known: Option<&'a KnownResidence>) -> Holder<'a> {
-        let regions = known.map(|known| known.regions.as_slice());
-        Holder { origin: self.machine.origin, home, regions, inherits: !self.machine.has(defects::STOCK_ORPHANED) }
+impl Executor<'_> {
+    pub(crate) fn stock_holder<'a>(&self, home: RegionId, residence: Option<&'a ResidenceInfo>) -> StockHolder<'a> {
+        let regions = residence.map(|residence| residence.regions.as_slice());
+        StockHolder {
+            origin: self.machine.origin,
+            home,
+            regions,
+            inherits: !self.machine.has_defect(defects::STOCK_ORPHANED),
+        }
     }
 
     /// Moves stock to the requesting region: the wanted amount or an equal share if that is more, and at most all.
-    pub(crate) fn hand(&mut self, handover: Handover) -> io::Result<Outcome> {
-        let Handover { tenant, to, home, regions, wants, evolved, draft, residence } = handover;
+    pub(crate) fn hand_over_stock(&mut self, handover: StockHandover) -> io::Result<Outcome> {
+        let StockHandover { tenant, to, home, region_count, shortfalls, evolved, draft, residence } = handover;
         if self.is_barred(tenant, residence.as_ref(), true)? {
             return Ok(Outcome::Deferred(Deferral::Outdated));
         }
-        let holder = self.holder(home, residence.as_ref());
-        let unchanged = BTreeMap::new();
-        let may_hand = to != self.machine.origin.region && !self.is_closed(tenant)?;
+        let holder = self.stock_holder(home, residence.as_ref());
+        let no_evolved = BTreeMap::new();
+        let may_hand_over = to != self.machine.origin.region && !self.is_tenant_closed(tenant)?;
         let mut ops = Vec::new();
         let mut is_met_in_full = true;
-        for Want { table, key, field, amount: wanted } in wants {
-            let old = self.load(tenant, table, &key)?;
-            let evolved = evolved.get(&table).unwrap_or(&unchanged);
-            let held = old.as_ref().map_or(0, |old| holder.stock(resolve_record(old, evolved).fields.get(&field)).held);
-            let held = if may_hand { i64::try_from(held.max(0)).unwrap_or(i64::MAX) } else { 0 };
-            let amount = held.min(wanted.max(held / i64::from(regions.max(1))));
+        for StockShortfall { table, key, field, amount: wanted } in shortfalls {
+            let old = self.load_record(tenant, table, &key)?;
+            let evolved = evolved.get(&table).unwrap_or(&no_evolved);
+            let held =
+                old.as_ref().map_or(0, |old| holder.balance(resolve_record(old, evolved).fields.get(&field)).held);
+            let held = if may_hand_over { i64::try_from(held.max(0)).unwrap_or(i64::MAX) } else { 0 };
+            let amount = held.min(wanted.max(held / i64::from(region_count.max(1))));
             is_met_in_full &= amount >= wanted;
             if amount > 0 {
                 let mut writes = vec![(field, FieldWrite::Handover { to, amount })];
@@ -106,6 +114,6 @@ impl Step<'_> {
             self.write_change(tenant, 1, ops)?;
             self.audit(&AuditDraft { values: Some((None, Some(count))), ..draft });
         }
-        Ok(Outcome::Handed(self.state.values.vector(tenant.partition(self.machine.partitions)), is_met_in_full))
+        Ok(Outcome::HandedOver(self.state.values.vector(tenant.partition(self.machine.partitions)), is_met_in_full))
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! All writes of such a table take effect in the tenant's home region, whose leader checks them one after the other.
 
-use crate::command::Refusal;
-use crate::command::write::Rules;
-use crate::data::Step;
+use crate::command::TransactionRefusal;
+use crate::command::write::WriteConstraints;
+use crate::data::Executor;
 use crate::defects;
 use crate::keys;
-use crate::records::index::record_of;
-use crate::state::derived::{Derived, IndexState, Phase};
-use crate::view::stored;
+use crate::records::index::entry_record_key;
+use crate::state::table_state::{IndexPhase, IndexState, TableState};
+use crate::view::decode_row;
 use model::index::{append_column_value, append_value, field_value, prefix_end};
 use model::{Column, FieldId, Index, Record, TableId, TenantId, Value};
 use replication::evolve::resolve_record;
@@ -20,49 +20,53 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// The number of entries that one read of an index takes.
-const ENTRIES_AT_ONCE: usize = 16;
+const BATCH_ENTRIES: usize = 16;
 
 /// The values that a record gets in a unique index.
-pub(crate) struct Claim {
+pub(crate) struct UniqueClaim {
     /// The number of the operation.
     operation: u32,
     table: TableId,
     key: String,
     index: Index,
     values: Vec<Value>,
-    derived: Arc<Derived>,
+    table_state: Arc<TableState>,
     /// Whether the record had the values before. A duplicate older than the index may still change its other fields.
     is_unchanged: bool,
 }
 
-impl Claim {
+impl UniqueClaim {
     fn is_same(&self, table: TableId, index: u16, values: &[Value]) -> bool {
-        let is_equal = |(one, other): (&Value, &Value)| encoded(one) == encoded(other) && raw(one) == raw(other);
+        let is_equal = |(a, b): (&Value, &Value)| encode_value(a) == encode_value(b) && full_bytes(a) == full_bytes(b);
         self.table == table && self.index.id == index && self.values.iter().zip(values).all(is_equal)
     }
 }
 
-impl Step<'_> {
+impl Executor<'_> {
     /// Returns the values that an operation gives a record in unique indexes, or `None` if an index is missing or still
     /// being built. Values that include a null claim nothing.
-    pub(crate) fn claims(
+    pub(crate) fn unique_claims(
         &mut self,
         tenant: TenantId,
         operation: u32,
         old: Option<&Record>,
         op: &Op,
-        rules: &Rules,
-    ) -> io::Result<Option<Vec<Claim>>> {
-        let derived = self.derived(tenant, op.table)?;
+        constraints: &WriteConstraints,
+    ) -> io::Result<Option<Vec<UniqueClaim>>> {
+        let table_state = self.table_state(tenant, op.table)?;
         let mut claims = Vec::new();
         let OpKind::Upsert { fields } = &op.kind else { return Ok(Some(claims)) };
         // Since feature version 3 (`home` is set) the command names the unique indexes; before, stored flags decide.
-        let named = rules.home.filter(|_| !self.machine.has(defects::UNIQUE_EARLY)).map(|_| &rules.of(op.table).unique);
+        let declared = constraints
+            .home
+            .filter(|_| !self.machine.has_defect(defects::UNIQUE_EARLY))
+            .map(|_| &constraints.table(op.table).unique_indexes);
         let is_unique = |state: &&IndexState| {
-            state.phase != Phase::Dropped && named.map_or(state.index.unique, |named| named.contains(&state.index.id))
+            state.phase != IndexPhase::Dropped
+                && declared.map_or(state.index.unique, |declared| declared.contains(&state.index.id))
         };
-        let unique = || derived.indexes.iter().filter(is_unique);
-        if named.is_some_and(|named| unique().count() < named.len()) {
+        let unique = || table_state.indexes.iter().filter(is_unique);
+        if declared.is_some_and(|declared| unique().count() < declared.len()) {
             return Ok(None);
         }
         for state in unique() {
@@ -75,39 +79,47 @@ impl Step<'_> {
             if values.contains(&Value::Null) {
                 continue;
             }
-            let is_unchanged = named.is_some() && before == values;
-            if named.is_some() && !is_unchanged && state.phase != Phase::Ready {
+            let is_unchanged = declared.is_some() && before == values;
+            if declared.is_some() && !is_unchanged && state.phase != IndexPhase::Ready {
                 return Ok(None);
             }
             let table = op.table;
             let key = op.key.clone();
             let index = state.index.clone();
-            claims.push(Claim { operation, table, key, index, values, derived: Arc::clone(&derived), is_unchanged });
+            claims.push(UniqueClaim {
+                operation,
+                table,
+                key,
+                index,
+                values,
+                table_state: Arc::clone(&table_state),
+                is_unchanged,
+            });
         }
         Ok(Some(claims))
     }
 
     /// Returns the refusal of the first operation that would give a record the values of another one. `changed` are the
     /// records that the transaction changes, whose stored values do not count.
-    pub(crate) fn clash(
+    pub(crate) fn find_unique_violation(
         &self,
         tenant: TenantId,
-        claims: &[Claim],
+        claims: &[UniqueClaim],
         changed: &BTreeSet<(TableId, &str)>,
-    ) -> io::Result<Option<Refusal>> {
-        for (at, claim) in claims.iter().enumerate() {
+    ) -> io::Result<Option<TransactionRefusal>> {
+        for (position, claim) in claims.iter().enumerate() {
             // An unchanged claim clashes only with a changed one of this transaction; a changed one also with storage.
-            let mut earlier = claims[..at].iter().filter(|other| !(other.is_unchanged && claim.is_unchanged));
+            let mut earlier = claims[..position].iter().filter(|other| !(other.is_unchanged && claim.is_unchanged));
             let is_duplicate = earlier.any(|other| other.is_same(claim.table, claim.index.id, &claim.values));
             if is_duplicate || !claim.is_unchanged && self.is_taken(tenant, claim, changed)? {
-                return Ok(Some(Refusal::NotUnique(claim.operation, claim.index.id)));
+                return Ok(Some(TransactionRefusal::NotUnique(claim.operation, claim.index.id)));
             }
         }
         Ok(None)
     }
 
     /// Returns whether a stored record that the transaction does not change has the claimed values.
-    fn is_taken(&self, tenant: TenantId, claim: &Claim, changed: &BTreeSet<(TableId, &str)>) -> io::Result<bool> {
+    fn is_taken(&self, tenant: TenantId, claim: &UniqueClaim, changed: &BTreeSet<(TableId, &str)>) -> io::Result<bool> {
         let mut from = keys::index_entries(tenant, claim.table, claim.index.id);
         for (column, value) in claim.index.fields.iter().zip(&claim.values) {
             append_column_value(&mut from, *column, value);
@@ -115,16 +127,16 @@ impl Step<'_> {
         let to = prefix_end(from.clone()).unwrap_or_default();
         let from = Bound::Included(from.as_slice());
         let to = Bound::Excluded(to.as_slice());
-        for row in self.view.rows(keys::DUTY, from, to, ENTRIES_AT_ONCE) {
+        for row in self.view.rows(keys::AUXILIARY, from, to, BATCH_ENTRIES) {
             let (row, offset) = row?;
-            let Some(key) = record_of(&row, &offset) else { continue };
+            let Some(key) = entry_record_key(&row, &offset) else { continue };
             if key == claim.key || changed.contains(&(claim.table, key)) {
                 continue;
             }
             // Index entries have only a prefix of long texts, so compare the record itself.
             let Some(bytes) = self.view.get(keys::DATA, &keys::record(tenant, claim.table, key))? else { continue };
-            let record: Record = stored(&bytes)?;
-            let record = resolve_record(&record, &claim.derived.evolved);
+            let record: Record = decode_row(&bytes)?;
+            let record = resolve_record(&record, &claim.table_state.evolved);
             let values = claim.index.values(&record);
             if claim.is_same(claim.table, claim.index.id, &values) {
                 return Ok(true);
@@ -134,14 +146,14 @@ impl Step<'_> {
     }
 }
 
-fn encoded(value: &Value) -> Vec<u8> {
+fn encode_value(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::new();
     append_value(&mut bytes, value);
     bytes
 }
 
 /// Returns the full bytes of a text or byte string, of which an index has only a prefix; empty for other types.
-pub(crate) fn raw(value: &Value) -> &[u8] {
+pub(crate) fn full_bytes(value: &Value) -> &[u8] {
     match value {
         Value::Text(text) => text.as_bytes(),
         Value::Bytes(bytes) => bytes,

@@ -11,17 +11,20 @@ mod fill;
 mod leave;
 mod source;
 
-pub use crate::command::residence::{Action, Cursor, Fill, Piece, Presence, ResidenceCommand, ResidenceOutcome, Role};
-pub use crate::command::write::KnownResidence;
-pub use compare::Hashes;
+pub use crate::command::residence::{
+    FillChunk, FillCursor, FillProgress, RegionRole, ResidenceAction, ResidenceCommand, ResidenceOutcome,
+    TenantPresence,
+};
+pub use crate::command::write::ResidenceInfo;
+pub use compare::RecordHashes;
 
 use crate::command::remove::{Fence, PurgeCommand};
 use crate::command::{Command, Deferral, Outcome};
-use crate::data::{DataMachine, Step};
+use crate::data::{DataMachine, Executor};
 use crate::defects;
 use crate::keys;
-use crate::state::derived::WHOLE_TENANT;
-use crate::view::stored;
+use crate::state::table_state::WHOLE_TENANT;
+use crate::view::decode_row;
 use model::codec::encode;
 use model::{PartitionId, TenantId, VersionVector};
 use replication::Change;
@@ -30,15 +33,15 @@ use std::ops::Bound;
 
 impl DataMachine {
     /// Returns the state of a tenant whose regions were changed, as of the last applied entry.
-    pub fn presence(&self, tenant: TenantId) -> io::Result<Option<Presence>> {
-        self.space.get(keys::DUTY, &keys::presence(tenant))?.as_deref().map(stored).transpose()
+    pub fn presence(&self, tenant: TenantId) -> io::Result<Option<TenantPresence>> {
+        self.state_store.get(keys::AUXILIARY, &keys::presence(tenant))?.as_deref().map(decode_row).transpose()
     }
 }
 
-impl Step<'_> {
-    pub(crate) fn residence(&mut self, command: ResidenceCommand) -> io::Result<Outcome> {
+impl Executor<'_> {
+    pub(crate) fn execute_residence(&mut self, command: ResidenceCommand) -> io::Result<Outcome> {
         let ResidenceCommand { tenant, epoch, action } = command;
-        let old = self.presence(tenant)?;
+        let old = self.load_presence(tenant)?;
         let is_outdated = tenant == TenantId::PLATFORM || old.as_ref().is_some_and(|old| epoch < old.epoch);
         let new = if is_outdated { None } else { self.next_presence(tenant, epoch, action, old)? };
         if let Some(new) = &new {
@@ -52,51 +55,66 @@ impl Step<'_> {
         &mut self,
         tenant: TenantId,
         epoch: u64,
-        action: Action,
-        old: Option<Presence>,
-    ) -> io::Result<Option<Presence>> {
+        action: ResidenceAction,
+        old: Option<TenantPresence>,
+    ) -> io::Result<Option<TenantPresence>> {
         let is_absent = old.is_none();
-        let applied = self.applied_of(tenant);
+        let applied = self.applied_vector(tenant);
         let old = old.unwrap_or_default();
         let is_later = is_absent || epoch > old.epoch;
-        let with = |role: Role| Some(Presence { epoch, role, ..old.clone() });
+        let with_role = |role: RegionRole| Some(TenantPresence { epoch, role, ..old.clone() });
         Ok(match (action, &old.role) {
             // A copy that is under way keeps its progress.
-            (Action::Begin, Role::Filling(_)) => None,
-            (Action::Begin, _) if is_later => with(Role::Filling(Fill::begin(tenant, applied))),
-            (Action::Copy(piece), Role::Filling(fill)) => self.fill(tenant, piece, fill.clone(), old.clone())?,
-            (Action::Confirm(cut), Role::Filling(Fill { next: None, .. })) => {
+            (ResidenceAction::StartFill, RegionRole::Filling(_)) => None,
+            (ResidenceAction::StartFill, _) if is_later => {
+                with_role(RegionRole::Filling(FillProgress::new(tenant, applied)))
+            }
+            (ResidenceAction::Copy(chunk), RegionRole::Filling(fill)) => {
+                self.apply_fill_chunk(tenant, chunk, fill.clone(), old.clone())?
+            }
+            (ResidenceAction::Confirm(required), RegionRole::Filling(FillProgress { next: None, .. })) => {
                 // The rest of a snapshot could skip changes of the tenant, whose chunks were not merged.
-                let joined = self.state.values.joined.get(&tenant.partition(self.machine.partitions));
-                with(Role::Serving).filter(|_| applied.covers(&cut) && joined.is_none_or(|far| applied.covers(far)))
+                let merged_vector = self.state.values.merged_vectors.get(&tenant.partition(self.machine.partitions));
+                with_role(RegionRole::Serving)
+                    .filter(|_| applied.covers(&required) && merged_vector.is_none_or(|merged| applied.covers(merged)))
             }
             // A repeated barrier keeps its first cut, which other regions may be waiting for.
-            (Action::Bar { .. }, role) if role.is_whole() && old.barrier == epoch => Some(old.clone()),
-            (Action::Bar { leaves }, role) if role.is_whole() && is_later => {
-                let role = if leaves { Role::Closed } else { Role::Serving };
-                Some(Presence { epoch, role, barrier: epoch, cut: applied, copied: old.copied.clone() })
+            (ResidenceAction::RaiseBarrier { .. }, role) if role.has_full_copy() && old.barrier_epoch == epoch => {
+                Some(old.clone())
             }
-            (Action::Open, Role::Closed) if is_later => with(Role::Serving),
-            (Action::Open, Role::Assumed | Role::Left) if is_later => with(Role::Assumed),
-            (Action::Erase, role) => with(self.leave(tenant, role)?),
+            (ResidenceAction::RaiseBarrier { is_leaving }, role) if role.has_full_copy() && is_later => {
+                let role = if is_leaving { RegionRole::Closed } else { RegionRole::Serving };
+                Some(TenantPresence {
+                    epoch,
+                    role,
+                    barrier_epoch: epoch,
+                    barrier_vector: applied,
+                    copied_vector: old.copied_vector.clone(),
+                })
+            }
+            (ResidenceAction::Open, RegionRole::Closed) if is_later => with_role(RegionRole::Serving),
+            (ResidenceAction::Open, RegionRole::Assumed | RegionRole::Left) if is_later => {
+                with_role(RegionRole::Assumed)
+            }
+            (ResidenceAction::Erase, role) => with_role(self.erase_next_batch(tenant, role)?),
             _ => None,
         })
     }
 
     /// Returns the applied changes of a tenant's partition.
-    pub(crate) fn applied_of(&self, tenant: TenantId) -> VersionVector {
+    pub(crate) fn applied_vector(&self, tenant: TenantId) -> VersionVector {
         self.state.values.vector(tenant.partition(self.machine.partitions))
     }
 
-    fn presence(&mut self, tenant: TenantId) -> io::Result<Option<Presence>> {
+    fn load_presence(&mut self, tenant: TenantId) -> io::Result<Option<TenantPresence>> {
         if !self.fences(tenant, WHOLE_TENANT)?.has_presence {
             return Ok(None);
         }
-        self.view.get(keys::DUTY, &keys::presence(tenant))?.as_deref().map(stored).transpose()
+        self.view.get(keys::AUXILIARY, &keys::presence(tenant))?.as_deref().map(decode_row).transpose()
     }
 
-    fn put_presence(&mut self, tenant: TenantId, presence: &Presence) {
-        self.view.put(keys::DUTY, keys::presence(tenant), encode(presence));
+    fn put_presence(&mut self, tenant: TenantId, presence: &TenantPresence) {
+        self.view.put(keys::AUXILIARY, keys::presence(tenant), encode(presence));
         self.state.fences.remove(&(tenant, WHOLE_TENANT));
     }
 
@@ -105,28 +123,28 @@ impl Step<'_> {
     pub(crate) fn is_barred(
         &mut self,
         tenant: TenantId,
-        known: Option<&KnownResidence>,
-        needs_regions: bool,
+        residence: Option<&ResidenceInfo>,
+        depends_on_regions: bool,
     ) -> io::Result<bool> {
-        let Some(presence) = self.presence(tenant)? else { return Ok(false) };
-        let is_current = known.map_or(0, |known| known.epoch) >= presence.barrier;
+        let Some(presence) = self.load_presence(tenant)? else { return Ok(false) };
+        let is_current = residence.map_or(0, |residence| residence.epoch) >= presence.barrier_epoch;
         // A later epoch that still lists a closed region proves that the barrier was lifted.
-        let is_listed = known.is_some_and(|known| known.regions.contains(&self.machine.origin.region));
+        let is_listed = residence.is_some_and(|residence| residence.regions.contains(&self.machine.origin.region));
         Ok(match presence.role {
-            Role::Assumed | Role::Serving => needs_regions && !is_current,
-            Role::Closed => !(is_current && is_listed),
-            Role::Filling(_) | Role::Erasing(_) | Role::Withholding(_) | Role::Left => true,
+            RegionRole::Assumed | RegionRole::Serving => depends_on_regions && !is_current,
+            RegionRole::Closed => !(is_current && is_listed),
+            RegionRole::Filling(_) | RegionRole::Erasing(_) | RegionRole::Withholding(_) | RegionRole::Left => true,
         })
     }
 
     /// Returns the deferral of a command of the platform that changes a tenant's records, if this region must not.
-    pub(crate) fn deferred_by_residence(&mut self, command: &Command) -> io::Result<Option<Outcome>> {
+    pub(crate) fn residence_deferral(&mut self, command: &Command) -> io::Result<Option<Outcome>> {
         let tenant = match command {
             Command::Copy(copy) => copy.tenant,
             Command::Purge(PurgeCommand::Records(expired) | PurgeCommand::Expire(expired)) => expired.tenant,
-            Command::Purge(PurgeCommand::Due(expired, _)) => expired.tenant,
-            Command::Purge(PurgeCommand::Overdrawn(stock)) => stock.tenant,
-            Command::Fence(tenant, Fence::Records(_) | Fence::Restarted(..)) => *tenant,
+            Command::Purge(PurgeCommand::ExpireByField(expired, _)) => expired.tenant,
+            Command::Purge(PurgeCommand::WriteOffStock(stock)) => stock.tenant,
+            Command::Fence(tenant, Fence::Erasure(_) | Fence::RestartedErasure(..)) => *tenant,
             _ => return Ok(None),
         };
         Ok(self.is_barred(tenant, None, false)?.then_some(Outcome::Deferred(Deferral::Outdated)))
@@ -134,10 +152,10 @@ impl Step<'_> {
 
     /// Returns a change of another region as this one may store it, and whether it needs its content. The flag is
     /// the opinion of the node that has pulled it, whose topology may be stale.
-    pub(crate) fn as_resident(&mut self, change: Change, needs_content: bool) -> io::Result<(Change, bool)> {
-        Ok(match self.presence(change.header.tenant)?.map(|presence| presence.role) {
-            Some(Role::Filling(fill)) => (change, fill.needs_content),
-            Some(role) if !role.is_whole() && !self.machine.has(defects::LEAVER_SUPPLIED) => {
+    pub(crate) fn filter_by_residence(&mut self, change: Change, needs_content: bool) -> io::Result<(Change, bool)> {
+        Ok(match self.load_presence(change.header.tenant)?.map(|presence| presence.role) {
+            Some(RegionRole::Filling(fill)) => (change, fill.needs_content),
+            Some(role) if !role.has_full_copy() && !self.machine.has_defect(defects::LEAVER_SUPPLIED) => {
                 (change.without_content(), needs_content)
             }
             _ => (change, needs_content),
@@ -145,20 +163,21 @@ impl Step<'_> {
     }
 
     /// Returns whether the chunks of a snapshot may be merged into a tenant's rows.
-    pub(crate) fn takes_snapshots(&mut self, tenant: TenantId) -> io::Result<bool> {
-        Ok(self.presence(tenant)?.is_none_or(|presence| presence.role.is_whole()))
+    pub(crate) fn accepts_snapshots(&mut self, tenant: TenantId) -> io::Result<bool> {
+        Ok(self.load_presence(tenant)?.is_none_or(|presence| presence.role.has_full_copy()))
     }
 
     /// Begins the copies in a partition again, because a snapshot has skipped changes.
     pub(crate) fn restart_fills(&mut self, partition: PartitionId) -> io::Result<()> {
         let from = keys::presence(TenantId::new(0));
         let to = keys::presence(TenantId::new(u64::MAX));
-        for (key, row) in self.view.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), usize::MAX)? {
+        for (key, row) in self.view.scan(keys::AUXILIARY, Bound::Included(&from), Bound::Included(&to), usize::MAX)? {
             let tenant = TenantId::new(key.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)));
-            let presence: Presence = stored(&row)?;
-            if tenant.partition(self.machine.partitions) == partition && matches!(presence.role, Role::Filling(_)) {
-                let role = Role::Filling(Fill::begin(tenant, self.applied_of(tenant)));
-                self.put_presence(tenant, &Presence { role, ..presence });
+            let presence: TenantPresence = decode_row(&row)?;
+            if tenant.partition(self.machine.partitions) == partition && matches!(presence.role, RegionRole::Filling(_))
+            {
+                let role = RegionRole::Filling(FillProgress::new(tenant, self.applied_vector(tenant)));
+                self.put_presence(tenant, &TenantPresence { role, ..presence });
             }
         }
         Ok(())

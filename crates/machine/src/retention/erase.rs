@@ -5,9 +5,9 @@
 pub use crate::command::remove::EraseCommand;
 
 use crate::command::Outcome;
-use crate::data::{DataMachine, Step};
+use crate::data::{DataMachine, Executor};
 use crate::inventory::Place;
-use crate::state::rows::Range;
+use crate::state::rows::RowRange;
 use crate::{keys, kinds};
 use model::{PartitionId, TenantId, VersionVector};
 use std::io;
@@ -15,35 +15,38 @@ use std::ops::Bound;
 use storage::Keyspace;
 
 /// The keyspaces in which single rows may be removed. Convergence or replication depends on the rows of the others.
-const REMOVABLE: [Keyspace; 4] = [keys::CONFLICT, keys::IDEMPOTENCY, keys::HISTORY, keys::AUDIT_DETAIL];
+const REMOVABLE_KEYSPACES: [Keyspace; 4] = [keys::CONFLICT, keys::IDEMPOTENCY, keys::HISTORY, keys::AUDIT_DETAIL];
 
 /// The places whose rows have the tenant's id after their prefix.
-const BY_TENANT: [Place; 5] = [Place::Responses, Place::Conflicts, Place::Copies, Place::Versions, Place::Indexes];
+const TENANT_KEYED_PLACES: [Place; 5] =
+    [Place::Responses, Place::Conflicts, Place::Copies, Place::Versions, Place::Indexes];
 
 /// Returns the ranges with everything of a tenant except for its records.
-fn ranges(tenant: TenantId) -> Vec<Range> {
+fn non_record_ranges(tenant: TenantId) -> Vec<RowRange> {
     let from = tenant.get().to_be_bytes();
     let to = (tenant.get() + 1).to_be_bytes();
-    let kinds = kinds::OF_DATA.iter().filter(|kind| kind.3.is_some_and(|place| BY_TENANT.contains(&place)));
+    let kinds =
+        kinds::DATA_GROUP_ROWS.iter().filter(|kind| kind.3.is_some_and(|place| TENANT_KEYED_PLACES.contains(&place)));
     kinds.map(|(keyspace, prefix, ..)| (*keyspace, [prefix, &from[..]].concat(), [prefix, &to[..]].concat())).collect()
 }
 
-impl Step<'_> {
+impl Executor<'_> {
     pub(crate) fn erase(&mut self, command: EraseCommand) -> io::Result<Outcome> {
         match command {
-            EraseCommand::Remains(records) => {
+            EraseCommand::DeletedRecords(records) => {
                 for row in records {
                     let (tenant, table, key) = keys::parse_record(&row);
-                    if let Some(old) = self.load(tenant, table, key)?.filter(|old| !old.exists()) {
-                        self.replace(tenant, table, key, Some(&old), None)?;
+                    if let Some(old) = self.load_record(tenant, table, key)?.filter(|old| !old.exists()) {
+                        self.replace_record(tenant, table, key, Some(&old), None)?;
                     }
                 }
             }
             EraseCommand::Rows(rows) => {
-                let removable = rows.into_iter().filter(|(keyspace, _)| REMOVABLE.contains(&Keyspace(*keyspace)));
+                let removable =
+                    rows.into_iter().filter(|(keyspace, _)| REMOVABLE_KEYSPACES.contains(&Keyspace(*keyspace)));
                 removable.for_each(|(keyspace, key)| self.view.delete(Keyspace(keyspace), key));
             }
-            EraseCommand::Lists(lists) => {
+            EraseCommand::AuditKeyLists(lists) => {
                 for (index, list) in lists {
                     let key = keys::number(index);
                     let next = keys::number(index + 1);
@@ -55,11 +58,13 @@ impl Step<'_> {
                 }
             }
             EraseCommand::Tenant(tenant) => {
-                ranges(tenant).into_iter().for_each(|(keyspace, from, to)| self.view.delete_range(keyspace, from, to));
-                self.state.derived.retain(|(of, _), _| *of != tenant);
+                non_record_ranges(tenant)
+                    .into_iter()
+                    .for_each(|(keyspace, from, to)| self.view.delete_range(keyspace, from, to));
+                self.state.table_states.retain(|(owner, _), _| *owner != tenant);
             }
         }
-        Ok(Outcome::Noted)
+        Ok(Outcome::Done)
     }
 }
 
@@ -72,8 +77,8 @@ impl DataMachine {
     }
 
     /// Returns whether a tenant has anything but records.
-    pub fn has_more_than_records(&self, tenant: TenantId) -> io::Result<bool> {
-        for range in ranges(tenant) {
+    pub fn has_non_record_rows(&self, tenant: TenantId) -> io::Result<bool> {
+        for range in non_record_ranges(tenant) {
             if self.has_rows(tenant, range)? {
                 return Ok(true);
             }
@@ -82,13 +87,13 @@ impl DataMachine {
     }
 
     /// Fails unless the tenant's partition is open: its rows would seem to be erased after a move.
-    fn has_rows(&self, tenant: TenantId, (keyspace, from, to): Range) -> io::Result<bool> {
-        let scan = || self.space.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), false, 1);
+    fn has_rows(&self, tenant: TenantId, (keyspace, from, to): RowRange) -> io::Result<bool> {
+        let scan = || self.state_store.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), false, 1);
         Ok(!self.while_open(tenant.partition(self.partitions), scan)?.is_empty())
     }
 
     /// Returns whether the change log still has any change that `last` covers.
-    pub fn has_changes_upto(&self, partition: PartitionId, last: &VersionVector) -> io::Result<bool> {
+    pub fn has_changes_up_to(&self, partition: PartitionId, last: &VersionVector) -> io::Result<bool> {
         for (origin, last) in last.iter() {
             let first = self.changes_after(partition, origin, 0, 1)?;
             if first.first().is_some_and(|first| first.header.sequence <= last) {

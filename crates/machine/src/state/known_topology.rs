@@ -8,9 +8,9 @@ use tokio::sync::watch;
 
 /// A shared handle to the newest known topology. Its epoch never decreases.
 #[derive(Clone)]
-pub struct KnownTopology(Arc<Shared>);
+pub struct KnownTopology(Arc<KnownTopologyInner>);
 
-struct Shared {
+struct KnownTopologyInner {
     current: ArcSwap<Topology>,
     /// The epoch of `current`. Its lock orders the updates.
     epoch: watch::Sender<u64>,
@@ -18,7 +18,10 @@ struct Shared {
 
 impl KnownTopology {
     pub fn new(topology: Topology) -> Self {
-        Self(Arc::new(Shared { epoch: watch::Sender::new(topology.epoch), current: ArcSwap::from_pointee(topology) }))
+        Self(Arc::new(KnownTopologyInner {
+            epoch: watch::Sender::new(topology.epoch),
+            current: ArcSwap::from_pointee(topology),
+        }))
     }
 
     pub fn get(&self) -> Arc<Topology> {
@@ -31,7 +34,7 @@ impl KnownTopology {
     }
 
     /// Stores a committed topology, unless a later one is known.
-    pub fn learn(&self, topology: &Arc<Topology>) {
+    pub fn update(&self, topology: &Arc<Topology>) {
         self.0.epoch.send_if_modified(|epoch| {
             let is_newer = topology.epoch > *epoch;
             if is_newer {
@@ -43,7 +46,7 @@ impl KnownTopology {
     }
 
     /// Notifies of each new epoch.
-    pub fn changes(&self) -> watch::Receiver<u64> {
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.0.epoch.subscribe()
     }
 }

@@ -1,11 +1,11 @@
 //! The audit log writer of a group. An entry is stored in the same batch as the operation that it describes.
 
-use crate::compat::{Edition, replay};
+use crate::compat::{FeatureVersion, replay};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::state::known_topology::KnownTopology;
-use crate::state::values::frontier;
-use crate::view::{View, stored};
+use crate::state::values::decode_frontier;
+use crate::view::{StateView, decode_row};
 use audit::event::{DetailDigest, Salt};
 use audit::merkle::leaf_hash;
 use audit::{Action, AuditEvent, Detail, Frontier, Outcome};
@@ -53,27 +53,27 @@ impl AuditLogWriter {
         &self.topology
     }
 
-    pub fn reload(&mut self, space: &dyn StateStore) -> io::Result<()> {
-        (self.frontier, self.hlc) = match space.get(keys::META, keys::META_FRONTIER)? {
-            Some(bytes) => frontier(&bytes)?,
+    pub fn reload(&mut self, state_store: &dyn StateStore) -> io::Result<()> {
+        (self.frontier, self.hlc) = match state_store.get(keys::META, keys::META_FRONTIER)? {
+            Some(bytes) => decode_frontier(&bytes)?,
             None => (Frontier::new(), Hlc::ZERO),
         };
         Ok(())
     }
 
     /// Stores the state with the batch.
-    pub fn save(&self, view: &mut View) {
+    pub fn save(&self, view: &mut StateView) {
         view.put(keys::META, keys::META_FRONTIER, encode(&(self.frontier.encode(), self.hlc)));
     }
 
     /// Begins a log entry with the leader's random bytes, from which salts are derived.
-    pub fn begin(&mut self, nonce: [u8; 16]) {
+    pub fn start_entry(&mut self, nonce: [u8; 16]) {
         self.nonce = nonce;
         self.is_replayed = false;
     }
 
-    /// Like [`Self::begin`], for an entry whose commands every replica executes.
-    pub(crate) fn begin_replayed(&mut self, nonce: [u8; 16]) {
+    /// Like [`Self::start_entry`], for an entry whose commands every replica executes.
+    pub(crate) fn start_replayed_entry(&mut self, nonce: [u8; 16]) {
         self.nonce = nonce;
         self.is_replayed = true;
     }
@@ -89,8 +89,8 @@ impl AuditLogWriter {
     }
 
     /// Advances the log clock of a group that has no other clock, and returns the new time.
-    pub fn advance(&mut self, edition: Edition, leader_wall_ms: u64) -> Hlc {
-        self.hlc = if edition >= replay::SECOND {
+    pub fn advance_clock(&mut self, feature_version: FeatureVersion, leader_wall_ms: u64) -> Hlc {
+        self.hlc = if feature_version >= replay::SECOND {
             stamp::next_after(self.hlc, Hlc::ZERO, leader_wall_ms)
         } else {
             stamp::next(self.hlc, leader_wall_ms)
@@ -109,20 +109,20 @@ impl AuditLogWriter {
 
     /// Removes the entries before `before` with their values: only whole tiles, and never the last entry. Their hashes
     /// stay, so that every proof still holds. Returns the first entry that is left.
-    pub fn truncate(&self, view: &mut View, before: u64) -> u64 {
+    pub fn truncate(&self, view: &mut StateView, before: u64) -> u64 {
         let before = before.min(self.frontier.size().saturating_sub(1));
         let first = before - before % u64::from(audit::tile::TILE_WIDTH);
         for keyspace in [keys::AUDIT_LEAF, keys::AUDIT_DETAIL] {
             view.delete_range(keyspace, keys::number(0).into(), keys::number(first).into());
         }
-        view.put(keys::META, keys::META_FIRST, encode(&first));
+        view.put(keys::META, keys::META_FIRST_AUDIT_ENTRY, encode(&first));
         first
     }
 
     /// Appends an audit log entry with the time `hlc`.
-    pub fn record(&mut self, view: &mut View, draft: &AuditDraft, hlc: Hlc) {
+    pub fn append(&mut self, view: &mut StateView, draft: &AuditDraft, hlc: Hlc) {
         let index = self.frontier.size();
-        let detail = draft.values.as_ref().map(|(old, new)| self.detail(index, old.as_deref(), new.as_deref()));
+        let detail = draft.values.as_ref().map(|(old, new)| self.salted_detail(index, old.as_deref(), new.as_deref()));
         let encoded = detail.as_ref().map(Detail::encode);
         let outcome = match &draft.refused {
             None => Outcome::Success,
@@ -141,7 +141,7 @@ impl AuditLogWriter {
             fields: draft.fields.clone(),
             request_id: draft.request_id.clone(),
             detail_digest: encoded.as_deref().map(DetailDigest::from_encoded),
-            count: detail.as_ref().filter(|_| action == Action::RecordQuery).and_then(records_read),
+            count: detail.as_ref().filter(|_| action == Action::RecordQuery).and_then(count_records_read),
             ..AuditEvent::new(hlc.wall_ms(), self.region.as_str(), node, self.group.get(), action, outcome)
         };
         let leaf = event.encode();
@@ -156,7 +156,7 @@ impl AuditLogWriter {
 
     /// Returns the old and new values, which are stored beside the entry. After they are erased, the salt prevents
     /// short values from being guessed from their digest.
-    fn detail(&self, index: u64, old: Option<&str>, new: Option<&str>) -> Detail {
+    fn salted_detail(&self, index: u64, old: Option<&str>, new: Option<&str>) -> Detail {
         let json = |text: Option<&str>| text.and_then(|text| serde_json::from_str(text).ok());
         let seed = [self.nonce.as_slice(), &index.to_be_bytes()].concat();
         let salt = blake3::derive_key("holdfast audit detail salt 1", &seed);
@@ -166,14 +166,14 @@ impl AuditLogWriter {
 }
 
 /// Returns the first entry that an audit log still has.
-pub fn first_entry(space: &dyn StateStore) -> io::Result<u64> {
-    Ok(space.get(keys::META, keys::META_FIRST)?.as_deref().map(stored).transpose()?.unwrap_or(0))
+pub fn first_audit_entry(state_store: &dyn StateStore) -> io::Result<u64> {
+    Ok(state_store.get(keys::META, keys::META_FIRST_AUDIT_ENTRY)?.as_deref().map(decode_row).transpose()?.unwrap_or(0))
 }
 
 /// Returns the number of records that the reader saw. A query in SQL has the number in place of their list.
-fn records_read(detail: &Detail) -> Option<u64> {
-    let seen = detail.new.as_ref()?;
-    seen.as_array().map(|records| records.len() as u64).or_else(|| seen.as_u64())
+fn count_records_read(detail: &Detail) -> Option<u64> {
+    let listed = detail.new.as_ref()?;
+    listed.as_array().map(|records| records.len() as u64).or_else(|| listed.as_u64())
 }
 
 #[cfg(test)]
@@ -183,12 +183,12 @@ mod tests {
     use events::{Position, RawEvent, SourceKind};
 
     #[test]
-    fn detection_knows_the_action_of_a_match_record() {
+    fn match_record_action_agrees_with_detection() {
         assert_eq!(Action::MatchRecordSent.as_str(), events::match_record::SENT_ACTION);
     }
 
     #[test]
-    fn detection_reads_every_leaf_that_can_be_written() {
+    fn every_audit_entry_normalises() {
         let outcomes = [(Outcome::Success, 1), (Outcome::Failure, 2), (Outcome::Denied, 2)];
         let others = [Action::parse("of.another.version")];
         for action in Action::ALL.iter().chain(&others) {
@@ -215,9 +215,9 @@ mod tests {
                         position: Some(Position { stream: "audit/eu-1".into(), sequence: 1 }),
                         bytes: event.encode().into(),
                     };
-                    let read = normalise(&raw).unwrap_or_else(|reject| panic!("{event:?}: {}", reject.reason));
-                    assert_eq!(read.text("api.operation"), Some(action.as_str()));
-                    assert_eq!(read.fields["status_id"], status, "{event:?}");
+                    let normalised = normalise(&raw).unwrap_or_else(|reject| panic!("{event:?}: {}", reject.reason));
+                    assert_eq!(normalised.text("api.operation"), Some(action.as_str()));
+                    assert_eq!(normalised.fields["status_id"], status, "{event:?}");
                 }
             }
         }

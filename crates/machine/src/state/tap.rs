@@ -4,8 +4,8 @@
 //! Invariant: every write to the partition is in the tap until it is taken for sending; if the tap cannot hold one, the
 //! export fails.
 
-use super::rows::{Range, owner_of};
-use crate::command::partition::Move;
+use super::rows::{RowRange, row_owner};
+use crate::command::partition::MoveAttempt;
 use crate::keys;
 use std::collections::BTreeMap;
 use storage::batch::Update;
@@ -18,12 +18,12 @@ const ENTRY_BYTES: usize = 96;
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
 /// The keys and ranges that an export has to send again.
-pub(crate) struct Tap {
-    pub(crate) attempt: Move,
+pub(crate) struct WriteTap {
+    pub(crate) attempt: MoveAttempt,
     partitions: u16,
     /// The written keys, each with the size of its last value.
     keys: BTreeMap<(Keyspace, Vec<u8>), usize>,
-    ranges: Vec<Range>,
+    ranges: Vec<RowRange>,
     memory_bytes: usize,
     /// The size of the rows that have to be sent.
     pub(crate) backlog_bytes: usize,
@@ -33,8 +33,8 @@ pub(crate) struct Tap {
     pub(crate) scanned_bytes: u64,
 }
 
-impl Tap {
-    pub(crate) fn new(attempt: Move, partitions: u16) -> Self {
+impl WriteTap {
+    pub(crate) fn new(attempt: MoveAttempt, partitions: u16) -> Self {
         Self {
             attempt,
             partitions,
@@ -50,7 +50,8 @@ impl Tap {
     /// Records the partition's writes in a batch. Returns false if the copy cannot follow them.
     pub(crate) fn record(&mut self, batch: &Batch) -> bool {
         for (keyspace, key, update) in batch.writes() {
-            if !owner_of(keyspace, key).is_some_and(|owner| owner.moves_with(self.attempt.partition, self.partitions)) {
+            if !row_owner(keyspace, key).is_some_and(|owner| owner.moves_with(self.attempt.partition, self.partitions))
+            {
                 continue;
             }
             match update {
@@ -64,7 +65,7 @@ impl Tap {
                     let size_bytes = key.len() + update.value().map_or(0, <[u8]>::len);
                     self.backlog_bytes += size_bytes;
                     match self.keys.insert((keyspace, key.to_vec()), size_bytes) {
-                        Some(before) => self.backlog_bytes -= before,
+                        Some(previous_bytes) => self.backlog_bytes -= previous_bytes,
                         None => self.memory_bytes += ENTRY_BYTES + key.len(),
                     }
                 }
@@ -79,12 +80,12 @@ impl Tap {
 
     /// Takes all deleted ranges, and keys whose rows have about this size. Thus no key that was written after the
     /// deletion of its range is sent before that deletion.
-    pub(crate) fn take(&mut self, size_bytes: usize) -> (Vec<Range>, Vec<(Keyspace, Vec<u8>)>) {
+    pub(crate) fn take(&mut self, size_bytes: usize) -> (Vec<RowRange>, Vec<(Keyspace, Vec<u8>)>) {
         let ranges = std::mem::take(&mut self.ranges);
         let mut keys = Vec::new();
         self.memory_bytes -= ranges.iter().map(|(_, from, to)| ENTRY_BYTES + from.len() + to.len()).sum::<usize>();
-        let left_bytes = self.backlog_bytes.saturating_sub(size_bytes);
-        while self.backlog_bytes > left_bytes
+        let remaining_bytes = self.backlog_bytes.saturating_sub(size_bytes);
+        while self.backlog_bytes > remaining_bytes
             && let Some((key, row_bytes)) = self.keys.pop_first()
         {
             self.backlog_bytes -= row_bytes;

@@ -1,11 +1,11 @@
 //! The values of a group that are kept in memory. They are read from the written rows, so they are the same whether
 //! this node evaluated the commands or only wrote their effects.
 
-use super::ownership::{Ownerships, Stage};
-use super::tap::Tap;
+use super::ownership::{OwnershipStage, OwnershipTable};
+use super::tap::WriteTap;
 use crate::command::Lease;
 use crate::keys;
-use crate::view::stored;
+use crate::view::decode_row;
 use audit::Frontier;
 use model::{Hlc, Origin, PartitionId, RegionId, TenantId, VersionVector};
 use replication::AppliedPosition;
@@ -18,30 +18,30 @@ use storage::batch::{Update, Write};
 use storage::{Batch, StateStore};
 
 /// The changes that each region has made durable, by partition.
-pub type ProgressOfRegions = BTreeMap<RegionId, BTreeMap<PartitionId, VersionVector>>;
+pub type RegionProgress = BTreeMap<RegionId, BTreeMap<PartitionId, VersionVector>>;
 
-pub type Vectors = Arc<BTreeMap<PartitionId, VersionVector>>;
+pub type VectorsByPartition = Arc<BTreeMap<PartitionId, VersionVector>>;
 
 /// Values of a group that share one row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Scalars {
     pub(crate) hlc: Hlc,
-    pub(crate) event_next: u64,
+    pub(crate) next_event: u64,
 }
 
 /// The values of a group that commands depend on.
 #[derive(Clone, Default)]
-pub(crate) struct Values {
+pub(crate) struct GroupValues {
     pub(crate) scalars: Scalars,
     /// The last applied change of each origin, with the head of the hash chain.
     pub(crate) positions: BTreeMap<PartitionId, BTreeMap<Origin, AppliedPosition>>,
-    pub(crate) progress: ProgressOfRegions,
+    pub(crate) progress: RegionProgress,
     /// The changes whose effects may be in records merged from another region's snapshot, by partition.
-    pub(crate) joined: BTreeMap<PartitionId, VersionVector>,
-    pub(crate) ownerships: Arc<Ownerships>,
+    pub(crate) merged_vectors: BTreeMap<PartitionId, VersionVector>,
+    pub(crate) ownerships: Arc<OwnershipTable>,
 }
 
-impl Values {
+impl GroupValues {
     /// Returns the last applied change of each origin in a partition.
     pub(crate) fn vector(&self, partition: PartitionId) -> VersionVector {
         let positions = self.positions.get(&partition).into_iter().flatten();
@@ -54,18 +54,18 @@ impl Values {
     }
 
     /// Returns the version vectors of all open partitions that have changes.
-    pub(crate) fn vectors(&self) -> Vectors {
+    pub(crate) fn vectors(&self) -> VectorsByPartition {
         Arc::new(self.open_positions().map(|(partition, _)| (*partition, self.vector(*partition))).collect())
     }
 
     /// Loads the row of an ownership or a route. The batch that releases a partition also deletes its other rows.
-    fn take_ownership(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        Arc::make_mut(&mut self.ownerships).take(key, value)?;
+    fn load_ownership_row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        Arc::make_mut(&mut self.ownerships).load_row(key, value)?;
         if let Some(partition) = keys::parse_ownership(key)
-            && matches!(self.ownerships.rows[&partition].stage, Stage::Gone | Stage::Importing(_))
+            && matches!(self.ownerships.rows[&partition].stage, OwnershipStage::Gone | OwnershipStage::Importing(_))
         {
             self.positions.remove(&partition);
-            self.joined.remove(&partition);
+            self.merged_vectors.remove(&partition);
         }
         Ok(())
     }
@@ -78,33 +78,35 @@ impl Values {
 
 /// The values as of the last applied entry, for the rest of the node. They are always equal to the stored rows.
 #[derive(Default)]
-pub(crate) struct Applied {
-    pub(crate) values: Values,
+pub(crate) struct AppliedState {
+    pub(crate) values: GroupValues,
     /// The tree of the audit log.
     pub(crate) frontier: Frontier,
     /// The writes to a partition that this node is copying. Loading the values ends the copy.
-    pub(crate) tap: Option<Tap>,
+    pub(crate) tap: Option<WriteTap>,
 }
 
-impl Applied {
+impl AppliedState {
     /// Reads the values from a state store.
-    pub(crate) fn load(space: &dyn StateStore) -> io::Result<Self> {
+    pub(crate) fn load(state_store: &dyn StateStore) -> io::Result<Self> {
         let mut applied = Self::default();
-        for (key, value) in space.scan(keys::META, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
-            applied.apply((keys::META, &key, Update::Put(&value)))?;
+        for (key, value) in state_store.scan(keys::META, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
+            applied.apply_write((keys::META, &key, Update::Put(&value)))?;
         }
         Ok(applied)
     }
 
     /// Updates the values from the rows of a batch, and returns which kinds of state have changed.
-    pub(crate) fn update_all(&mut self, batch: &Batch) -> io::Result<Dirty> {
-        let mut dirty = Dirty::default();
+    pub(crate) fn apply_batch(&mut self, batch: &Batch) -> io::Result<DirtyFlags> {
+        let mut dirty = DirtyFlags::default();
         for write in batch.writes() {
-            self.apply(write)?;
-            dirty.is_assignment |= assigns(write);
+            self.apply_write(write)?;
+            dirty.has_lease_assignment |= is_lease_assignment(write);
             match write {
-                (keys::META, key, _) if Ownerships::is_row(key) => dirty.has_ownerships = true,
-                (keys::META, key, _) => dirty.partitions.extend(keys::parse_chain(key).map(|(partition, _)| partition)),
+                (keys::META, key, _) if OwnershipTable::is_table_key(key) => dirty.has_ownerships = true,
+                (keys::META, key, _) => {
+                    dirty.partitions.extend(keys::parse_chain_head(key).map(|(partition, _)| partition))
+                }
                 (keys::DATA, key, _) => {
                     dirty.has_records = true;
                     dirty.has_platform_records |= key.starts_with(&TenantId::PLATFORM.get().to_be_bytes());
@@ -115,20 +117,20 @@ impl Applied {
         Ok(dirty)
     }
 
-    fn apply(&mut self, (keyspace, key, update): Write<'_>) -> io::Result<()> {
+    fn apply_write(&mut self, (keyspace, key, update): Write<'_>) -> io::Result<()> {
         let (keys::META, Some(value)) = (keyspace, update.value()) else { return Ok(()) };
         if key == keys::META_SCALARS {
-            self.values.scalars = stored(value)?;
+            self.values.scalars = decode_row(value)?;
         } else if key == keys::META_FRONTIER {
-            (self.frontier, _) = frontier(value)?;
-        } else if let Some((partition, origin)) = keys::parse_chain(key) {
-            self.values.positions.entry(partition).or_default().insert(origin, stored(value)?);
+            (self.frontier, _) = decode_frontier(value)?;
+        } else if let Some((partition, origin)) = keys::parse_chain_head(key) {
+            self.values.positions.entry(partition).or_default().insert(origin, decode_row(value)?);
         } else if let Some(region) = keys::parse_progress(key) {
-            self.values.progress.insert(region, stored(value)?);
-        } else if let Some(partition) = keys::parse_joined(key) {
-            self.values.joined.insert(partition, stored(value)?);
-        } else if Ownerships::is_row(key) {
-            self.values.take_ownership(key, value)?;
+            self.values.progress.insert(region, decode_row(value)?);
+        } else if let Some(partition) = keys::parse_merged_vector(key) {
+            self.values.merged_vectors.insert(partition, decode_row(value)?);
+        } else if OwnershipTable::is_table_key(key) {
+            self.values.load_ownership_row(key, value)?;
         }
         Ok(())
     }
@@ -136,9 +138,9 @@ impl Applied {
 
 /// The kinds of state that a batch has changed, for notifying waiting tasks.
 #[derive(Default)]
-pub(crate) struct Dirty {
+pub(crate) struct DirtyFlags {
     /// A leased task is given to a node.
-    pub(crate) is_assignment: bool,
+    pub(crate) has_lease_assignment: bool,
     /// The partitions that have new changes.
     pub(crate) partitions: Vec<PartitionId>,
     /// Ownerships or routes were changed.
@@ -150,15 +152,18 @@ pub(crate) struct Dirty {
 }
 
 /// Decodes the stored state of an audit log writer: the tree, and the time of the last entry.
-pub(crate) fn frontier(row: &[u8]) -> io::Result<(Frontier, Hlc)> {
-    let (frontier, hlc): (Vec<u8>, Hlc) = stored(row)?;
+pub(crate) fn decode_frontier(row: &[u8]) -> io::Result<(Frontier, Hlc)> {
+    let (frontier, hlc): (Vec<u8>, Hlc) = decode_row(row)?;
     let frontier = Frontier::decode(&frontier).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     Ok((frontier, hlc))
 }
 
 /// Returns whether a write gives a leased task to a node. Checkpoints write the lease too, with their number.
-fn assigns((keyspace, key, update): Write<'_>) -> bool {
-    keyspace == keys::DUTY
+fn is_lease_assignment((keyspace, key, update): Write<'_>) -> bool {
+    keyspace == keys::AUXILIARY
         && keys::lease_task(key).is_some()
-        && update.value().and_then(|value| stored::<Lease>(value).ok()).is_some_and(|lease| lease.number == 0)
+        && update
+            .value()
+            .and_then(|value| decode_row::<Lease>(value).ok())
+            .is_some_and(|lease| lease.last_checkpoint == 0)
 }

@@ -1,11 +1,13 @@
 //! Tests of indexes: their entries match the records, and queries return the same as a full scan.
 
-use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
-use crate::command::{Command, Condition as Needs, IndexCommand, IndexRange, OperationChange, Outcome, Read, Select};
+use super::{COUNT, Fixture, NAME, TABLE, TENANT, new_transaction, text};
+use crate::command::{
+    Command, IndexCommand, IndexRange, OperationChange, Outcome, ReadCommand, RecordSelection, WriteCondition as Needs,
+};
 use crate::draft::AuditDraft;
 use crate::keys;
-use crate::records::index::entries;
-use crate::state::derived::{IndexState, Phase};
+use crate::records::index::record_entries;
+use crate::state::table_state::{IndexPhase, IndexState};
 use model::codec::decode;
 use model::index::{CompareOp, Condition, append_value, prefix_end};
 use model::{FieldId, Index, MergeRule, Record, Value};
@@ -15,12 +17,12 @@ use std::ops::Bound;
 
 const NAMES: [&str; 5] = ["ann", "anna", "bob", "", "b\0b"];
 
-fn by(id: u16, fields: &[FieldId]) -> Index {
+fn index_on(id: u16, fields: &[FieldId]) -> Index {
     Index { id, fields: fields.iter().copied().map(Into::into).collect(), unique: false }
 }
 
-fn define(fixture: &mut Fixture, indexes: Vec<Index>) {
-    fixture.one(Command::Index(IndexCommand::Define {
+fn define_indexes(fixture: &mut Fixture, indexes: Vec<Index>) {
+    fixture.execute(Command::Index(IndexCommand::Define {
         tenant: TENANT,
         table: TABLE,
         indexes,
@@ -29,9 +31,9 @@ fn define(fixture: &mut Fixture, indexes: Vec<Index>) {
     }));
 }
 
-fn build(fixture: &mut Fixture) {
-    while fixture.machine.indexes(TENANT, TABLE).unwrap().iter().any(|state| state.phase != Phase::Ready) {
-        fixture.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
+fn build_indexes(fixture: &mut Fixture) {
+    while fixture.machine.indexes(TENANT, TABLE).unwrap().iter().any(|state| state.phase != IndexPhase::Ready) {
+        fixture.execute(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
     }
 }
 
@@ -42,53 +44,54 @@ fn write(key: &str, name: Option<&str>, count: i64) -> Command {
             OperationChange::Put(vec![(NAME, MergeRule::Lww, text(name)), (COUNT, MergeRule::Lww, Value::Int(count))])
         }
     };
-    Command::Transact(transact(TENANT, key, Needs::Nothing, change))
+    Command::Transact(new_transaction(TENANT, key, Needs::Always, change))
 }
 
 fn records(fixture: &Fixture) -> BTreeMap<String, Record> {
-    let rows = fixture.machine.read_space().scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
+    let rows = fixture.machine.read_store().scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
     rows.unwrap().iter().map(|(key, row)| (keys::record_key(key).to_owned(), decode(row).unwrap())).collect()
 }
 
 /// Checks that the stored entries are those of the records.
-fn check(fixture: &Fixture) {
+fn assert_entries_match_records(fixture: &Fixture) {
     let states: Vec<IndexState> = fixture.machine.indexes(TENANT, TABLE).unwrap();
     let from = Bound::Included(b"y".as_slice());
-    let stored = fixture.machine.read_space().scan(keys::DUTY, from, Bound::Excluded(b"z"), false, usize::MAX).unwrap();
+    let stored =
+        fixture.machine.read_store().scan(keys::AUXILIARY, from, Bound::Excluded(b"z"), false, usize::MAX).unwrap();
     let mut expected = BTreeMap::new();
     for (key, record) in records(fixture) {
         expected.extend(
             states
                 .iter()
-                .flat_map(|state| entries(TENANT, TABLE, &state.index, &key, &record))
-                .map(|(row, at)| (row, at.to_vec())),
+                .flat_map(|state| record_entries(TENANT, TABLE, &state.index, &key, &record))
+                .map(|(row, offset)| (row, offset.to_vec())),
         );
     }
     assert_eq!(stored, expected.into_iter().collect::<Vec<_>>());
 }
 
 /// Reads a whole index page by page.
-fn find(fixture: &mut Fixture, mut range: IndexRange) -> Vec<String> {
-    let mut found = Vec::new();
+fn scan_index(fixture: &mut Fixture, mut range: IndexRange) -> Vec<String> {
+    let mut matched = Vec::new();
     loop {
         let draft = AuditDraft::new(audit::Action::RecordQuery);
-        let select = Select::Index(range.clone());
+        let select = RecordSelection::Index(range.clone());
         let local = fixture.machine.read_local(TENANT, TABLE, &select).unwrap();
-        let read = Read { tenant: TENANT, table: TABLE, select, draft };
-        let Outcome::Records(page) = fixture.one(Command::Read(read)) else { panic!("expected records") };
+        let read = ReadCommand { tenant: TENANT, table: TABLE, select, draft };
+        let Outcome::Records(page) = fixture.execute(Command::Read(read)) else { panic!("expected records") };
         assert_eq!(page.records, local.records);
-        found.extend(page.records.into_iter().map(|(key, _)| key));
-        match page.more {
-            Some(more) => range.after = Some(hex::decode(more).unwrap()),
-            None => return found,
+        matched.extend(page.records.into_iter().map(|(key, _)| key));
+        match page.next_cursor {
+            Some(cursor) => range.after = Some(hex::decode(cursor).unwrap()),
+            None => return matched,
         }
     }
 }
 
 #[test]
-fn an_index_that_is_not_there_or_not_ready_is_not_read() {
+fn missing_or_unbuilt_index_refuses_reads() {
     let mut fixture = Fixture::new(1);
-    fixture.one(write("a", Some("ann"), 1));
+    fixture.execute(write("a", Some("ann"), 1));
     let range = IndexRange {
         index: 0,
         from: Vec::new(),
@@ -101,69 +104,74 @@ fn an_index_that_is_not_there_or_not_ready_is_not_read() {
     };
     let read = || {
         let draft = AuditDraft::new(audit::Action::RecordQuery);
-        Command::Read(Read { tenant: TENANT, table: TABLE, select: Select::Index(range.clone()), draft })
+        Command::Read(ReadCommand {
+            tenant: TENANT,
+            table: TABLE,
+            select: RecordSelection::Index(range.clone()),
+            draft,
+        })
     };
-    assert!(matches!(fixture.one(read()), Outcome::Refused(_)));
-    define(&mut fixture, vec![by(0, &[NAME])]);
-    assert!(matches!(fixture.one(read()), Outcome::Refused(_)), "the index is not built yet");
-    build(&mut fixture);
-    assert!(matches!(fixture.one(read()), Outcome::Records(found) if found.records.len() == 1));
-    define(&mut fixture, Vec::new());
-    assert!(matches!(fixture.one(read()), Outcome::Refused(_)));
-    build(&mut fixture);
+    assert!(matches!(fixture.execute(read()), Outcome::Refused(_)));
+    define_indexes(&mut fixture, vec![index_on(0, &[NAME])]);
+    assert!(matches!(fixture.execute(read()), Outcome::Refused(_)), "the index is not built yet");
+    build_indexes(&mut fixture);
+    assert!(matches!(fixture.execute(read()), Outcome::Records(result) if result.records.len() == 1));
+    define_indexes(&mut fixture, Vec::new());
+    assert!(matches!(fixture.execute(read()), Outcome::Refused(_)));
+    build_indexes(&mut fixture);
     assert_eq!(fixture.machine.indexes(TENANT, TABLE).unwrap(), []);
-    check(&fixture);
+    assert_entries_match_records(&fixture);
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn indexes_hold_what_records_hold_and_find_what_is_there(
+    fn index_queries_match_full_scan(
         writes in proptest::collection::vec((0..2_usize, 0..9_u8, 0..6_usize, 0..4_i64), 1..60),
         defined_at in 0..60_usize,
         bound in 0..4_i64,
     ) {
-        let mut beds = [Fixture::new(1), Fixture::new(2)];
-        let indexes = vec![by(0, &[NAME]), by(1, &[NAME, COUNT]), by(2, &[COUNT])];
-        for (at, (region, key, name, count)) in writes.into_iter().enumerate() {
-            if at == defined_at {
-                beds.iter_mut().for_each(|fixture| define(fixture, indexes.clone()));
+        let mut regions = [Fixture::new(1), Fixture::new(2)];
+        let indexes = vec![index_on(0, &[NAME]), index_on(1, &[NAME, COUNT]), index_on(2, &[COUNT])];
+        for (position, (region, key, name, count)) in writes.into_iter().enumerate() {
+            if position == defined_at {
+                regions.iter_mut().for_each(|fixture| define_indexes(fixture, indexes.clone()));
             }
             // Deleting a missing record is refused, and changes nothing.
-            beds[region].one(write(&format!("k{key}"), NAMES.get(name).copied(), count));
+            regions[region].execute(write(&format!("k{key}"), NAMES.get(name).copied(), count));
             if count == 0 {
-                let change = beds[region].exchange();
-                beds[1 - region].one(change);
+                let change = regions[region].replicate_command();
+                regions[1 - region].execute(change);
             }
         }
-        for fixture in &mut beds {
-            define(fixture, indexes.clone());
-            build(fixture);
+        for fixture in &mut regions {
+            define_indexes(fixture, indexes.clone());
+            build_indexes(fixture);
             fixture.reopen();
-            check(fixture);
-            let all = records(fixture);
-            let expect = |conditions: &[Condition]| -> Vec<String> {
-                let found = all.iter().filter(|(_, record)| record.exists() && conditions.iter().all(|one| one.matches(record)));
-                found.map(|(key, _)| key.clone()).collect()
+            assert_entries_match_records(fixture);
+            let all_records = records(fixture);
+            let expected_keys = |conditions: &[Condition]| -> Vec<String> {
+                let matched = all_records.iter().filter(|(_, record)| record.exists() && conditions.iter().all(|condition| condition.matches(record)));
+                matched.map(|(key, _)| key.clone()).collect()
             };
             let conditions = vec![Condition { field: COUNT, compare: CompareOp::GreaterOrEqual, value: Value::Int(bound) }];
             let mut from = Vec::new();
             append_value(&mut from, &Value::Int(bound));
             let range = IndexRange { index: 2, from, to: None, after: None, descending: false, conditions: conditions.clone(), evolved: [].into(), limit: 2 };
-            let mut found = find(fixture, range.clone());
-            let mut from_the_end = find(fixture, IndexRange { descending: true, ..range });
-            from_the_end.reverse();
-            prop_assert_eq!(&found, &from_the_end);
-            found.sort();
-            prop_assert_eq!(found, expect(&conditions));
+            let mut matched = scan_index(fixture, range.clone());
+            let mut reversed = scan_index(fixture, IndexRange { descending: true, ..range });
+            reversed.reverse();
+            prop_assert_eq!(&matched, &reversed);
+            matched.sort();
+            prop_assert_eq!(matched, expected_keys(&conditions));
             let conditions = vec![Condition { field: NAME, compare: CompareOp::Equal, value: text("ann") }];
             let mut from = Vec::new();
             append_value(&mut from, &text("ann"));
             let to = prefix_end(from.clone());
             let range = IndexRange { index: 1, from, to, after: None, descending: false, conditions: conditions.clone(), evolved: [].into(), limit: 2 };
-            let mut found = find(fixture, range);
-            found.sort();
-            prop_assert_eq!(found, expect(&conditions));
+            let mut matched = scan_index(fixture, range);
+            matched.sort();
+            prop_assert_eq!(matched, expected_keys(&conditions));
         }
     }
 }

@@ -24,13 +24,13 @@ pub(crate) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(St
     let control = node.control();
     let reason = |owner: &Arc<Tenant>| {
         let mut regions = owner.allowed_regions.clone();
-        regions.retain(|region| counts(*region) && control.incomplete(owner, &[*region]).next().is_some());
-        let tables: Vec<_> = control.incomplete(owner, &regions).collect();
+        regions.retain(|region| counts(*region) && control.incomplete_tables(owner, &[*region]).next().is_some());
+        let tables: Vec<_> = control.incomplete_tables(owner, &regions).collect();
         let names = tables.iter().take(NAMED_MAX).map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
         let name = &owner.name;
         let more = if tables.len() > NAMED_MAX { " and others" } else { "" };
         let regions = regions.iter().map(|region| node.region_name(*region)).collect::<Vec<_>>().join(" and ");
-        let remedy = match tables.iter().any(|table| control.is_missing(owner, table.id)) {
+        let remedy = match tables.iter().any(|table| control.is_missing_everywhere(owner, table.id)) {
             true => format!(
                 "no other region has it, so run `holdfast restore region` as `holdfast backups status` says, which brings \
                  the audit log and events back too, or `holdfast restore tenant {name}`"
@@ -63,13 +63,14 @@ async fn find(node: &Node, owner: &Tenant) -> MissingData {
     let mut found = MissingData::default();
     let mut ids = BTreeSet::new();
     for (region, lost) in owner.allowed_regions.iter().zip(futures::future::join_all(calls).await) {
-        ids.extend(lost.ids.into_iter().filter(|id| !control.is_given_up(owner.id, *id)));
+        ids.extend(lost.ids.into_iter().filter(|id| !control.is_file_abandoned(owner.id, *id)));
         found.unchecked_regions.extend((!lost.is_complete).then(|| node.region_name(*region)));
     }
     found.more_files = ids.len().saturating_sub(FILES_MAX) as u64;
     found.files = ids.into_iter().take(FILES_MAX).map(|id| Id(id).to_string()).collect();
-    for table in control.incomplete(owner, &owner.allowed_regions) {
-        if control.is_missing(owner, table.id) { &mut found.lost } else { &mut found.waiting }.push(table.name.clone());
+    for table in control.incomplete_tables(owner, &owner.allowed_regions) {
+        if control.is_missing_everywhere(owner, table.id) { &mut found.lost } else { &mut found.waiting }
+            .push(table.name.clone());
     }
     found
 }
@@ -91,7 +92,8 @@ pub(super) async fn settle(
     // Only what is missing counts: the request is safe to repeat, and tells the platform nothing of other tables.
     let control = node.control();
     let found = find(node, &owner).await;
-    let named = control.incomplete(&owner, &owner.allowed_regions).filter(|table| request.tables.contains(&table.name));
+    let named =
+        control.incomplete_tables(&owner, &owner.allowed_regions).filter(|table| request.tables.contains(&table.name));
     let (tables, names): (BTreeSet<_>, Vec<_>) = named.map(|table| (table.id, table.name.as_str())).unzip();
     let absent = BTreeSet::from_iter(&found.files);
     let files: BTreeSet<_> =

@@ -9,7 +9,7 @@
 use super::Overview;
 use crate::types::{ReplicaComparison, Stuck};
 use futures::future::join_all;
-use machine::checksum::{Checksum, Cursor};
+use machine::checksum::{Checksum, SliceCursor};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use machine::log::entry::Effects;
@@ -42,7 +42,7 @@ const HEARD_WITHIN_MS: u64 = 3_000;
 struct ReadChecksum {
     group: GroupId,
     mark: u64,
-    from: Cursor,
+    from: SliceCursor,
 }
 
 impl Call for ReadChecksum {
@@ -93,7 +93,7 @@ struct Outcome {
     /// The members that gave no checksum.
     silent: BTreeSet<NodeId>,
     /// The slice to compare next, unless the last one was equal.
-    next: Option<Cursor>,
+    next: Option<SliceCursor>,
 }
 
 pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
@@ -115,11 +115,11 @@ pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
         if overview.confirmed.lock().get(&group).is_some_and(|at| at.elapsed() < CONFIRMED_FOR) {
             return Some(Outcome::default());
         }
-        overview.compare_and_note(group, Cursor::default()).await
+        overview.compare_and_note(group, SliceCursor::default()).await
     });
     calls.on(&overview.node, |node, _: Peer, Compare(group)| async move {
         let began = Instant::now();
-        let mut all = compare_slice(&node, group, Cursor::default()).await?;
+        let mut all = compare_slice(&node, group, SliceCursor::default()).await?;
         while let Some(from) = all.next.clone().filter(|_| all.difference.is_none() && began.elapsed() < REQUESTED_MAX)
         {
             let slice = compare_slice(&node, group, from).await?;
@@ -133,14 +133,14 @@ pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
 pub(crate) async fn run(overview: Arc<Overview>, group: GroupId) {
     let node = &*overview.node;
     let data = &overview.node.data[&group];
-    let mut from = Cursor::default();
+    let mut from = SliceCursor::default();
     let mut due = Instant::now() + PASS_PAUSE;
     let mut is_recorded = false;
     loop {
         let applied = data.group.applied_index().unwrap_or(0);
         tokio::time::sleep(node.world.until_beat(SLICE_PAUSE)).await;
         // Drop old marks, because nobody requests one that was replayed after a restart, or whose leader has died.
-        data.machine.drop_marks(applied);
+        data.machine.release_marks(applied);
         if data.group.has_lost_entries() && !is_recorded {
             is_recorded = record_refill(node, group).await;
         }
@@ -149,7 +149,7 @@ pub(crate) async fn run(overview: Arc<Overview>, group: GroupId) {
         }
         match overview.compare_and_note(group, from.clone()).await {
             Some(Outcome { next: Some(next), .. }) => from = next,
-            Some(_) => (from, due) = (Cursor::default(), Instant::now() + PASS_PAUSE),
+            Some(_) => (from, due) = (SliceCursor::default(), Instant::now() + PASS_PAUSE),
             None => {}
         }
     }
@@ -168,14 +168,14 @@ async fn record_refill(node: &Node, group: GroupId) -> bool {
 }
 
 /// Compares one slice, and announces a difference. Returns `None` unless this node leads the group.
-async fn compare_slice(node: &Node, group: GroupId, from: Cursor) -> Option<Outcome> {
+async fn compare_slice(node: &Node, group: GroupId, from: SliceCursor) -> Option<Outcome> {
     let raft = &node.data.get(&group).filter(|data| data.group.is_leader())?.group;
     let status = raft.status();
     let mut silent = &status.voters | &status.learners;
     if silent.len() == 1 {
         return Some(Outcome::default());
     }
-    let mark = raft.propose(Effects::mark().encode().into()).await.ok()?.index;
+    let mark = raft.propose(Effects::checksum_mark().encode().into()).await.ok()?.index;
     let request = ReadChecksum { group, mark, from };
     let is_live =
         |id: &NodeId| *id == status.node || status.ack_age_ms.get(id).is_some_and(|ms| *ms <= HEARD_WITHIN_MS);
@@ -219,7 +219,7 @@ fn names<'a>(node: &Node, ids: impl IntoIterator<Item = &'a NodeId>) -> String {
 }
 
 impl Overview {
-    async fn compare_and_note(&self, group: GroupId, from: Cursor) -> Option<Outcome> {
+    async fn compare_and_note(&self, group: GroupId, from: SliceCursor) -> Option<Outcome> {
         let outcome = compare_slice(&self.node, group, from).await?;
         if outcome.difference.is_none() && outcome.silent.is_empty() {
             self.confirmed.lock().insert(group, Instant::now());

@@ -267,7 +267,7 @@ impl Overview {
                 Some(Probe::Reported(_)) if topology.is_evacuated(node.id) => {
                     let cause = match topology.extension.outages.get(&node.id) {
                         Some(Outage::Repeated) => "has failed twice within a day",
-                        _ if !self.node.control().heals() => "healing is off",
+                        _ if !self.node.control().is_healing_enabled() => "healing is off",
                         _ => return None,
                     };
                     let why = format!("runs, but {cause}, and stays drained until `cluster undrain`");

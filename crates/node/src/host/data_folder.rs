@@ -170,9 +170,9 @@ impl FolderState {
 
     /// Waits until the cluster is set up, then removes the secrets that `holdfast format` left in the data folder.
     pub async fn delete_secrets(data: PathBuf, node: Arc<Node>) {
-        let mut changes = node.control.machine.changes();
+        let mut changes = node.control.machine.subscribe();
         // The cluster is set up once it has a session key.
-        while node.control().keys.is_empty() {
+        while node.control().session_keys.is_empty() {
             if changes.changed().await.is_err() {
                 return;
             }

@@ -86,7 +86,7 @@ async fn operate(node: &Node, gate: &Gate, exposures: &[String]) {
         gate.set(ExposureGateState::Undecided);
         return;
     }
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     // Strict mode may have been turned on while this node was down. Without a majority, its own state counts.
     let _ = node.confirmed_now().await;
     loop {
@@ -108,7 +108,7 @@ fn passage(node: &Node) -> ExposureGateState {
     match control.is_strict(TenantId::PLATFORM) {
         true => ExposureGateState::Closed,
         // The cluster is set up once it has a session key. A new strict cluster is strict before that.
-        false if control.keys.is_empty() => ExposureGateState::Undecided,
+        false if control.session_keys.is_empty() => ExposureGateState::Undecided,
         false => ExposureGateState::Open,
     }
 }
@@ -137,7 +137,7 @@ async fn record_use(node: &Node, gate: &Gate, exposures: &[String]) {
 }
 
 fn is_set_up(node: &Node) -> bool {
-    !node.control().keys.is_empty()
+    !node.control().session_keys.is_empty()
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
 /// topology of a restored backup may be older than the node.
 pub(super) async fn told(node: &Node) {
     let own = node.local.id;
-    let mut changes = node.known.changes();
+    let mut changes = node.known.subscribe();
     let is_told = |topology: &Topology| {
         topology.node_state(own) == Some(NodeState::Leaving) || topology.former_nodes.contains_key(&own)
     };

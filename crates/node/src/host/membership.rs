@@ -30,7 +30,7 @@ pub(super) fn spawn(tasks: &mut JoinSet<()>, manager: &Arc<Manager>, link: &Arc<
 
 /// Keeps this node's addresses in the topology.
 async fn announce(manager: Arc<Manager>) {
-    let mut changes = manager.node.known.changes();
+    let mut changes = manager.node.known.subscribe();
     let addresses = Addresses::of(&manager.node.local);
     let mut logged = String::new();
     loop {
@@ -52,7 +52,7 @@ async fn warn_of_isolation(node: Arc<Node>, link: Arc<QuicLink>) {
     loop {
         tokio::time::sleep(ISOLATION_INTERVAL).await;
         let peers = link.status().peers;
-        let may_be_removed = node.is_adopted() || !node.control().keys.is_empty();
+        let may_be_removed = node.is_adopted() || !node.control().session_keys.is_empty();
         let is_isolated = may_be_removed && !peers.is_empty() && peers.values().all(|peer| peer.rtt.is_none());
         if is_isolated && !was_isolated {
             let last_error = peers.into_values().find_map(|peer| peer.error);

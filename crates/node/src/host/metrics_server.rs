@@ -165,7 +165,7 @@ impl MetricsServer {
         let control = node.control();
         for (kind, count) in [
             ("accounts", control.users.len()),
-            ("accesses", control.access.accesses.len()),
+            ("accesses", control.access.grants.len()),
             ("proposals", control.proposals.len()),
             ("erasures", control.erasures.len()),
             ("register_entries", control.registers.values().map(|register| register.count()).sum()),

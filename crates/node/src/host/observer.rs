@@ -8,7 +8,7 @@ use super::machine::{self, Finding};
 use super::{census, exposure, handshakes, listeners};
 use crate::config::{Config, Sockets};
 use crate::keys::data_keys::blocking;
-use ::machine::control::retention::Kept;
+use ::machine::control::retention::RetentionKind;
 use pipeline::resource::Resource;
 use pipeline::topology::Topology;
 use replica::Node;
@@ -121,7 +121,7 @@ pub(super) struct Observer {
 impl Observer {
     /// Waits until the probes are set up, and then observes until the node stops.
     pub(super) async fn run(self) {
-        let mut changes = self.node.control.machine.changes();
+        let mut changes = self.node.control.machine.subscribe();
         let mut due = Check::ALL.map(|check| (check, Instant::now()));
         loop {
             while !self.node.is_observed() {
@@ -223,7 +223,11 @@ impl Observer {
         let archive = &self.config.archive;
         let days = archive.retention_days.into_iter().min().filter(|_| archive.enabled).unwrap_or(0);
         let detail = format!("events are archived for {days} days, unless an agreement says otherwise");
-        if u64::from(days) * model::duration::DAY_MS >= Kept::AuditLog.least_ms() { Ok(detail) } else { Err(detail) }
+        if u64::from(days) * model::duration::DAY_MS >= RetentionKind::AuditLog.min_ms() {
+            Ok(detail)
+        } else {
+            Err(detail)
+        }
     }
 
     async fn encryption(&self) -> anyhow::Result<Finding> {

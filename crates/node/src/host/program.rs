@@ -63,7 +63,7 @@ fn require_sign_off(node: &Node, own: &str) -> anyhow::Result<()> {
 /// Stores the hash of the running binary, and observes its sign-off. Returns only if the node must stop.
 pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
     let started_ms = node.world.clock.wall_ms();
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     let mut is_noted = false;
     let mut search = SearchProgram::default();
     loop {

@@ -430,7 +430,7 @@ fn start_parameters(
         disk: disk(config, &cluster, &prepared.folder_state),
         // A strict cluster is set up by a task of its own, which turns strict mode on first.
         bootstrap: prepared.bootstrap.take_if(|first| !first.is_strict).map(|first| (first.key, first.account)),
-        sizes: machine::Sizes::default(),
+        sizes: machine::ChunkSizes::default(),
         defect: prepared.defect,
     }
 }

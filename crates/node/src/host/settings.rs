@@ -81,7 +81,7 @@ impl Follower {
     pub(super) async fn run(mut self, pipeline: mpsc::Sender<Reconfigure>, refused_rules: Vec<RuleError>) {
         let node = Arc::clone(&self.topics.node);
         let mut recorded = Faults::new();
-        let mut changes = node.control.machine.changes();
+        let mut changes = node.control.machine.subscribe();
         let mut reloads = self.rules.subscribe();
         let mut watching = tokio::task::JoinSet::new();
         if self.version == 0 {
@@ -211,7 +211,7 @@ fn configure_object_storage(topics: &Topics, config: &Config) {
 }
 
 fn write(node: &Arc<Node>, own: &Config, version: u64) -> Result<Installed> {
-    let files = unpack(&node.control().settings.get(&version).context("the version is no longer stored")?.packed)?;
+    let files = unpack(&node.control().settings.get(&version).context("the version is no longer stored")?.compressed)?;
     Installed::write(node, own, files)
 }
 

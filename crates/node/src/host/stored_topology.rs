@@ -98,11 +98,11 @@ impl StoredTopology {
     }
 
     async fn keep(mut self, data: PathBuf, known: KnownTopology, dialled: KnownTopology) {
-        let mut changes = known.changes();
+        let mut changes = known.subscribe();
         let _ = changes.wait_for(|epoch| *epoch > 0).await;
         loop {
             self.advance(Topology::clone(&known.get()));
-            dialled.learn(&Arc::new(self.dialled()));
+            dialled.update(&Arc::new(self.dialled()));
             let copy = self.clone();
             let data = data.clone();
             match blocking(move || copy.write(&data)).await.and_then(|written| written) {

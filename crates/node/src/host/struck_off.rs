@@ -26,7 +26,7 @@ pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
 
 /// Gives the peers a chance to refuse this node before it serves.
 pub(super) async fn ask(node: &Node, link: &QuicLink) {
-    let may_be_removed = node.is_adopted() || !node.control().keys.is_empty();
+    let may_be_removed = node.is_adopted() || !node.control().session_keys.is_empty();
     if may_be_removed {
         let _ = tokio::time::timeout(GREETING_TIMEOUT, link.connect_to_majority()).await;
     }

@@ -39,7 +39,7 @@ pub async fn compare_past(node: &Node) {
     let group = &node.control.group;
     let until = tokio::time::Instant::now() + CONTROL_WAIT;
     let current = async {
-        while !node.control().keys.is_empty() && !replica::wait::is_current(group).await {
+        while !node.control().session_keys.is_empty() && !replica::wait::is_current(group).await {
             tokio::time::sleep(CONTROL_WAIT / 50).await;
         }
     };

@@ -6,7 +6,7 @@ use crate::types::{NewRotation, RotatedNode, RotationList, RotationView};
 use api::ApiResult;
 use api::types::Requester;
 use identity::Action;
-use machine::control::rotation::{Rotation, RotationChange};
+use machine::control::rotation::{RotationChange, StoreKeyRotation};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -18,7 +18,7 @@ impl Rotations {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let action = if request.destroy { audit::Action::KeyDestroy } else { audit::Action::KeyRotate };
         let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, action) };
-        let command = ControlCommand::Rotate { change: RotationChange::Begin { destroys: request.destroy }, draft };
+        let command = ControlCommand::RotateKeys { change: RotationChange::Start { destroys: request.destroy }, draft };
         match self.node.submit(&command).await? {
             ControlOutcome::Rotation(id) => {
                 let begun = self.node.control().rotations.get(&id).map(|begun| self.rotation_view(id, begun));
@@ -37,7 +37,7 @@ impl Rotations {
         Ok(RotationList { rotations })
     }
 
-    fn rotation_view(&self, id: u64, rotation: &Rotation) -> RotationView {
+    fn rotation_view(&self, id: u64, rotation: &StoreKeyRotation) -> RotationView {
         let topology = self.node.topology();
         let nodes = topology.cluster.nodes().filter(|(_, node)| !rotation.is_exempt(node.id)).map(|(region, node)| {
             let done = rotation.nodes.get(&node.id);

@@ -13,8 +13,8 @@ use encryption::key_file::{self, KeyFile};
 use encryption::rotation::RotationResult;
 use machine::command::Command;
 use machine::control::ControlCommand;
-use machine::control::erasure::Subject;
-use machine::control::rotation::{Replaced, RotationChange};
+use machine::control::erasure::ErasureScope;
+use machine::control::rotation::{KeyReplacement, RotationChange};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::codec::encode;
@@ -66,7 +66,7 @@ impl Keys {
         let keys = Arc::new(self);
         let mut progress = Progress::default();
         let mut retry = RETRY_MIN;
-        let mut changes = keys.node.control.machine.changes();
+        let mut changes = keys.node.control.machine.subscribe();
         loop {
             if let Err(error) = keys.run_once(&mut progress).await {
                 tracing::warn!(error = format!("{error:#}"), again = ?retry, "cannot replace the store key; retrying");
@@ -81,12 +81,12 @@ impl Keys {
 
     async fn run_once(self: &Arc<Self>, progress: &mut Progress) -> anyhow::Result<()> {
         if self.node.control.group.is_leader() && self.is_destruction_due() {
-            self.propose(RotationChange::Begin { destroys: true }, self.draft(audit::Action::KeyDestroy)).await?;
+            self.propose(RotationChange::Start { destroys: true }, self.draft(audit::Action::KeyDestroy)).await?;
         }
         let is_due =
             self.node.control().rotation_due_ms().is_some_and(|due_ms| due_ms <= self.node.world.clock.wall_ms());
         if is_due && self.node.control.group.is_leader() {
-            self.propose(RotationChange::Begin { destroys: false }, self.draft(audit::Action::KeyRotate)).await?;
+            self.propose(RotationChange::Start { destroys: false }, self.draft(audit::Action::KeyRotate)).await?;
         }
         // The rotations that this node has not done, newest first. One new key, reported for `last`, settles them all.
         let due = self.node.control().rotations_due(self.node.local.id);
@@ -102,7 +102,8 @@ impl Keys {
             .map(|rotated| (rotated.new_version, rotated.destroyed_versions))
             .unzip();
         progress.destroyed.splice(..0, destroyed.unwrap_or_default());
-        let done = Replaced { at_ms: self.node.world.clock.wall_ms(), key, destroyed: progress.destroyed.clone() };
+        let done =
+            KeyReplacement { at_ms: self.node.world.clock.wall_ms(), key, destroyed: progress.destroyed.clone() };
         let new = serde_json::json!({"rotation": last, "key": done.key, "destroyed": done.destroyed}).to_string();
         let draft = AuditDraft { values: Some((None, Some(new))), ..self.draft(audit::Action::KeyReplaced) };
         self.propose(RotationChange::Replaced(*last, self.node.local.id, done), draft).await?;
@@ -167,7 +168,7 @@ impl Keys {
         let (Some(worker), control) = (self.search.archive(), self.node.control()) else { return Ok(()) };
         for erasure in control.erasures.values() {
             let Some(name) = self.node.tenant_name(erasure.tenant) else { continue };
-            if erasure.subject != Subject::Tenant || erasure.ended_ms.is_none() {
+            if erasure.subject != ErasureScope::Tenant || erasure.ended_ms.is_none() {
                 continue;
             }
             let until = tokio::time::Instant::now() + PAUSE;
@@ -195,7 +196,7 @@ impl Keys {
     }
 
     async fn propose(&self, change: RotationChange, draft: AuditDraft) -> anyhow::Result<()> {
-        self.node.propose_control(&ControlCommand::Rotate { change, draft }).await?;
+        self.node.propose_control(&ControlCommand::RotateKeys { change, draft }).await?;
         Ok(())
     }
 

@@ -4,8 +4,8 @@
 //! change that the complete copies in the responding regions reported.
 
 use futures::{StreamExt as _, stream};
-use machine::control::gaps::{Gap, GapChange, Tables};
-use machine::control::{Control, ControlCommand};
+use machine::control::gaps::{GapChange, TableGap, TableSet};
+use machine::control::{ControlCommand, ControlState};
 use machine::draft::AuditDraft;
 use model::{TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
@@ -41,8 +41,8 @@ pub(crate) async fn await_filled(node: &Node) {
         control.gaps_in(node.region.id).iter().any(|(tenant, tables)| {
             let is_back = |table: &TableId| {
                 let owner = &control.tenants[tenant];
-                let is_there = |region| control.gap(region, *tenant, *table) != Some(Gap::All);
-                !control.is_missing(owner, *table) && node.other_regions(owner).into_iter().all(is_there)
+                let is_there = |region| control.gap(region, *tenant, *table) != Some(TableGap::All);
+                !control.is_missing_everywhere(owner, *table) && node.other_regions(owner).into_iter().all(is_there)
             };
             tables.iter().any(is_back)
         })
@@ -60,7 +60,7 @@ async fn fill(node: &Node) {
     for (tenant, tables) in control.gaps_in(region) {
         checks.push(filled(node, &control, &control.tenants[&tenant], tables));
     }
-    let tables = Tables::from_iter(stream::iter(checks).buffered(TENANTS_AT_ONCE).concat().await);
+    let tables = TableSet::from_iter(stream::iter(checks).buffered(TENANTS_AT_ONCE).concat().await);
     if tables.is_empty() {
         return;
     }
@@ -76,14 +76,19 @@ async fn fill(node: &Node) {
 }
 
 /// Returns those of a tenant's tables that this region has got back, or does not need any more.
-async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<TableId>) -> Vec<(TenantId, TableId)> {
+async fn filled(
+    node: &Node,
+    control: &ControlState,
+    owner: &Tenant,
+    mut tables: Vec<TableId>,
+) -> Vec<(TenantId, TableId)> {
     let tenant = owner.id;
     let here = node.region.id;
-    let is_gone = control.is_destroyed(machine::control::destroy::Discarded::Tenant(tenant));
+    let is_gone = control.is_destroyed(machine::control::destroy::DiscardedData::Tenant(tenant));
     if is_gone || !control.topology.replicates_to(owner, here) {
         return tables.into_iter().map(|table| (tenant, table)).collect();
     }
-    tables.retain(|table| !control.is_missing(owner, *table));
+    tables.retain(|table| !control.is_missing_everywhere(owner, *table));
     if tables.is_empty() {
         return Vec::new();
     }
@@ -107,7 +112,7 @@ async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<
     let own = node.call_holder(group, &request).await;
     // Backups from before the tenant moved here have its changes without their content, so only a new copy counts then.
     let needs_copy = control.topology.residences.get(&tenant).is_some_and(|residence| residence.added.contains(&here))
-        && tables.iter().any(|table| control.gap(here, tenant, *table) == Some(Gap::All));
+        && tables.iter().any(|table| control.gap(here, tenant, *table) == Some(TableGap::All));
     let has_copy = |own: &Report| match owner.allows_region(here) {
         true if needs_copy => own.state == State::Serving,
         true => is_whole(own),
@@ -119,8 +124,8 @@ async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<
     }
     let has_locks = recordings::lifecycle::relock::repeat(node, tenant).await.is_ok();
     let is_back = |table: &TableId| {
-        sources.iter().any(|region| control.gap(*region, tenant, *table) != Some(Gap::All))
-            && (has_all && has_locks || !control.needs_latest(tenant, *table))
+        sources.iter().any(|region| control.gap(*region, tenant, *table) != Some(TableGap::All))
+            && (has_all && has_locks || !control.needs_latest_changes(tenant, *table))
     };
     tables.into_iter().filter(is_back).map(|table| (tenant, table)).collect()
 }

@@ -7,7 +7,7 @@
 use super::plan::{Plan, plan};
 use super::{PAUSE, Rejoin, WaitLog};
 use bytes::Bytes;
-use machine::control::gaps::{GapChange, Tables};
+use machine::control::gaps::{GapChange, TableSet};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::codec::{decode, encode};
@@ -35,7 +35,7 @@ impl Rejoin {
     /// Finds out whether the region has kept data. This node must have rejoined the control group before.
     ///
     /// `restored` has the tables on this node. Without it no gaps are recorded, as in earlier releases.
-    pub async fn region(&self, control: &ControlGroup, restored: Option<&Tables>) -> NewIncarnation {
+    pub async fn region(&self, control: &ControlGroup, restored: Option<&TableSet>) -> NewIncarnation {
         // Every node is a member of the home group, so it stands for all.
         let region_peers = self.region_peers();
         let group = self.cluster.home_group();
@@ -86,7 +86,7 @@ impl Rejoin {
     }
 
     /// Requests an incarnation that the region has never used from the control plane.
-    async fn new_incarnation(&self, control: &ControlGroup, restored: Option<&Tables>) -> Option<u16> {
+    async fn new_incarnation(&self, control: &ControlGroup, restored: Option<&TableSet>) -> Option<u16> {
         let draft = AuditDraft {
             resource: Some(format!("regions/{}", self.region.name)),
             values: Some((Some("\"lost all its disks\"".into()), Some("\"begins anew\"".into()))),
@@ -96,10 +96,11 @@ impl Rejoin {
         let region = self.region.id;
         let described = self.region.incarnation;
         let command = match restored.cloned() {
-            Some(restored) => {
-                ControlCommand::Gaps { change: GapChange::BeginAnew { region, described, restored }, draft }
-            }
-            None => ControlCommand::BeginAnew { region, described, draft },
+            Some(restored) => ControlCommand::Gaps {
+                change: GapChange::StartIncarnation { region, configured: described, restored },
+                draft,
+            },
+            None => ControlCommand::StartIncarnation { region, configured: described, draft },
         };
         let done = control.proposer.propose(TenantId::PLATFORM, Bytes::from(encode(&command))).await.ok()?;
         control.group.wait_applied(done.index).await.ok()?;

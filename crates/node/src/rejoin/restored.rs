@@ -72,6 +72,6 @@ impl Rejoin {
     async fn erase_again(&self, control: &ControlGroup, id: u64) {
         let draft = AuditDraft::new(audit::Action::BackupRestore);
         let draft = AuditDraft { resource: Some(format!("erasures/{id}")), node: self.member.id, ..draft };
-        propose_until_applied(control, &ControlCommand::Erase { change: ErasureChange::Again(id), draft }).await;
+        propose_until_applied(control, &ControlCommand::Erase { change: ErasureChange::Restart(id), draft }).await;
     }
 }

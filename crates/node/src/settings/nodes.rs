@@ -60,7 +60,7 @@ pub(crate) fn register(calls: &mut Calls, topic: &Arc<StoredSettings>) {
                 Err(error) => return vec![format!("{error:#}")],
             };
             if let Some((_, present)) = node.control().settings.last_key_value().filter(|_| !found.is_empty()) {
-                let known = faults(&present.packed).unwrap_or_default();
+                let known = faults(&present.compressed).unwrap_or_default();
                 found.retain(|area, why| known.get(area) != Some(why));
             }
             found.into_values().collect()

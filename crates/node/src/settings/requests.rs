@@ -33,7 +33,7 @@ impl StoredSettings {
             faults: applied.unwrap_or_default().faults.into_values().collect(),
         });
         let view = |stored: &Arc<SettingsVersion>| {
-            let SettingsVersion { number, at_ms, by, reason, changes, .. } = SettingsVersion::clone(stored);
+            let SettingsVersion { number, at_ms, author: by, reason, changes, .. } = SettingsVersion::clone(stored);
             SettingsVersionView { version: number, at_ms, by, reason, changes }
         };
         let control = self.node.control();
@@ -53,7 +53,7 @@ impl StoredSettings {
 
     async fn files(&self, number: u64) -> ApiResult<Option<Files>> {
         let Some(version) = self.node.control().settings.get(&number).cloned() else { return Ok(None) };
-        aside(move || files::unpack(&version.packed))
+        aside(move || files::unpack(&version.compressed))
             .await?
             .map(Some)
             .map_err(|error| internal("the settings cannot be read", &error))
@@ -118,13 +118,13 @@ impl StoredSettings {
         let version = SettingsVersion {
             number: number + 1,
             at_ms: 0,
-            by: who.session.account().login.to_string(),
+            author: who.session.account().login.to_string(),
             reason,
             changes,
-            packed,
+            compressed: packed,
         };
         match node.submit(&command(version, diff, node.draft(who, audit::Action::ConfigUpdate))).await? {
-            ControlOutcome::Noted => Ok(SettingsChanged { version: number + 1, ..result }),
+            ControlOutcome::Done => Ok(SettingsChanged { version: number + 1, ..result }),
             _ => Err(outdated()),
         }
     }
@@ -215,7 +215,7 @@ fn is_rule(document: Option<&Document>, path: &Path) -> bool {
 }
 
 fn command(version: SettingsVersion, diff: String, draft: AuditDraft) -> ControlCommand {
-    let values = serde_json::json!({"changes": version.changes, "reason": version.reason, "diff": diff, "blake3": blake3::hash(&version.packed).to_hex().as_str()});
+    let values = serde_json::json!({"changes": version.changes, "reason": version.reason, "diff": diff, "blake3": blake3::hash(&version.compressed).to_hex().as_str()});
     ControlCommand::Settings {
         draft: described(draft, format!("{RESOURCE}/{}", version.number), &values),
         version: version.into(),
@@ -229,7 +229,14 @@ pub(crate) fn first_version(files: &Files, draft: AuditDraft) -> anyhow::Result<
     let (changes, diff) = files::describe(&Files::new(), files);
     let packed = files::pack(files)?;
     Ok(command(
-        SettingsVersion { number: 1, at_ms: 0, by: String::new(), reason: "holdfast init".into(), changes, packed },
+        SettingsVersion {
+            number: 1,
+            at_ms: 0,
+            author: String::new(),
+            reason: "holdfast init".into(),
+            changes,
+            compressed: packed,
+        },
         diff,
         draft,
     ))

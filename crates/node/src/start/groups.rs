@@ -6,11 +6,11 @@
 use super::parameters::StartFailed;
 use crate::rejoin::gates::{Gate, Gates};
 use consensus::{GroupOptions, RaftGroup, StartError, Timing};
-use machine::compat::Edition;
+use machine::compat::FeatureVersion;
 use machine::control::ControlMachine;
-use machine::data::{DataMachine, Observer};
+use machine::data::{DataMachine, MachineObserver};
 use machine::keys::KEYSPACES;
-use machine::log::evaluate::Prepare;
+use machine::log::evaluate::PrepareEntry;
 use machine::state::known_topology::KnownTopology;
 use machine::state::log_writer::AuditLogWriter;
 use model::cluster::Region;
@@ -40,13 +40,13 @@ pub(super) struct Opener {
     pub timing: Timing,
     pub journals: Arc<dyn Journals>,
     pub defect: model::PlantedDefect,
-    pub sizes: machine::Sizes,
+    pub sizes: machine::ChunkSizes,
     pub region: Region,
     pub local: NodeId,
     pub clocks: Arc<Clocks>,
     pub past: Arc<Past>,
     pub locator: Arc<Locator>,
-    pub observer: Arc<dyn Observer>,
+    pub observer: Arc<dyn MachineObserver>,
     pub gates: Arc<Gates>,
     /// Whether this node has lost the logs of the groups that are opened next.
     pub has_lost_log: bool,
@@ -89,7 +89,7 @@ impl Opener {
         &mut self,
         group: &RaftGroup,
         id: GroupId,
-        machine: Arc<dyn Prepare>,
+        machine: Arc<dyn PrepareEntry>,
         control: &Arc<ControlMachine>,
     ) -> Proposer {
         let sender = BatchSender {
@@ -116,7 +116,8 @@ impl Opener {
         let machine = Arc::new(ControlMachine::open(space, founding, log_writer)?);
         // The first entry of this version prevents a downgrade to any release before the previous one. So a node that
         // was upgraded by mistake starts no group while such nodes run, even if it is a majority by itself.
-        let skips_releases = machine.control().edition < Edition::OLDEST_PEER && !machine.control().keys.is_empty();
+        let skips_releases = machine.control().feature_version < FeatureVersion::OLDEST_PEER
+            && !machine.control().session_keys.is_empty();
         let is_held_up = async || skips_releases && !self.world.link.find_version_mismatches().await.is_empty();
         if is_held_up().await {
             tracing::warn!("waiting for the older nodes to stop; until then, this one can get its old release again");
@@ -131,7 +132,7 @@ impl Opener {
                 self.waits_to_be_added,
             )
             .await?;
-        let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn Prepare>, &machine);
+        let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn PrepareEntry>, &machine);
         Ok(ControlGroup { group, machine, proposer })
     }
 
@@ -150,10 +151,10 @@ impl Opener {
         let space = space.map_err(|problem| std::io::Error::other(problem.to_string()))??;
         let log_writer = AuditLogWriter::new(self.topology.clone(), self.region.name.as_str(), id);
         let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
-        let machine = Arc::new(machine.planted(self.defect).sized(self.sizes));
+        let machine = Arc::new(machine.with_defect(self.defect).with_sizes(self.sizes));
         let group =
             self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::StateMachine>, waits_to_be_added).await?;
-        let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>, &control.machine);
+        let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn PrepareEntry>, &control.machine);
         // A founder whose replica has been deleted since must not create the group again.
         if let Some(founders) = founders.filter(|_| group.has_joined()) {
             initialize_group(&group, founders).await;
@@ -169,7 +170,7 @@ impl Opener {
     pub async fn follow(mut self, node: Arc<Node>) {
         self.has_lost_log = false;
         self.is_alone = false;
-        let mut epochs = self.topology.changes();
+        let mut epochs = self.topology.subscribe();
         loop {
             let Some(id) = self.topology.get().group_ids().nth(node.data.count()) else {
                 let _ = epochs.changed().await;

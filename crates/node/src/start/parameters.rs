@@ -118,7 +118,7 @@ pub struct Start {
     /// **For tests only.** A defect that is planted in this node.
     pub defect: model::PlantedDefect,
     /// **For tests only.** Overrides of the state machine's size limits.
-    pub sizes: machine::Sizes,
+    pub sizes: machine::ChunkSizes,
 }
 
 /// The reason why a node did not start.

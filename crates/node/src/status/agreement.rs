@@ -86,7 +86,7 @@ pub(super) async fn examine(node: &Node, found: &mut Findings) {
             }));
         }
     }
-    if !node.home().machine.has(defects::REGIONS_UNCOMPARED) {
+    if !node.home().machine.has_defect(defects::REGIONS_UNCOMPARED) {
         differences.iter().for_each(|text| found.add(Critical, "copies", text, NEXT));
     }
 }

@@ -47,7 +47,7 @@ impl Examiner {
             found.add(Warning, "copies", "the region stops if it loses another node", next);
         }
         let control = node.control();
-        if control.edition >= since::COMPARED_HISTORIES
+        if control.feature_version >= since::COMPARED_HISTORIES
             && groups.iter().all(|group| group.leader.is_some())
             && !self.overview.are_replicas_compared(&running.iter().map(|one| one.id).collect()).await
         {

@@ -54,7 +54,7 @@ impl Examiner {
     async fn are_backups_late(&self, last_ms: u64) -> Option<bool> {
         let node = &*self.node;
         let is_late = |ms: u64| ms + BACKUP_DELAY_MS_MAX < node.now_ms();
-        if !is_late(last_ms) || node.control().edition < since::COMPARED_HISTORIES {
+        if !is_late(last_ms) || node.control().feature_version < since::COMPARED_HISTORIES {
             return Some(false);
         }
         let holder = node.home().machine.leases().ok()?.get(TASK)?.holder;

@@ -121,7 +121,7 @@ async fn examine(topic: &Examiner, found: &mut Findings) {
     if all_respond {
         found.otherwise_well("nodes", format!("all {} respond", machines.len()));
     }
-    if !node.control().heals() {
+    if !node.control().is_healing_enabled() {
         let level = if all_respond { StatusLevel::Ok } else { Warning };
         found.add(
             level,
@@ -131,8 +131,9 @@ async fn examine(topic: &Examiner, found: &mut Findings) {
         );
     }
     let control = node.control();
-    let off =
-        Vec::from_iter(safeguard::SAFE_DEFAULTS.into_iter().filter(|name| !control.binds(TenantId::PLATFORM, name)));
+    let off = Vec::from_iter(
+        safeguard::SAFE_DEFAULTS.into_iter().filter(|name| !control.is_bound_by_safeguard(TenantId::PLATFORM, name)),
+    );
     if !off.is_empty() {
         found.add(StatusLevel::Ok, "safeguards", format!("these safeguards are off: {}", off.join(", ")), "");
     }

@@ -6,7 +6,7 @@ use iam::access::{notifications, uses};
 use iam::types::AccessView;
 use identity::access::{AccessPolicy, Group, GroupRole};
 use identity::{Account, Action, Grant, Profile, Role};
-use machine::command::Select;
+use machine::command::RecordSelection;
 use machine::control::{ControlCommand, platform};
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -28,7 +28,7 @@ impl Fixture {
             let email = Some(format!("{}@example.org", account.login));
             let profile =
                 Profile { version: known.version + 1, email, superior: Some(owner), ..Profile::clone(&known) };
-            let keep = ControlCommand::KeepUser { account: Account::clone(account), profile, draft: draft() };
+            let keep = ControlCommand::UpsertUser { account: Account::clone(account), profile, draft: draft() };
             self.node.propose_control(&keep).await.unwrap();
         }
         let groups = [Role::Soc, Role::Reader].map(|role| {
@@ -38,7 +38,7 @@ impl Fixture {
             (role.name().to_owned(), group)
         });
         let concept = AccessPolicy { version: 1, groups: groups.into(), ..AccessPolicy::default() };
-        let set = ControlCommand::SetConcept { tenant: TenantId::PLATFORM, concept, draft: draft() };
+        let set = ControlCommand::SetAccessPolicy { tenant: TenantId::PLATFORM, policy: concept, draft: draft() };
         self.node.propose_control(&set).await.unwrap();
     }
 
@@ -95,8 +95,8 @@ async fn ended_requests_and_logouts_take_no_rows_after_their_time() {
     }
     fixture.topics.accounts.logout(&fixture.who).await.unwrap();
     let revocations =
-        || node.platform_records(platform::REVOCATIONS, &Select::Key(fixture.who.session.id().to_string()));
-    let left = || (node.control().access.accesses.len(), revocations().unwrap().records.len());
+        || node.platform_records(platform::REVOCATIONS, &RecordSelection::Key(fixture.who.session.id().to_string()));
+    let left = || (node.control().access.grants.len(), revocations().unwrap().records.len());
     let metric = node.metrics.rows.with_label_values(&["revocations"]);
     until("the logout is counted", async || (metric.get() == 1).then_some(())).await;
     assert_eq!(left(), (3, 1));

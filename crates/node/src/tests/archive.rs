@@ -11,7 +11,7 @@ use blobs::files::{Files, MemoryFiles};
 use detection::normalise::normalise;
 use detection::{Position, RawEvent, SourceKind};
 use identity::Role;
-use machine::command::{Command, Ingest};
+use machine::command::{Command, IngestCommand};
 use model::TenantId;
 use model::cluster::Cluster;
 use model::codec::encode;
@@ -102,7 +102,7 @@ impl Region {
     /// Appends an event of acme for each time of receipt to the log.
     async fn ingest(&self, index: usize, times: impl IntoIterator<Item = u64>) {
         let events = times.into_iter().map(|ms| encode(&Taken { raw: event(ms), tenant: Some("acme".into()) }));
-        let command = Command::Ingest(Ingest { events: events.collect(), ..super::fixture::ingest() });
+        let command = Command::Ingest(IngestCommand { events: events.collect(), ..super::fixture::ingest() });
         let node = &self.nodes[index].node;
         until("a leader", async || node.home().group.read_index().await).await;
         node.propose(node.home_id(), &command).await.unwrap();

@@ -37,7 +37,7 @@ async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
     let control = machines.node(1).control();
     let ada = control.user("ada").unwrap();
     let (account, profile) = control.profile(ada.id).after_leaving(ada);
-    let leave = ControlCommand::KeepUser { account, profile, draft: AuditDraft::new(audit::Action::UserDelete) };
+    let leave = ControlCommand::UpsertUser { account, profile, draft: AuditDraft::new(audit::Action::UserDelete) };
     let left = until("the user is deleted", async || machines.node(1).propose_control(&leave).await.ok()).await;
     assert!(matches!(left, ControlOutcome::User(_)), "{left:?}");
     tokio::time::sleep_until(cut + MINUTE).await;

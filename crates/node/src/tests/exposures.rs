@@ -38,8 +38,8 @@ async fn a_new_strict_cluster_is_strict_before_it_has_an_account() {
     let node = &fixture.node;
     let gate = expose(&fixture.node);
     tokio::spawn(set_up_strict(Arc::clone(node), Arc::clone(&fixture.topics.topology), strict_state()));
-    let mut changes = node.control.machine.changes();
-    while node.control().keys.is_empty() {
+    let mut changes = node.control.machine.subscribe();
+    while node.control().session_keys.is_empty() {
         assert_ne!(gate.state(), ExposureGateState::Open);
         changes.changed().await.unwrap();
     }
@@ -54,7 +54,7 @@ async fn a_new_strict_cluster_is_strict_before_it_has_an_account() {
 async fn the_secrets_of_a_strict_cluster_do_not_change_one_that_is_set_up() {
     let first = Some(account("bob", TenantId::PLATFORM, &[Role::PlatformAdmin]));
     let fixture = Fixture::with_options(FixtureOptions { first, ..FixtureOptions::default() }).await;
-    fixture.until(|fixture| !fixture.node.control().keys.is_empty()).await;
+    fixture.until(|fixture| !fixture.node.control().session_keys.is_empty()).await;
     set_up_strict(Arc::clone(&fixture.node), Arc::clone(&fixture.topics.topology), strict_state()).await;
     assert!(!fixture.node.control().is_strict(TenantId::PLATFORM));
     fixture.stop().await;

@@ -12,7 +12,7 @@ use identity::password::{HashCost, PasswordHash};
 use identity::token::KeyId;
 use identity::{Account, Grant, Role, SessionKey};
 use keyring::SigningKey;
-use machine::command::{Command, DedupKey, Ingest, Select};
+use machine::command::{Command, DedupKey, IngestCommand, RecordSelection};
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::cluster::Cluster;
@@ -141,13 +141,13 @@ impl Fixture {
             let raw = RawEvent { source: SourceKind::Ndjson, received_ms, position: None, bytes: Bytes::from(line) };
             encode(&Taken { raw, tenant: None })
         };
-        let command = Ingest { events: lines.into_iter().map(event).collect(), ..ingest() };
+        let command = IngestCommand { events: lines.into_iter().map(event).collect(), ..ingest() };
         self.node.propose(self.node.home_id(), &Command::Ingest(command)).await.unwrap();
     }
 
     /// Returns the stored alerts, at most 1,000.
     pub(crate) fn alerts(&self) -> Vec<Alert> {
-        let select = Select::Range { from: String::new(), to: None, after: None, limit: 1_000 };
+        let select = RecordSelection::Range { from: String::new(), to: None, after: None, limit: 1_000 };
         let machine = &self.node.home().machine;
         let records = machine.read_local(TenantId::PLATFORM, platform::ALERTS, &select).unwrap().records;
         let alert = |(_, record): (String, model::Record)| {
@@ -189,8 +189,8 @@ impl Fixture {
     }
 }
 
-pub(crate) fn ingest() -> Ingest {
-    Ingest { events: Vec::new(), dedup: DedupKey::Off, draft: AuditDraft::new(audit::Action::Ingest) }
+pub(crate) fn ingest() -> IngestCommand {
+    IngestCommand { events: Vec::new(), dedup: DedupKey::Off, draft: AuditDraft::new(audit::Action::Ingest) }
 }
 
 /// Parses the rules of one file.
@@ -241,7 +241,7 @@ pub(crate) fn start_of(
         disk: Disk::New,
         bootstrap: None,
         defect: model::PlantedDefect::NONE,
-        sizes: machine::Sizes::default(),
+        sizes: machine::ChunkSizes::default(),
     }
 }
 

@@ -55,10 +55,10 @@ async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
             let text = model::Value::Text("x".repeat(model::limit::VALUE_BYTES_MAX + 1));
             let draft =
                 replica::audit_log::record::draft(&lease.node, audit::Action::AlertRaised, "alerts/large".into());
-            let set = vec![(machine::control::platform::ONLY, model::MergeRule::Lww, text)];
+            let set = vec![(machine::control::platform::JSON_FIELD, model::MergeRule::Lww, text)];
             let table = machine::control::platform::ALERTS;
-            let condition = machine::command::Condition::BeAbsent;
-            let write = machine::command::record(table, "large".into(), condition, set, draft);
+            let condition = machine::command::WriteCondition::Absent;
+            let write = machine::command::platform_upsert(table, "large".into(), condition, set, draft);
             let row = (b"row".to_vec(), Some(vec![0; 5_000_000]));
             let _ = lease.report(vec![row, (b"done".to_vec(), Some(vec![1]))], vec![write]).await;
             std::future::pending().await

@@ -61,7 +61,7 @@ impl Fixture {
 
     /// Returns the user and the reason of each audit log entry for an action.
     pub(super) fn entries(&self, action: &str) -> Vec<(Option<String>, Option<String>)> {
-        let space = self.node.home().machine.read_space();
+        let space = self.node.home().machine.read_store();
         let rows = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         let events = rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap());
         events.filter(|event| event.action.as_str() == action).map(|event| (event.user, event.reason)).collect()
@@ -118,7 +118,7 @@ async fn a_success_clears_failures_only_if_all_came_from_its_address() {
 #[tokio::test(start_paused = true)]
 async fn an_address_is_not_locked_out_with_another_that_shares_its_row() {
     let fixture = Fixture::start(Vec::new()).await;
-    let secret = fixture.node.control().keys[0].secret.derive("holdfast lockout 1");
+    let secret = fixture.node.control().session_keys[0].secret.derive("holdfast lockout 1");
     let mut rows = std::collections::BTreeMap::new();
     let mut addresses = (0..u16::MAX).map(|network| IpAddr::from([0x2001, 0xdb8, network, 0, 0, 0, 0, 0]));
     let shared = addresses.find_map(|address| {

@@ -5,7 +5,9 @@ use crate::Topics;
 use crate::start::{Disk, Running, Start, StartFailed};
 use futures::future::join_all;
 use identity::Role;
-use machine::command::{Command, Condition, OperationChange, Outcome, RecordOperation, Select, Transact};
+use machine::command::{
+    Command, OperationChange, Outcome, RecordOperation, RecordSelection, RecordTransaction, WriteCondition,
+};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::cluster::Cluster;
@@ -151,13 +153,13 @@ impl Machines {
         let operation = RecordOperation {
             table: TABLE,
             key: key.into(),
-            condition: Condition::Nothing,
-            seen: None,
+            condition: WriteCondition::Always,
+            visible_fields: None,
             change: OperationChange::Put(vec![(FieldId::new(1), MergeRule::Lww, Value::Text(key.into()))]),
             resource: key.into(),
-            names: BTreeMap::new(),
+            field_names: BTreeMap::new(),
         };
-        let write = Transact {
+        let write = RecordTransaction {
             tenant,
             schema_version: 1,
             operations: vec![operation],
@@ -177,7 +179,7 @@ impl Machines {
     pub(super) fn has(&self, at: u64, tenant: &str, key: &str) -> bool {
         let node = self.node(at);
         let tenant = self.tenant(tenant);
-        let found = node.data_of(tenant).machine.read_local(tenant, TABLE, &Select::Key(key.into())).unwrap();
+        let found = node.data_of(tenant).machine.read_local(tenant, TABLE, &RecordSelection::Key(key.into())).unwrap();
         !found.records.is_empty()
     }
 
@@ -219,7 +221,7 @@ async fn a_new_cluster_has_the_newest_edition_before_its_last_node_runs() {
     }
     for node in [machines.node(1), machines.node(2)] {
         until("the cluster is set up", async || node.session_keys()).await;
-        assert_eq!(node.control().edition, machine::compat::Edition::NEWEST);
+        assert_eq!(node.control().feature_version, machine::compat::FeatureVersion::NEWEST);
     }
     machines.stop().await;
 }

@@ -141,7 +141,7 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
         fixture.node.world.engine.state_store(&format!("data-{}", fixture.node.home_id().get()), &keys::KEYSPACES);
     let space = space.unwrap();
     // The record of a rejected notification, which cannot be decoded.
-    let broken = keys::record(TenantId::PLATFORM, platform::REFUSED, "mail/a");
+    let broken = keys::record(TenantId::PLATFORM, platform::REJECTED_NOTIFICATIONS, "mail/a");
     let key = broken.clone();
     let disk = Arc::clone(&space);
     mail.answers(move |notice| match notice.topic {
@@ -217,6 +217,6 @@ async fn a_hundred_reminders_and_more_at_once_are_all_told_whatever_the_policy_i
     let twice = "\"team:soc\", \"person:carl\", \"person:carl\"";
     fixture.policy(&policy("critical", twice, "fallback = [\"person:bob\"]\n")).await;
     until("all are reminded", async || (mail.called().len() == 192).then_some(())).await;
-    let stored = fixture.node.json_records::<Notification>(platform::NOTICES, "reminder/").unwrap();
+    let stored = fixture.node.json_records::<Notification>(platform::NOTIFICATIONS, "reminder/").unwrap();
     assert_eq!((stored.len(), fixture.pages("reminded"), fixture.pages("queued")), (192, 192, 0));
 }

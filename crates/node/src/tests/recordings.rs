@@ -14,8 +14,8 @@ use controls::types::{NewSubjectRequest, SubjectAct, SubjectRight, SubjectStep};
 use futures::TryStreamExt as _;
 use iam::types::Login;
 use identity::{Account, Action, Role};
-use machine::control::destroy::Discarded;
-use machine::control::retention::{Kept, RetentionChange};
+use machine::control::destroy::DiscardedData;
+use machine::control::retention::{RetentionChange, RetentionKind};
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::keys;
@@ -148,12 +148,13 @@ impl Exchange {
     async fn create(&self, name: &str, settings: BucketSettings) -> TableId {
         let tenant = self.tenant;
         let changes = vec![TableChange::SetBucket(settings)];
-        self.control(ControlCommand::MakeTable { tenant, name: name.into(), changes, draft: draft() }).await;
+        self.control(ControlCommand::CreateTableFromChanges { tenant, name: name.into(), changes, draft: draft() })
+            .await;
         self.node(0).control().tenants[&tenant].bucket(name).unwrap().id
     }
 
     async fn retain(&self, change: RetentionChange) {
-        self.control(ControlCommand::Retain { changes: vec![change], draft: draft() }).await;
+        self.control(ControlCommand::ChangeRetention { changes: vec![change], draft: draft() }).await;
     }
 
     /// Creates an administrator, and logs in with a second factor.
@@ -288,7 +289,7 @@ async fn the_accepted_loss_of_a_file_ends_when_it_is_back_intact_and_a_second_lo
         let mut file = pbx.files[0].create(name, None).unwrap();
         file.write(bytes).and_then(|()| file.commit(true)).unwrap();
     };
-    let is_given_up = || pbx.node(0).control().is_given_up(name.tenant, name.id.0);
+    let is_given_up = || pbx.node(0).control().is_file_abandoned(name.tenant, name.id.0);
     lose();
     assert_eq!(absent().await, [1, 1]);
     assert_eq!(pbx.topic(0).repair.own_files().unwrap().lost_bytes, bytes.len() as u64);
@@ -312,7 +313,7 @@ async fn the_accepted_loss_of_a_file_ends_when_it_is_back_intact_and_a_second_lo
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_missed_a_purge_removes_the_file_after_tombstones_of_tables_have_expired() {
     let pbx = Exchange::start(1, BucketSettings::default()).await;
-    pbx.retain(RetentionChange::Time(Kept::Deletions, 1_000)).await;
+    pbx.retain(RetentionChange::Period(RetentionKind::Tombstones, 1_000)).await;
     let version = pbx.put(named("call"), b"hello").await;
     let (name, bytes) = pbx.files[0].contents().remove(0);
     pbx.purge(0, &version).await.unwrap();
@@ -431,14 +432,14 @@ async fn an_erasure_by_subject_reaches_all_regions_and_reports_what_a_lock_retai
     assert_eq!([pbx.versions(0).await, pbx.versions(1).await], [["kept-call", "other-call"]; 2]);
     pbx.has_files(2).await;
 
-    pbx.retain(RetentionChange::Time(Kept::Changes, 1_000)).await;
+    pbx.retain(RetentionChange::Period(RetentionKind::Changes, 1_000)).await;
     until("the erasure ends", async || pbx.node(0).control().erasures[&begun.id].ended_ms).await;
     assert_eq!(retention.erasures(&admin).await.unwrap().erasures[0].recordings, Some(found));
     for keyspace in [keys::DATA, keys::CHANGE, keys::AUDIT_LEAF, keys::AUDIT_DETAIL] {
-        let control = pbx.node(2).control.machine.read_space();
+        let control = pbx.node(2).control.machine.read_store();
         assert!(!contains(&*control, keyspace, PERSON) && !contains(&*control, keyspace, "-call"));
         for at in [0, 1] {
-            let space = pbx.node(at).data_of(pbx.tenant).machine.read_space();
+            let space = pbx.node(at).data_of(pbx.tenant).machine.read_store();
             assert!(!contains(&*space, keyspace, "erased-call"), "{at} {keyspace:?}");
         }
     }
@@ -478,7 +479,7 @@ async fn the_request_of_a_data_subject_names_restricts_and_erases_recordings() {
     assert!(exported[AUDIO].len() == 1 && exported[AUDIO][0].fields["name"] == "own-call", "{exported:?}");
     subjects.act(&admin, "ticket", act(SubjectStep::Erase)).await.unwrap();
     assert_eq!(pbx.versions(0).await, ["other-call"]);
-    assert!(!contains(&*pbx.node(0).control.machine.read_space(), keys::DATA, "own-call"));
+    assert!(!contains(&*pbx.node(0).control.machine.read_store(), keys::DATA, "own-call"));
     pbx.stop().await;
 }
 
@@ -488,12 +489,12 @@ async fn a_lock_keeps_a_dropped_bucket_and_its_tenant() {
     let tenant = pbx.tenant;
     let empty = pbx.create("empty", lockable()).await;
     pbx.put(pbx.locked("call", MINUTE), b"one").await;
-    pbx.retain(RetentionChange::Time(Kept::DroppedTables, 4_000)).await;
+    pbx.retain(RetentionChange::Period(RetentionKind::DroppedTables, 4_000)).await;
     // A request drops only an empty bucket, but an upload can race it.
     for table in [pbx.bucket, empty] {
         pbx.control(ControlCommand::DropTable { tenant, table, draft: draft() }).await;
     }
-    let is_destroyed = |table| pbx.node(0).control().is_destroyed(Discarded::Table(tenant, table));
+    let is_destroyed = |table| pbx.node(0).control().is_destroyed(DiscardedData::Table(tenant, table));
     until("the empty bucket is destroyed", async || is_destroyed(empty).then_some(())).await;
     assert!(!is_destroyed(pbx.bucket));
 

@@ -6,7 +6,7 @@ use super::shop::{draft, text_field};
 use api::ApiResult;
 use api::types::{Durability, Precondition, Requester, WriteOptions};
 use identity::Role;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::ControlCommand;
 use machine::control::platform::CONTINUITY;
 use model::register::{EntryContent, RegisterChange, kind, safeguard};
@@ -51,7 +51,7 @@ impl Bolt {
         let tenant = create_tenant(&machines, BOLT).await;
         let name = "people".into();
         let changes = vec![text_field("name")];
-        control(&machines, ControlCommand::MakeTable { tenant, name, changes, draft: draft() }).await;
+        control(&machines, ControlCommand::CreateTableFromChanges { tenant, name, changes, draft: draft() }).await;
         let account = account("ann", tenant, &[Role::Agent]);
         control(&machines, ControlCommand::CreateUser { account, draft: draft() }).await;
         let mut sessions = Vec::new();
@@ -81,7 +81,7 @@ impl Bolt {
     async fn apply(&self, text: &str) {
         let applied = json!({"text": text, "at_ms": 0, "by": "ada", "is_binding": true});
         let first = self.machines.node(1);
-        first.keep_json(CONTINUITY, ANALYSIS.into(), Condition::Nothing, &applied, draft()).await.unwrap();
+        first.keep_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft()).await.unwrap();
         until("the analysis has replicated", async || {
             let (_, known) = self.machines.node(2).json_record::<Value>(CONTINUITY, ANALYSIS).unwrap()?;
             (known == applied).then_some(())

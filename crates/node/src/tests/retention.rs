@@ -23,7 +23,7 @@ async fn a_backlog_does_not_wait_for_the_regular_rounds() {
     // With such slow commits, a round has time for two thirds of the records.
     machines.network.set_conditions(|_, _| PathQuality { delay: Duration::from_millis(40), ..PathQuality::default() });
     let changes = vec![RetentionChange::Table(machines.tenant("acme"), TABLE, Some(period.as_millis() as u64))];
-    machines.node(1).propose_control(&ControlCommand::Retain { changes, draft: draft() }).await.unwrap();
+    machines.node(1).propose_control(&ControlCommand::ChangeRetention { changes, draft: draft() }).await.unwrap();
     let deleted = async |key| until(key, async || (!machines.has(1, "acme", key)).then(Instant::now)).await;
     let first = deleted("00000").await;
     let last = deleted("11999").await;

@@ -12,7 +12,7 @@ use identity::password::HashCost;
 use identity::strict::StrictChange;
 use identity::totp::TotpSecret;
 use identity::{Account, Grant, Profile, RecoveryCode, Role};
-use machine::command::Select;
+use machine::command::RecordSelection;
 use machine::control::erasure::ErasureChange;
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
@@ -71,7 +71,7 @@ async fn change(fixture: &Fixture, who: &Requester, (current, new): (&str, &str)
 /// Returns the entries with an action, of the home group and of the control group.
 fn events(fixture: &Fixture, action: &str) -> Vec<AuditEvent> {
     let mut events = Vec::new();
-    for space in [fixture.node.home().machine.read_space(), fixture.node.control.machine.read_space()] {
+    for space in [fixture.node.home().machine.read_store(), fixture.node.control.machine.read_store()] {
         let rows = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         events.extend(rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap()));
     }
@@ -80,7 +80,7 @@ fn events(fixture: &Fixture, action: &str) -> Vec<AuditEvent> {
 }
 
 fn count_open(fixture: &Fixture) -> usize {
-    let all = Select::Range { from: String::new(), to: None, after: None, limit: 500 };
+    let all = RecordSelection::Range { from: String::new(), to: None, after: None, limit: 500 };
     fixture.node.platform_records(platform::SESSIONS, &all).unwrap().records.len()
 }
 
@@ -182,7 +182,7 @@ async fn a_session_that_ends_with_an_access_is_logged_without_a_further_request(
     let owner = stored(&fixture, "olga").id;
     let group = Group { owner, roles, purposes: [].into(), days_max: 9, is_automatic: false, emergency_hours: 1 };
     let concept = AccessPolicy { version: 1, groups: [("desk".to_owned(), group)].into(), ..AccessPolicy::default() };
-    let set = ControlCommand::SetConcept { tenant: TenantId::PLATFORM, concept, draft: draft() };
+    let set = ControlCommand::SetAccessPolicy { tenant: TenantId::PLATFORM, policy: concept, draft: draft() };
     fixture.node.propose_control(&set).await.unwrap();
     let until_ms = fixture.node.world.clock.wall_ms() + 30_000;
     let request = json!({"group": "desk", "purpose": "p", "why": "w", "until_ms": until_ms, "emergency": true});
@@ -206,7 +206,7 @@ async fn only_the_only_administrator_is_recovered() {
     let known = fixture.node.control().profile(ann.id);
     let recovery = RecoveryCode::generate_set(&Counted::default()).1;
     let profile = Profile { version: known.version + 1, recovery_codes: recovery, ..Profile::clone(&known) };
-    let keep = ControlCommand::KeepUser { account: ann.clone(), profile, draft: draft() };
+    let keep = ControlCommand::UpsertUser { account: ann.clone(), profile, draft: draft() };
     fixture.node.propose_control(&keep).await.unwrap();
     let before = session(&fixture, "ann", Some(&lost)).await;
     for _ in 0..10 {

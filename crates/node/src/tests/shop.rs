@@ -8,7 +8,7 @@ use identity::Role;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::records::index::Phase;
+use machine::records::index::IndexPhase;
 use model::{Defect, FieldKind, Index, MergeRule, Table, TenantId};
 use replica::Node;
 use serde_json::Value;
@@ -69,8 +69,8 @@ impl Shop {
         let Some(table) = self.node.control().tenants[&self.tenant].table(PEOPLE).map(|table| table.id) else { return };
         let details = self.node.control().details(self.tenant, table).unwrap();
         until("the indexes are ready", async || {
-            let derived = self.node.data_of(self.tenant).machine.derived(self.tenant, table).unwrap();
-            let ready = derived.indexes.iter().filter(|state| state.phase == Phase::Ready);
+            let derived = self.node.data_of(self.tenant).machine.table_state(self.tenant, table).unwrap();
+            let ready = derived.indexes.iter().filter(|state| state.phase == IndexPhase::Ready);
             let is_built = |index: &Index| ready.clone().any(|state| state.index == *index);
             (details.indexes.iter().all(is_built) && derived.history_days == details.history_days).then_some(())
         })
@@ -83,8 +83,13 @@ impl Shop {
         let index = TableChange::AddIndex(names(&["city"]));
         let history = TableChange::SetHistory(1);
         let changes = vec![text_field("name"), text_field("city"), age, index, history];
-        self.control(ControlCommand::MakeTable { tenant: self.tenant, name: name.into(), changes, draft: draft() })
-            .await;
+        self.control(ControlCommand::CreateTableFromChanges {
+            tenant: self.tenant,
+            name: name.into(),
+            changes,
+            draft: draft(),
+        })
+        .await;
     }
 
     pub(super) async fn change(&self, changes: Vec<TableChange>) {

@@ -6,7 +6,7 @@ use api::types::{Precondition, Requester};
 use async_trait::async_trait;
 use detection::{Alert, Entity, EntityKind, EventId, EventSummary, IncidentId, RuleReference, SemanticHash, Severity};
 use identity::Role;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -92,7 +92,7 @@ impl Fixture {
             fixture::Fixture::with_options(FixtureOptions { sinks, first, ..FixtureOptions::default() }).await;
         let node = Arc::clone(&fixture.node);
         until("the cluster is set up", async || {
-            (!node.control().keys.is_empty() && node.home().group.is_leader()).then_some(())
+            (!node.control().session_keys.is_empty() && node.home().group.is_leader()).then_some(())
         })
         .await;
         let who = fixture.log_in("carol").await;
@@ -126,7 +126,10 @@ impl Fixture {
         };
         let alert = Alert::new("platform".into(), rule, severity, BTreeMap::new(), vec![event]);
         let draft = AuditDraft::new(audit::Action::AlertRaised);
-        self.node.keep_json(platform::ALERTS, alert.id.to_string(), Condition::BeAbsent, &alert, draft).await.unwrap();
+        self.node
+            .keep_json(platform::ALERTS, alert.id.to_string(), WriteCondition::Absent, &alert, draft)
+            .await
+            .unwrap();
         until("the alert is filed", async || {
             self.topics.incidents.cache.look(|engine| engine.incidents().incident_of_alert(alert.id)).await.unwrap()
         })

@@ -4,7 +4,7 @@ use super::shop::{ACME, PEOPLE, Shop, draft, text_field};
 use api::problem::Problem;
 use api::types::RecordAt;
 use identity::Account;
-use machine::command::{Command, Condition, OperationChange, Outcome, record};
+use machine::command::{Command, OperationChange, Outcome, WriteCondition, platform_upsert};
 use machine::control::ControlCommand;
 use machine::control::erasure::ErasureChange;
 use machine::control::table::TableChange;
@@ -18,7 +18,7 @@ impl Shop {
     /// Writes a field of `ann` directly, like another node whose schema may be newer than this one's.
     async fn write_elsewhere(&self, field: u16) {
         let set = vec![(FieldId::new(field), MergeRule::Lww, Value::Text("new".into()))];
-        let mut transact = record(TableId::new(1), "ann".into(), Condition::Nothing, Vec::new(), draft());
+        let mut transact = platform_upsert(TableId::new(1), "ann".into(), WriteCondition::Always, Vec::new(), draft());
         transact.tenant = self.tenant;
         transact.operations[0].change = OperationChange::Upsert { set, increment: Vec::new() };
         let done = self.node.propose_and_apply(self.node.group_of(self.tenant), &Command::Transact(transact)).await;

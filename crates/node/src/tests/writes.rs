@@ -8,9 +8,9 @@ use api::types::{Caller, Precondition, RecordAt, Requester, WriteOptions};
 use iam::types::Login;
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
-use machine::command::{Command, Condition, KnownTable, OperationChange, Write, record};
+use machine::command::{Command, OperationChange, TableConstraints, WriteCommand, WriteCondition, platform_upsert};
 use machine::control::erasure::ErasureChange;
-use machine::control::retention::{Kept, RetentionChange};
+use machine::control::retention::{RetentionChange, RetentionKind};
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use model::{FieldId, FieldKind, MergeRule, NodeId, TableId};
@@ -116,7 +116,7 @@ async fn a_record_goes_at_its_time_unless_it_is_held_or_a_region_that_is_away_ha
         TableChange::AddIndex(names(&["until"])),
         TableChange::SetExpiry(Some("until".into())),
     ];
-    control(ControlCommand::MakeTable { tenant, name: PEOPLE.into(), changes, draft: draft() }).await;
+    control(ControlCommand::CreateTableFromChanges { tenant, name: PEOPLE.into(), changes, draft: draft() }).await;
     control(ControlCommand::CreateUser { account: account("ann", tenant, &[Role::Agent]), draft: draft() }).await;
     let who = machines.node(2).authenticate(log_in(machines.topics(2), "ann").await).await.unwrap();
     let keep = async |key: &str, seconds: u64| {
@@ -126,7 +126,7 @@ async fn a_record_goes_at_its_time_unless_it_is_held_or_a_region_that_is_away_ha
         records.write_record(&who, &at(key), change, Precondition::Unstated, &options).await.unwrap();
     };
     let is_gone = |key: &str| [1, 2, 3].into_iter().all(|node| !machines.has(node, ACME, key)).then_some(());
-    let hold = |reason: Option<String>| ControlCommand::Retain {
+    let hold = |reason: Option<String>| ControlCommand::ChangeRetention {
         changes: vec![RetentionChange::Hold(tenant, reason)],
         draft: draft(),
     };
@@ -162,8 +162,8 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
     let seats = serde_json::from_value(seats).unwrap();
     shop.topics.catalog.change_table(&admin, ACME, PEOPLE, seats, Check::Conversions).await.unwrap();
     shop.put(PEOPLE, "erased", json!({"seats": 9})).await;
-    let changes = vec![RetentionChange::Time(Kept::Changes, 1_000)];
-    node.propose_control(&ControlCommand::Retain { changes, draft: draft() }).await.unwrap();
+    let changes = vec![RetentionChange::Period(RetentionKind::Changes, 1_000)];
+    node.propose_control(&ControlCommand::ChangeRetention { changes, draft: draft() }).await.unwrap();
     for (id, key, pause_s) in [(1, "settled", 250), (2, "erased", 0)] {
         let change = ErasureChange::Records(shop.tenant, [(table, [key.to_owned()].into())].into());
         node.propose_control(&ControlCommand::Erase { change, draft: draft() }).await.unwrap();
@@ -173,12 +173,19 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
 
     // Like a late change of another region, this command is not checked against the minimum.
     for key in ["erased", "other", "settled"] {
-        let mut transact = record(table, key.into(), Condition::Nothing, Vec::new(), draft());
+        let mut transact = platform_upsert(table, key.into(), WriteCondition::Always, Vec::new(), draft());
         transact.tenant = shop.tenant;
         transact.operations[0].change =
             OperationChange::Upsert { set: Vec::new(), increment: vec![(FieldId::new(4), -7)] };
-        let tables = [(table, KnownTable { version: 2, ..KnownTable::default() })].into();
-        let write = Write { transact, tables, home: node.region.id, has_asked: false, view: None, residence: None };
+        let tables = [(table, TableConstraints { version: 2, ..TableConstraints::default() })].into();
+        let write = WriteCommand {
+            transaction: transact,
+            tables,
+            home: node.region.id,
+            has_requested_stock: false,
+            read_audit: None,
+            residence: None,
+        };
         node.propose_and_apply(node.group_of(shop.tenant), &Command::Write(write)).await.unwrap();
     }
     let seats = async |key| {
@@ -186,7 +193,7 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
         read.value.fields["seats"].clone()
     };
     let stored = |key: &str| {
-        let select = machine::command::Select::Key(key.into());
+        let select = machine::command::RecordSelection::Key(key.into());
         let found = node.data_of(shop.tenant).machine.read_local(shop.tenant, table, &select).unwrap();
         found.records[0].1.fields[&FieldId::new(4)].value().to_json()
     };
@@ -204,12 +211,14 @@ async fn the_totals_of_counters_go_with_their_table() {
         shop.put(PEOPLE, key, json!({"calls": 9})).await;
     }
     shop.write(PEOPLE, &names(&["deleted"]), Change::Delete, None).await.unwrap();
-    let changes = [Kept::Deletions, Kept::DroppedTables].map(|kept| RetentionChange::Time(kept, 1_000)).into();
-    shop.node.propose_control(&ControlCommand::Retain { changes, draft: draft() }).await.unwrap();
+    let changes = [RetentionKind::Tombstones, RetentionKind::DroppedTables]
+        .map(|kept| RetentionChange::Period(kept, 1_000))
+        .into();
+    shop.node.propose_control(&ControlCommand::ChangeRetention { changes, draft: draft() }).await.unwrap();
     sleep(Duration::from_secs(5)).await;
     let machine = &shop.node.data_of(shop.tenant).machine;
     let deleted = machine::keys::record(shop.tenant, TableId::new(1), "deleted");
-    assert!(machine.read_space().get(machine::keys::DATA, &deleted).unwrap().is_some(), "the key may be used again");
+    assert!(machine.read_store().get(machine::keys::DATA, &deleted).unwrap().is_some(), "the key may be used again");
     shop.replace().await;
     until("no row is left", async || (!machine.has_records(shop.tenant).unwrap()).then_some(())).await;
 }

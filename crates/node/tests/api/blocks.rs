@@ -134,7 +134,7 @@ async fn a_lifted_block_stays_lifted_in_all_regions_when_the_lease_changes() {
     until(async || (listed(&us).await == [BAD]).then_some(())).await;
     assert_eq!(us.send("DELETE", &format!("/v1/blocks/{BAD}"), &[], "").await.status, 204);
     until(async || listed(&eu).await.is_empty().then_some(())).await;
-    let assign = Command::Assign { task: "blocks".into(), to: eu.node.local.id };
+    let assign = Command::AssignLease { task: "blocks".into(), to: eu.node.local.id };
     eu.node.propose_and_apply(eu.node.home_id(), &assign).await.unwrap();
     assert_eq!(block(&eu, LAST).await, [LAST]);
     assert_eq!(audited(&eu, "block.set").await.len(), 2);
@@ -239,7 +239,7 @@ async fn an_erased_tenant_leaves_no_saved_search_and_no_blocked_address_in_the_a
     assert_eq!(sven.post("/v1/blocks", by_hand(&sven, BAD)).await.status, 201);
     assert_eq!(sven.post("/v1/events/searches", search()).await.status, 200);
     let left = || {
-        let space = node.home().machine.read_space();
+        let space = node.home().machine.read_store();
         let log = [keys::AUDIT_LEAF, keys::AUDIT_DETAIL]
             .map(|of| space.scan(of, Unbounded, Unbounded, false, 9_999).unwrap());
         let naming = log.iter().flatten().filter(|(_, row)| String::from_utf8_lossy(row).contains(BAD));

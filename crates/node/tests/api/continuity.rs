@@ -3,7 +3,7 @@
 use crate::fixture::{Client, until};
 use crate::globex::{accepted, assert_refused};
 use bia::{Disruption, Listener};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
 use model::{NodeId, RegionId};
@@ -22,7 +22,7 @@ async fn apply(client: &Client, text: &str) -> crate::fixture::Answer {
 async fn apply_before_upgrade(client: &Client, text: &str) {
     let applied = json!({"text": text, "at_ms": 0, "by": "ada"});
     let draft = AuditDraft::new(audit::Action::BiaApply);
-    client.node.keep_json(CONTINUITY, ANALYSIS.into(), Condition::Nothing, &applied, draft).await.unwrap();
+    client.node.keep_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft).await.unwrap();
 }
 
 /// Publishes what a node on a real machine would.

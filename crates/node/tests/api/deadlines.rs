@@ -134,7 +134,7 @@ impl Globex {
         let service = service.map(|name| format!(" --service-account {name}")).unwrap_or_default();
         self.run(who, &format!("holdfast access request {group} --purpose work --reason r --for {days}d{service}"))
             .await;
-        let id = *self.client.node.control().access.accesses.last_key_value().unwrap().0;
+        let id = *self.client.node.control().access.grants.last_key_value().unwrap().0;
         for (by, act) in [("sue", "approve"), ("carl", "approve"), ("olga", "grant")] {
             self.run(by, &format!("holdfast access {act} {id}")).await;
         }
@@ -167,7 +167,7 @@ async fn doing_what_the_status_says_once_a_month_keeps_services_working_for_over
                 .client
                 .node
                 .control()
-                .unmet_duty(globex.client.node.control().user("ivy").unwrap(), globex.after(0))
+                .unmet_obligation(globex.client.node.control().user("ivy").unwrap(), globex.after(0))
                 .is_none()
         );
         assert_eq!(

@@ -313,7 +313,7 @@ async fn a_directory_enables_only_the_accounts_that_it_alone_has_disabled_in_an_
         profile.version += 1;
         profile.scim_attributes = scim.or(profile.scim_attributes);
         let draft = AuditDraft { resource: Some(resource.into()), ..AuditDraft::new(action) };
-        let change = ControlCommand::KeepUser { account, profile, draft };
+        let change = ControlCommand::UpsertUser { account, profile, draft };
         assert!(matches!(acme.alice.node.propose_control(&change).await.unwrap(), ControlOutcome::User(_)));
     };
     let without_note = Some(json!({"userName": "dana@acme.example", "active": false}).to_string());

@@ -2,7 +2,7 @@
 
 use crate::fixture::{Answer, BEGIN_MS, Client, until};
 use detection::{Alert, Entity, EntityKind, EventId, EventSummary, RuleReference, SemanticHash, Severity};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform::ALERTS;
 use machine::draft::AuditDraft;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ pub async fn raise_in(client: &Client, tenant: &str, number: u8, severity: Sever
     let alert = Alert::new(tenant.into(), rule, severity, Default::default(), vec![event]);
     let id = alert.id.to_string();
     let draft = AuditDraft::new(audit::Action::AlertRaised);
-    client.node.keep_json(ALERTS, id.clone(), Condition::BeAbsent, &alert, draft).await.unwrap();
+    client.node.keep_json(ALERTS, id.clone(), WriteCondition::Absent, &alert, draft).await.unwrap();
     let path = format!("/v1/alerts/{id}");
     (id, until(async || client.get(&path).await.json()["incident"].as_str().map(str::to_owned)).await)
 }

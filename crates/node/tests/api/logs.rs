@@ -3,7 +3,7 @@
 use crate::fixture::{Client, RECORD, until};
 use detection::{Alert, Entity, EntityKind, EventId, EventSummary, RuleReference, SemanticHash, Severity};
 use identity::{Account, Grant, Login, Role};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::ControlCommand;
 use machine::control::platform::ALERTS;
 use machine::draft::AuditDraft;
@@ -62,7 +62,7 @@ async fn raise(client: &Client, tag: &str, tenants: &[&str], group: Option<(&str
     let alert = Alert::new("platform".into(), rule, Severity::High, key, (0_u8..).zip(tenants).map(event));
     let id = alert.id.to_string();
     let draft = AuditDraft::new(audit::Action::AlertRaised);
-    client.node.keep_json(ALERTS, id.clone(), Condition::BeAbsent, &alert, draft).await.unwrap();
+    client.node.keep_json(ALERTS, id.clone(), WriteCondition::Absent, &alert, draft).await.unwrap();
     id
 }
 
@@ -199,7 +199,7 @@ async fn the_first_review_after_an_upgrade_or_a_restore_overlaps_the_last() {
     assert_eq!(sign().await, false);
     let log = (model::TenantId::PLATFORM, identity::access::LogKind::FailedLogins, carol.node.region.id);
     // An earlier release has stored no marks, and a restored log has other hashes.
-    let mut restored = (*carol.node.control().access.marks[&log]).clone();
+    let mut restored = (*carol.node.control().access.review_marks[&log]).clone();
     restored.values_mut().for_each(|mark| mark.root = [1; 32]);
     for marks in [BTreeMap::new(), restored] {
         let until_ms = carol.node.now_ms();

@@ -3,7 +3,7 @@
 use crate::fixture::{BEGIN_MS, Client};
 use crate::globex::{Globex, accepted};
 use controls::types::MeasureState;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform::OBSERVATIONS;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -33,13 +33,13 @@ async fn check(client: &Client, id: &str, name: &str) -> Value {
 async fn observe(client: &Client, name: &str, subject: &str, is_passed: bool, at_ms: u64) {
     let found = Observation { name: name.into(), subject: subject.into(), is_passed, detail: "seen".into(), at_ms };
     let key = format!("{name}/{subject}");
-    client.node.keep_json(OBSERVATIONS, key, Condition::Nothing, &found, draft()).await.unwrap();
+    client.node.keep_json(OBSERVATIONS, key, WriteCondition::Always, &found, draft()).await.unwrap();
 }
 
 /// Changes the platform's register without anybody's approval.
 async fn register(client: &Client, change: RegisterChange) {
     let command = ControlCommand::Register { tenant: TenantId::PLATFORM, changes: vec![change], draft: draft() };
-    assert_eq!(client.node.propose_control(&command).await.unwrap(), ControlOutcome::Noted);
+    assert_eq!(client.node.propose_control(&command).await.unwrap(), ControlOutcome::Done);
 }
 
 fn entry(kind: &str, id: &str, (field, value): (&str, &str)) -> EntryContent {

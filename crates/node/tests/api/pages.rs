@@ -93,15 +93,15 @@ async fn places_the_core_names_come_back_to_it_sealed() {
 #[tokio::test(start_paused = true)]
 async fn tokens_move_to_a_new_session_key_and_only_those_of_an_ended_key_are_refused() {
     use machine::control::ControlCommand;
-    use machine::control::secrets::{Order, SecretChange};
+    use machine::control::secrets::{SecretChange, SecretCommand};
     let client = Client::start("alice").await;
     for key in ["a", "b"] {
         assert_eq!(client.put(&format!("{RECORDS}/{key}"), &[]).await.status, 201);
     }
     let change = async |change| {
         let draft = machine::draft::AuditDraft::new(audit::Action::SessionKeyRotate);
-        let order = Order { change, effects: Vec::new() };
-        client.node.submit(&ControlCommand::Secrets { order: Box::new(order), draft }).await.unwrap();
+        let order = SecretCommand { change, effects: Vec::new() };
+        client.node.submit(&ControlCommand::Secrets { secret_command: Box::new(order), draft }).await.unwrap();
     };
     let token = async || {
         let page = client.of("alice").get(&format!("{RECORDS}?limit=1")).await.json();
@@ -110,7 +110,7 @@ async fn tokens_move_to_a_new_session_key_and_only_those_of_an_ended_key_are_ref
     let next = async |token: &str| client.of("alice").get(&format!("{RECORDS}?page_token={token}")).await.status;
 
     let old = token().await;
-    let id = client.node.control().next_session_key();
+    let id = client.node.control().next_session_key_id();
     change(SecretChange::AnnounceSessionKey(identity::SessionKey::generate(id, &*client.node.world.entropy))).await;
     assert_eq!(token().await, old);
     change(SecretChange::UseSessionKey(id)).await;

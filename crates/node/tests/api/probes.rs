@@ -60,7 +60,7 @@ fn tenant(client: &Client) -> TenantId {
 fn sizes(client: &Client) -> [usize; 4] {
     let control = client.node.control();
     let entries = control.register(tenant(client)).count();
-    [control.users.len(), control.access.accesses.len(), control.proposals.len(), entries]
+    [control.users.len(), control.access.grants.len(), control.proposals.len(), entries]
 }
 
 fn stored(client: &Client, probe: &str) -> Option<bool> {
@@ -216,7 +216,7 @@ async fn credentials_that_are_a_month_old_are_replaced() {
     let id = account.id;
     let old = profile.service_account.clone();
     let draft = AuditDraft::new(audit::Action::UserUpdate);
-    client.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await.unwrap();
+    client.node.propose_control(&ControlCommand::UpsertUser { account, profile, draft }).await.unwrap();
     assert_pass(&client, &["uninstructed-category"]).await;
     let secret = |service: Option<identity::service_account::ServiceAccount>| service.unwrap().secrets[0].session_id();
     assert_ne!(secret(client.node.control().profile(id).service_account.clone()), secret(old));
@@ -269,25 +269,28 @@ async fn each_planted_break_fails_its_measures() {
 #[tokio::test(start_paused = true)]
 async fn probes_pass_after_a_second_region_has_renewed_their_requests_too() {
     use identity::access::WorkflowAction;
-    use machine::control::access::AccessOrder;
+    use machine::control::access::AccessCommand;
     let client = start(PlantedDefect::NONE).await;
-    for access in client.node.control().access.accesses.values() {
+    for access in client.node.control().access.grants.values() {
         let tenant = access.tenant;
         let request = Some(access.request.clone());
         let by = access.user;
-        let order = AccessOrder {
+        let order = AccessCommand {
             tenant,
             id: None,
             request,
             act: WorkflowAction::Request,
-            by,
+            actor: by,
             is_manager: false,
-            seen: None,
-            why: None,
+            reviewed_hash: None,
+            reason: None,
         };
         client
             .node
-            .propose_control(&ControlCommand::Access { order, draft: AuditDraft::new(audit::Action::AccessRequest) })
+            .propose_control(&ControlCommand::Access {
+                access_command: order,
+                draft: AuditDraft::new(audit::Action::AccessRequest),
+            })
             .await
             .unwrap();
     }

@@ -4,7 +4,7 @@ use crate::fixture::{Answer, Client, until};
 use audit::checkpoint::CosignerKey;
 use audit::evidence::{BundleVerifyError, verify};
 use controls::reports::countersign::round;
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::ControlCommand;
 use machine::control::platform::COUNTERSIGNATURES;
 use machine::draft::AuditDraft;
@@ -147,14 +147,14 @@ async fn a_fork_is_refused_and_reported_once_unless_the_region_has_begun_anew() 
     let (_, mut signed) = us.node.json_record::<Value>(COUNTERSIGNATURES, "eu-0/us").unwrap().unwrap();
     signed["root"] = json!(audit::merkle::leaf_hash(b"another history"));
     let draft = || AuditDraft::new(audit::Action::AuditCountersign);
-    us.node.keep_json(COUNTERSIGNATURES, "eu-0/us".into(), Condition::Nothing, &signed, draft()).await.unwrap();
+    us.node.keep_json(COUNTERSIGNATURES, "eu-0/us".into(), WriteCondition::Always, &signed, draft()).await.unwrap();
     let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
     assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
     assert!(until(async || round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));
     let alerts = us.get("/v1/audit/entries?action=audit.verify").await.json();
     assert_eq!(alerts["entries"].as_array().unwrap().len(), 1, "{alerts}");
     assert_eq!(alerts["entries"][0]["event"]["outcome"], "failure");
-    let anew = ControlCommand::BeginAnew { region: eu.node.region.id, described: 0, draft: draft() };
+    let anew = ControlCommand::StartIncarnation { region: eu.node.region.id, configured: 0, draft: draft() };
     eu.node.propose_control(&anew).await.unwrap();
     until(async || round(&eu.node, 0).await?.ok()).await;
 }

@@ -72,7 +72,7 @@ async fn a_restricted_record_outlasts_the_retention_period_of_its_table() {
     let draft = machine::draft::AuditDraft::new(audit::Action::View);
     alice
         .node
-        .propose_control(&machine::control::ControlCommand::Retain { changes: vec![period], draft })
+        .propose_control(&machine::control::ControlCommand::ChangeRetention { changes: vec![period], draft })
         .await
         .unwrap();
     until(async || (alice.get(&format!("{RECORDS}/l")).await.status == 404).then_some(())).await;

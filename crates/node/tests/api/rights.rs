@@ -251,10 +251,10 @@ async fn a_custom_role_keeps_a_name_that_became_built_in() {
     // The second release stored such a policy.
     let node = &globex.client.node;
     let tenant = node.control().tenant("globex").unwrap().id;
-    let before = AccessPolicy::clone(&node.control().access.concept(tenant));
+    let before = AccessPolicy::clone(&node.control().access.policy(tenant));
     let concept = AccessPolicy { version: before.version + 1, document: policy.to_string(), ..before };
     let draft = AuditDraft::new(audit::Action::AccessPolicy);
-    node.propose_control(&ControlCommand::SetConcept { tenant, concept, draft }).await.unwrap();
+    node.propose_control(&ControlCommand::SetAccessPolicy { tenant, policy: concept, draft }).await.unwrap();
     set_roles(&globex, "calls", json!({"role": "custodian", "tables": ["calls"]})).await;
     assert_eq!(globex.read("otto", "calls").await, Some(call()));
 }

@@ -104,7 +104,7 @@ async fn sessions_stay_ended_in_a_restored_tenant() {
     use machine::control::{ControlCommand, erasure::ErasureChange};
     let alice = Client::start("alice").await;
     let acme = alice.node.control().tenant("acme").unwrap().id;
-    for change in [ErasureChange::Tenant(acme), ErasureChange::TakeBack(acme)] {
+    for change in [ErasureChange::Tenant(acme), ErasureChange::Undelete(acme)] {
         let draft = machine::draft::AuditDraft::new(audit::Action::TenantDelete);
         alice.node.propose_control(&ControlCommand::Erase { change, draft }).await.unwrap();
         assert_eq!(alice.get("/v1/me").await.status, 401);

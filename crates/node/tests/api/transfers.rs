@@ -23,7 +23,7 @@ pub async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields
     let tenant = client.node.control().tenant(tenant).unwrap().id;
     let draft = AuditDraft::new(audit::Action::RegisterPut);
     let outcome = client.node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
-    assert!(matches!(outcome, ControlOutcome::Noted), "{outcome:?}");
+    assert!(matches!(outcome, ControlOutcome::Done), "{outcome:?}");
 }
 
 /// Returns alice, whose tenant lets `printer` get the field `b`, and `bank` both fields. `soc` may get events, but is

@@ -29,7 +29,7 @@ impl Recordings {
         let LostFiles { ids: absent, is_complete: mut complete } =
             lost_files(node, node.region.id, TenantId::PLATFORM).await;
         // Accepted losses come last, so that they keep no other file off the list.
-        let accepted = control.given_up(TenantId::PLATFORM).filter(|id| !absent.contains(id));
+        let accepted = control.abandoned_files(TenantId::PLATFORM).filter(|id| !absent.contains(id));
         let mut files = Vec::new();
         for id in absent.iter().copied().chain(accepted) {
             if files.len() == LISTED_MAX {
@@ -44,7 +44,7 @@ impl Recordings {
                 events: row.content.rows,
                 size_bytes: row.size,
                 hash: blake3::Hash::from(row.hash).to_string(),
-                accepted: control.is_given_up(TenantId::PLATFORM, id),
+                accepted: control.is_file_abandoned(TenantId::PLATFORM, id),
             }));
         }
         Ok(LostEventFiles { region: node.region.name.clone(), files, complete })
@@ -69,7 +69,7 @@ impl Recordings {
     }
 
     fn event_file(&self, id: Id) -> Result<Option<FileRow>> {
-        let row = FileRow::read(&*self.node.home().machine.read_space(), id);
+        let row = FileRow::read(&*self.node.home().machine.read_store(), id);
         row.map_err(|error| crate::Error::unavailable(format!("cannot read the archive's rows: {error}")))
     }
 }

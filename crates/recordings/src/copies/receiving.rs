@@ -74,7 +74,7 @@ impl Receiving {
     }
 
     fn commit(&self, file: Box<dyn NewFile>) -> Result<(), Failure> {
-        file.commit(!self.shared.node.home().machine.has(defects::COPIES_UNSYNCED)).map_err(failure)?;
+        file.commit(!self.shared.node.home().machine.has_defect(defects::COPIES_UNSYNCED)).map_err(failure)?;
         // The flag is read after the commit: a concurrent discard has either set it by now, or finds the file.
         match &self.shared.files {
             Some(files) if self.arrival.is_discarded.load(Ordering::SeqCst) => {

@@ -82,7 +82,7 @@ impl Shared {
         }
         let control = self.node.control();
         control.tenants.get(&name.tenant).is_some_and(|tenant| control.topology.replicates_to(tenant, region))
-            || self.node.home().machine.has(defects::BYTES_ABROAD)
+            || self.node.home().machine.has_defect(defects::BYTES_ABROAD)
     }
 
     /// Returns whether a blob's bytes may go from one region to another, or stay within one.

@@ -7,7 +7,7 @@ use blobs::format::sealed_size;
 use blobs::tier::{Frames, ObjectTier};
 use bytes::BytesMut;
 use futures::TryStreamExt as _;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::duration::DAY_MS;
 use model::{TableId, TenantId};
 use parking_lot::Mutex;
@@ -41,7 +41,7 @@ pub struct Policy {
 
 impl Policy {
     /// Returns the age at which the blobs of a bucket move out. `None` means that they belong on the disks.
-    pub fn age_ms(&self, control: &Control, tenant: TenantId, bucket: TableId) -> Option<u64> {
+    pub fn age_ms(&self, control: &ControlState, tenant: TenantId, bucket: TableId) -> Option<u64> {
         let days = match (tenant, bucket) {
             replica::backlog::ARCHIVE => self.archive_days,
             _ => control.details(tenant, bucket)?.limits.move_out_days,
@@ -50,7 +50,7 @@ impl Policy {
     }
 
     /// Fails with the reason if the store may not get blobs of a tenant.
-    pub fn check(&self, control: &Control, tenant: TenantId, now_ms: u64) -> Result<(), String> {
+    pub fn check(&self, control: &ControlState, tenant: TenantId, now_ms: u64) -> Result<(), String> {
         if self.is_exposed && control.is_strict(TenantId::PLATFORM) {
             return Err("strict mode refuses object_storage.bucket.endpoint without TLS".into());
         }

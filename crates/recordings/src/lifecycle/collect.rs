@@ -13,10 +13,10 @@ use crate::error::Result;
 use crate::row::{Kind, Row};
 use crate::rows::{Rows, Stored};
 use blobs::Id;
-use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, Subject};
-use machine::control::{Control, ControlCommand};
+use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, ErasureScope};
+use machine::control::{ControlCommand, ControlState};
 use machine::draft::AuditDraft;
-use machine::snapshots::Transfer;
+use machine::snapshots::SnapshotTransfer;
 use model::duration::{DAY_MS, MINUTE_MS};
 use model::{TableId, TenantId};
 use parking_lot::Mutex;
@@ -87,7 +87,7 @@ async fn ask_for_purges(node: &Node, replaced: &Replaced) {
 }
 
 async fn run_rounds(node: &Node) {
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     let began = Instant::now();
     // The end of each bucket's last round, and whether this node has completed it.
     let mut last = BTreeMap::<(TenantId, TableId), (Instant, bool)>::new();
@@ -121,7 +121,7 @@ async fn take_turn(node: &Node, tenant: TenantId, bucket: TableId) -> bool {
 }
 
 /// Returns the buckets that are not dropped, each with the interval between its rounds.
-fn pauses(control: &Control) -> BTreeMap<(TenantId, TableId), Duration> {
+fn pauses(control: &ControlState) -> BTreeMap<(TenantId, TableId), Duration> {
     let pause = |bucket: &(TenantId, TableId)| {
         let period = control.retention.tables.get(bucket);
         period.map_or(PAUSE_MAX, |ms| (Duration::from_millis(*ms) / 8).clamp(PAUSE_MIN, PAUSE_MAX))
@@ -139,7 +139,7 @@ fn is_turn(rows: &Rows<'_>) -> bool {
     let partition = node.partition_of(tenant);
     let applied = data.machine.vector(partition);
     let is_joined =
-        |transfer: &Transfer| transfer.positions.iter().all(|(origin, at)| at.sequence <= applied.get(*origin));
+        |transfer: &SnapshotTransfer| transfer.positions.iter().all(|(origin, at)| at.sequence <= applied.get(*origin));
     data.group.is_leader()
         && node.serves(tenant)
         && node.resident(&rows.tenant).is_ok()
@@ -174,8 +174,9 @@ async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
         let Row::Upload(upload) = &stored.row else { continue };
         let is_own = upload.region == rows.node.region.id || is_home && !rows.tenant.allows_region(upload.region);
         let time_ms = rows.limits().shortest_period_ms(&upload.name, |rule| rule.abort_days).unwrap_or(UPLOAD_MS);
-        let time_ms =
-            time_ms.min(rows.node.control().imposed_ms(rows.tenant.id, rows.table).unwrap_or(u64::MAX).max(UPLOAD_MS));
+        let time_ms = time_ms.min(
+            rows.node.control().imposed_retention_ms(rows.tenant.id, rows.table).unwrap_or(u64::MAX).max(UPLOAD_MS),
+        );
         if is_own && upload.created_ms + time_ms < now_ms && !rows.restricts_upload(upload.id) {
             let resource = Some(rows.resource(&stored.row.key()));
             purge::abort(rows, &stored, AuditDraft { resource, ..draft(rows, audit::Action::RecordingUpload) }).await?;
@@ -215,8 +216,8 @@ async fn finish_leaving(rows: &Rows<'_>) -> Result<()> {
 fn is_erased(rows: &Rows<'_>, key: &str) -> bool {
     let control = rows.node.control();
     let is_named = |erasure: &Erasure| match &erasure.subject {
-        Subject::Records(all) => all.get(&rows.table).is_some_and(|keys| keys.contains(key)),
-        Subject::Tenant => false,
+        ErasureScope::Records(all) => all.get(&rows.table).is_some_and(|keys| keys.contains(key)),
+        ErasureScope::Tenant => false,
     };
     control.erasures.values().any(|one| one.tenant == rows.tenant.id && one.ended_ms.is_none() && is_named(one))
 }

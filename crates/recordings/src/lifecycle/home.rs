@@ -135,7 +135,7 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
 pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Result<Decision> {
     let node = rows.node;
     let region = home::of(rows.node, &rows.tenant);
-    let is_planted = matches!(act, Act::Purge { .. }) && node.home().machine.has(defects::PURGED_ANYWHERE);
+    let is_planted = matches!(act, Act::Purge { .. }) && node.home().machine.has_defect(defects::PURGED_ANYWHERE);
     if region == node.region.id || is_planted {
         return execute(rows, &act, &draft).await;
     }
@@ -287,7 +287,7 @@ async fn tag(rows: &Rows<'_>, id: Id, tags: &Tags, draft: &AuditDraft) -> Result
         let values = |tags: &Tags| Some(json!({"recording": {"name": version.name, "tags": tags}}).to_string());
         let drafts =
             vec![AuditDraft { values: Some((values(&content.metadata.tags()), values(tags))), ..draft.clone() }];
-        if !rows.node.home().machine.has(defects::TAGS_DROPPED) {
+        if !rows.node.home().machine.has_defect(defects::TAGS_DROPPED) {
             content.metadata.set_tags(tags);
         }
         let ops = vec![Row::Version(version).write(rows.table, Some(&stored.row))];

@@ -31,7 +31,7 @@ pub(super) fn require_latest(rows: &Rows<'_>) -> Result<()> {
     let tenant = rows.tenant.id;
     let counts = |region: &&model::RegionId| {
         **region == rows.node.region.id
-            || control.topology.is_replication_source(**region) && control.needs_latest(tenant, rows.table)
+            || control.topology.is_replication_source(**region) && control.needs_latest_changes(tenant, rows.table)
     };
     if rows
         .tenant
@@ -82,7 +82,7 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
         true => Row::Discarded(version.id).write(rows.table, Some(&stored.row)),
         false => Op::delete(rows.table, stored.row.key()),
     });
-    let is_strong = !rows.node.home().machine.has(defects::PURGED_ANYWHERE);
+    let is_strong = !rows.node.home().machine.has_defect(defects::PURGED_ANYWHERE);
     let write =
         Write { guards: vec![stored.guard()], ops, drafts: bypass.into_iter().chain([draft]).collect(), is_strong };
     let is_done = rows.write(write).await?.is_some();
@@ -195,7 +195,7 @@ const REPLACED: &str = "replaced";
 
 /// Returns for each version of a name, newest first, the reason to purge it, if there is one.
 pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<Option<&'static str>> {
-    let period_ms = rows.node.control().imposed_ms(rows.tenant.id, rows.table);
+    let period_ms = rows.node.control().imposed_retention_ms(rows.tenant.id, rows.table);
     let limits = rows.limits();
     let is_over = |since_ms: Option<u64>, time_ms: Option<u64>| {
         since_ms.zip(time_ms).is_some_and(|(since, time)| since + time < now_ms)

@@ -21,7 +21,7 @@ pub const TASK: &str = "recordings/relock";
 /// Returns the key and value that store a version's later lock.
 pub fn row(version: BlobName, lock: Lock) -> (Vec<u8>, Vec<u8>) {
     let key = [&version.tenant.get().to_be_bytes()[..], &encode(&version)].concat();
-    (machine::keys::duty_row(TASK, &key), encode(&(version, lock)))
+    (machine::keys::task_row(TASK, &key), encode(&(version, lock)))
 }
 
 /// Returns the changes that make a lock as tight as a later one.

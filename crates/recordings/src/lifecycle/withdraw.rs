@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::row::{Kind, Row, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended};
 use blobs::Id;
-use machine::command::Select;
+use machine::command::RecordSelection;
 use machine::draft::AuditDraft;
 use model::VersionVector;
 use std::collections::BTreeSet;
@@ -187,7 +187,11 @@ pub(crate) async fn leftovers(rows: &Rows<'_>, ids: &BTreeSet<String>, done: &mu
                 let to = Some(format!("{id}t"));
                 let limit = u8::MAX.into();
                 let subjects = rows
-                    .query(rows.table, vec![Select::Range { from, to, after: None, limit }], VersionVector::new())
+                    .query(
+                        rows.table,
+                        vec![RecordSelection::Range { from, to, after: None, limit }],
+                        VersionVector::new(),
+                    )
                     .await?;
                 done.keys.extend(subjects.into_iter().flat_map(|found| found.records).map(|(key, _)| key));
                 done.keys

@@ -128,7 +128,7 @@ impl Recordings {
         let changes = self.changes(settings, limits, &BucketLimits::default())?;
         match self
             .node
-            .submit(&ControlCommand::MakeTable { tenant: tenant.id, name: name.into(), changes, draft })
+            .submit(&ControlCommand::CreateTableFromChanges { tenant: tenant.id, name: name.into(), changes, draft })
             .await?
         {
             ControlOutcome::Exists if self.own_tenant(who).await?.bucket(name).is_some() => Err(Error::BucketExists),
@@ -155,7 +155,7 @@ impl Recordings {
         if !added.is_empty() {
             // A rule deletes on behalf of its author, who therefore needs the right to delete.
             self.permitted_bucket(who, Action::RecordDelete, name).await?;
-            let most = self.node.control().imposed_ms(bucket.tenant.id, bucket.id).unwrap_or(u64::MAX)
+            let most = self.node.control().imposed_retention_ms(bucket.tenant.id, bucket.id).unwrap_or(u64::MAX)
                 / model::duration::DAY_MS;
             if added
                 .iter()
@@ -179,12 +179,12 @@ impl Recordings {
     fn changes(&self, settings: BucketSettings, limits: BucketLimits, old: &BucketLimits) -> Result<Vec<TableChange>> {
         limits.check(&settings).map_err(|reason| Error::Invalid(reason.into()))?;
         let moves_out =
-            (limits.move_out_days != old.move_out_days).then_some(TableChange::MoveOut(limits.move_out_days));
-        if moves_out.is_some() && self.node.control().edition < machine::compat::since::OBJECT_STORAGE {
+            (limits.move_out_days != old.move_out_days).then_some(TableChange::SetMoveOutDays(limits.move_out_days));
+        if moves_out.is_some() && self.node.control().feature_version < machine::compat::since::OBJECT_STORAGE {
             return Err(Error::BucketState(OLD_NODES.into()));
         }
         let limits = BucketLimits { move_out_days: old.move_out_days, ..limits };
-        let limits = (limits != *old).then_some(TableChange::LimitBucket(limits));
+        let limits = (limits != *old).then_some(TableChange::SetBucketLimits(limits));
         Ok([TableChange::SetBucket(settings)].into_iter().chain(limits).chain(moves_out).collect())
     }
 

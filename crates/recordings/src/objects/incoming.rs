@@ -150,7 +150,7 @@ impl<'a> Commit<'a> {
         }
         let Durable { name, size, secret, hash, .. } = self.durable;
         let (key, op) = TenantKey::current(rows).await?;
-        let guards = vec![Guard::Before(self.limit_ms), Guard::Unused(name.id.to_string())];
+        let guards = vec![Guard::BeforeDeadline(self.limit_ms), Guard::KeyUnused(name.id.to_string())];
         Ok((key.wrap(*name, secret, *size, *hash), Write { guards, ops: op.into_iter().collect(), ..Write::default() }))
     }
 

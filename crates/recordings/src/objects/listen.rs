@@ -112,7 +112,7 @@ impl Recordings {
         let values = json!({"recording": {"name": version.name, "from": range.start, "to": range.end, "via": via}});
         let mut draft = self.draft(who, audit::Action::RecordingListen, &rows, &version.id.to_string());
         draft.values = Some((None, Some(values.to_string())));
-        let is_skipped = range.start > 0 && self.node.home().machine.has(defects::LISTEN_UNRECORDED);
+        let is_skipped = range.start > 0 && self.node.home().machine.has_defect(defects::LISTEN_UNRECORDED);
         let recorded = async { if is_skipped { Ok(()) } else { self.node.record(bucket.tenant.id, draft).await } };
         let begun = Box::pin(async {
             let mut download = self.download(who, bucket, version, range.clone()).await?;
@@ -142,9 +142,9 @@ impl Recordings {
         let categories = Vec::from_iter(BTreeSet::from_iter(inherited.chain([category(bucket.id)])));
         if categories.len() > 1 {
             let stored = control.account(who.session.user());
-            if !stored
-                .is_some_and(|account| control.may_use(account, bucket.id, &categories, node.world.clock.wall_ms()))
-            {
+            if !stored.is_some_and(|account| {
+                control.may_use_categories(account, bucket.id, &categories, node.world.clock.wall_ms())
+            }) {
                 let detail = format!(
                     "this is a copy with the categories {}, which your purpose may not use",
                     categories.join(", ")

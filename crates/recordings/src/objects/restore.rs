@@ -21,7 +21,7 @@ use blobs::{BlobName, Id};
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _};
 use identity::Action;
-use machine::control::erasure::Subject;
+use machine::control::erasure::ErasureScope;
 use machine::draft::AuditDraft;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -161,9 +161,9 @@ impl Restore<'_> {
         let mut others = control.all_tables(tenant).filter(|table| table.is_bucket() && table.id != self.bucket.id);
         self.rows.is_forgotten(&self.version)
             || erasures.any(
-                |one| matches!(&one.subject, Subject::Records(all) if all.values().any(|keys| keys.contains(&key))),
+                |one| matches!(&one.subject, ErasureScope::Records(all) if all.values().any(|keys| keys.contains(&key))),
             )
-            || others.any(|table| control.restrictions(tenant, table.id).has(&key))
+            || others.any(|table| control.restrictions(tenant, table.id).contains(&key))
     }
 
     fn check(&self) -> Result<NewObject> {

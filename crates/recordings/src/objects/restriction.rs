@@ -7,7 +7,7 @@ use crate::rows::Rows;
 use api::Problem;
 use api::types::Requester;
 use blobs::Id;
-use machine::control::erasure::Subject;
+use machine::control::erasure::ErasureScope;
 use model::register::kind;
 
 impl Rows<'_> {
@@ -18,7 +18,7 @@ impl Rows<'_> {
 
     /// Returns whether a restriction names an open upload, whose version will have the same id.
     pub(crate) fn restricts_upload(&self, id: Id) -> bool {
-        self.node.control().restrictions(self.tenant.id, self.table).has(&id.to_string())
+        self.node.control().restrictions(self.tenant.id, self.table).contains(&id.to_string())
     }
 
     /// Audits the refusal of a request for a restricted version, and returns its error.
@@ -53,13 +53,13 @@ impl Rows<'_> {
         }
         let control = self.node.control();
         let key = version.id.to_string();
-        let names_it = |subject: &Subject| match subject {
-            Subject::Records(all) => all.get(&self.table).is_some_and(|keys| keys.contains(&key)),
-            Subject::Tenant => false,
+        let names_it = |subject: &ErasureScope| match subject {
+            ErasureScope::Records(all) => all.get(&self.table).is_some_and(|keys| keys.contains(&key)),
+            ErasureScope::Tenant => false,
         };
         let is_erased = control.erasures.values().any(|one| one.tenant == self.tenant.id && names_it(&one.subject));
         // After a restore, erasures need a while to find what has come back.
-        let mut restarted = control.cuts.keys().filter_map(|id| control.erasures.get(id));
+        let mut restarted = control.pre_restore_progress.keys().filter_map(|id| control.erasures.get(id));
         let is_repeated = restarted.any(|one| one.tenant == self.tenant.id && one.ended_ms.is_none());
         if is_erased || is_repeated && self.is_forgotten(version) { Err(Error::NoSuchVersion) } else { Ok(()) }
     }

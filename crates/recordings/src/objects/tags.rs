@@ -40,7 +40,7 @@ impl Recordings {
         (name, id): (&str, Option<&str>),
         subjects: Vec<String>,
     ) -> Result<()> {
-        if self.node.control().edition < since::ADDED_SUBJECTS {
+        if self.node.control().feature_version < since::ADDED_SUBJECTS {
             return Err(Error::BucketState(OLD_NODES.into()));
         }
         let rows = self.rows(bucket, Action::RecordWrite)?;

@@ -7,8 +7,8 @@ use super::placement::Bucket;
 use crate::archive::FileRow;
 use crate::row::{Blob, Part, Row, Version};
 use blobs::{BlobName, Id};
-use machine::control::Control;
-use machine::control::destroy::Discarded;
+use machine::control::ControlState;
+use machine::control::destroy::DiscardedData;
 use machine::data::DataMachine;
 use machine::keys;
 use model::codec::decode;
@@ -77,7 +77,7 @@ async fn read_rows<T>(
     };
     let records = replica::wait::aside(read).await.ok()?.ok()?;
     let is_complete = was_whole && is_whole(node, tenant).ok()?;
-    let is_in_place = node.place(tenant) == place && data.machine.has_open(node.partition_of(tenant));
+    let is_in_place = node.place(tenant) == place && data.machine.is_open_in_store(node.partition_of(tenant));
     is_in_place.then(|| records.iter().map(|record| each(record.as_ref(), is_complete)).collect())
 }
 
@@ -103,7 +103,7 @@ fn fate(record: Option<&Record>, is_complete: bool) -> Fate {
 
 /// Reads the record of a blob from this node's state, also if it is only a tombstone.
 pub(super) fn record(machine: &DataMachine, name: BlobName) -> io::Result<Option<Record>> {
-    let row = machine.read_space().get(keys::DATA, &keys::record(name.tenant, name.bucket, &name.id.to_string()))?;
+    let row = machine.read_store().get(keys::DATA, &keys::record(name.tenant, name.bucket, &name.id.to_string()))?;
     row.map(|row| decode(&row).map_err(io::Error::other)).transpose()
 }
 
@@ -122,18 +122,18 @@ fn is_whole(node: &Node, tenant: TenantId) -> io::Result<bool> {
     let here = node.region.id;
     let is_filling = node.topology().residences.get(&tenant).is_some_and(|of| of.filling.contains(&here));
     Ok(!is_filling
-        && machine.presence(tenant)?.is_none_or(|presence| presence.role.is_whole())
+        && machine.presence(tenant)?.is_none_or(|presence| presence.role.has_full_copy())
         && machine.vector(partition).covers(&joined(machine, partition)?))
 }
 
 /// Returns whether the bucket is destroyed, or its tenant has left this region. A region becomes a former one only when
 /// the tenant's other regions have its bytes, or when its copy is given up.
-fn is_gone(control: &Control, (tenant, bucket): Bucket, here: RegionId) -> bool {
+fn is_gone(control: &ControlState, (tenant, bucket): Bucket, here: RegionId) -> bool {
     let has_left = control.topology.residences.get(&tenant).is_some_and(|of| of.former.contains(&here))
         && control.tenants.get(&tenant).is_some_and(|owner| !control.topology.replicates_to(owner, here));
     has_left
-        || control.is_destroyed(Discarded::Tenant(tenant))
-        || control.is_destroyed(Discarded::Table(tenant, bucket))
+        || control.is_destroyed(DiscardedData::Tenant(tenant))
+        || control.is_destroyed(DiscardedData::Table(tenant, bucket))
 }
 
 /// Returns the statuses of a few hundred blobs at most. Those of a bucket that cannot be read now are left out.
@@ -165,7 +165,7 @@ async fn archive_rows(node: &Node, names: Vec<BlobName>) -> Vec<(BlobName, Optio
     if !replica::wait::is_current(&node.home().group).await {
         return Vec::new();
     }
-    let space = node.home().machine.read_space();
+    let space = node.home().machine.read_store();
     let read = move || names.into_iter().map(|name| Ok((name, FileRow::read(&*space, name.id)?))).collect();
     replica::wait::aside(read).await.ok().and_then(io::Result::ok).unwrap_or_default()
 }

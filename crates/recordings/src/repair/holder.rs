@@ -241,7 +241,7 @@ impl Holder {
 
     async fn fetch(&self, Fetch { blobs, is_urgent }: Fetch, from: RegionId) -> Option<Vec<Held>> {
         let here = self.node.region.id;
-        let is_planted = self.node.home().machine.has(defects::BYTES_ABROAD);
+        let is_planted = self.node.home().machine.has_defect(defects::BYTES_ABROAD);
         (self.is_running() && self.copies.files().is_some() && (from == here || is_planted)).then_some(())?;
         let mut ended = self.ended.subscribe();
         let mut queued = Vec::<Option<BlobName>>::new();
@@ -426,7 +426,7 @@ impl Holder {
     /// Counts files, except those whose loss was accepted: nobody can replace them.
     fn count_wanted(&self, names: &BTreeSet<BlobName>) -> u64 {
         let control = self.node.control();
-        names.iter().filter(|name| !control.is_given_up(name.tenant, name.id.0)).count() as u64
+        names.iter().filter(|name| !control.is_file_abandoned(name.tenant, name.id.0)).count() as u64
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -14,11 +14,11 @@ use crate::row::Row;
 use blobs::placement::holders;
 use blobs::{BlobName, Id};
 use futures::FutureExt as _;
-use machine::command::Select;
+use machine::command::RecordSelection;
 use machine::control::gaps::GapChange;
-use machine::control::{Control, ControlCommand};
+use machine::control::{ControlCommand, ControlState};
 use machine::draft::AuditDraft;
-use machine::regions::residence::{Fill, Role};
+use machine::regions::residence::{FillProgress, RegionRole};
 use model::{GroupId, PartitionId, RegionId, TenantId, VersionVector};
 use parking_lot::Mutex;
 use replica::Node;
@@ -118,7 +118,7 @@ impl Leader {
         let node = &self.node;
         let mut state = self.state.lock();
         let control = node.control();
-        let forgotten = state.queue.forget_absent(|name| control.is_given_up(name.tenant, name.id.0));
+        let forgotten = state.queue.forget_absent(|name| control.is_file_abandoned(name.tenant, name.id.0));
         state.given_up.0.extend(forgotten);
         let mut all = state.queue.arrears(scope);
         all.retain(|tenant, _| node.data_of(*tenant).group.has_live_leader());
@@ -155,11 +155,11 @@ impl Leader {
 
     async fn follow(&self) {
         let mut roles = Vec::new();
-        let mut changes = vec![self.node.control.machine.changes()];
+        let mut changes = vec![self.node.control.machine.subscribe()];
         loop {
             for data in self.node.data.values().skip(roles.len()) {
                 roles.push(data.group.watch_leadership());
-                changes.push(data.machine.changes());
+                changes.push(data.machine.subscribe());
             }
             changes.iter_mut().for_each(|changes| changes.mark_unchanged());
             match self.step() {
@@ -202,7 +202,7 @@ impl Leader {
         }
         if std::mem::replace(&mut state.given_up.1, control.version) != control.version {
             // A file that has come back in another region is needed in this one too.
-            let back = state.given_up.0.extract_if(.., |name| !control.is_given_up(name.tenant, name.id.0));
+            let back = state.given_up.0.extract_if(.., |name| !control.is_file_abandoned(name.tenant, name.id.0));
             let tenants = BTreeSet::from_iter(back.map(|name| name.tenant));
             if !tenants.is_empty() {
                 state.queue.void(|tenant| tenants.contains(&tenant));
@@ -240,7 +240,7 @@ impl Leader {
             state.archive_epoch = None;
             return Ok(());
         }
-        let space = self.node.home().machine.read_space();
+        let space = self.node.home().machine.read_store();
         let last = Head::read(&*space)?.map_or(0, |head| head.epoch);
         // A new leader makes a pass.
         for epoch in state.archive_epoch.unwrap_or(last) + 1..=last {
@@ -341,10 +341,10 @@ impl Leader {
     fn is_deleted(&self, name: BlobName) -> io::Result<bool> {
         let machine = &self.node.data_of(name.tenant).machine;
         if name.is_archive() {
-            return Ok(FileRow::read(&*machine.read_space(), name.id)?.is_none());
+            return Ok(FileRow::read(&*machine.read_store(), name.id)?.is_none());
         }
         let is_deleted = record(machine, name)?.is_none_or(|record| !record.exists());
-        Ok(is_deleted && machine.has_open(self.node.partition_of(name.tenant)))
+        Ok(is_deleted && machine.is_open_in_store(self.node.partition_of(name.tenant)))
     }
 
     /// Returns the entry for the blob of a row. A part does not store its region; without `writer` it counts as local.
@@ -431,11 +431,11 @@ impl Leader {
         let ended = |problem: api::problem::Problem| io::Error::other(problem.to_string());
         if (tenant, bucket) == ARCHIVE {
             let from = after.as_deref().and_then(Id::parse).map_or(Bound::Unbounded, Bound::Excluded);
-            let rows = aside(move || FileRow::page(&*machine.read_space(), from, BATCH)).await.map_err(ended)??;
+            let rows = aside(move || FileRow::page(&*machine.read_store(), from, BATCH)).await.map_err(ended)??;
             let more = rows.get(BATCH - 1).map(|last| last.id.to_string());
             return Ok((rows.len(), rows.iter().map(|row| self.archive_entry(row)).collect(), more));
         }
-        let select = Select::Range { from: String::new(), to: None, after, limit: BATCH as u32 };
+        let select = RecordSelection::Range { from: String::new(), to: None, after, limit: BATCH as u32 };
         let page = aside(move || machine.read_local(tenant, bucket, &select)).await.map_err(ended)??;
         let mut entries = Vec::<Entry>::new();
         for (key, record) in &page.records {
@@ -445,7 +445,7 @@ impl Leader {
                 (None, Ok(_)) => {}
             }
         }
-        Ok((page.records.len(), entries, page.more))
+        Ok((page.records.len(), entries, page.next_cursor))
     }
 
     async fn pass(&self, bucket: Bucket, round: u64) -> io::Result<()> {
@@ -473,7 +473,8 @@ impl Leader {
     async fn end_acceptances(&self, needs: &mut [Need]) -> io::Result<()> {
         let node = &self.node;
         let control = self.node.control();
-        let is_back = |need: &&mut Need| !need.found.is_absent && control.is_given_up(need.name.tenant, need.name.id.0);
+        let is_back =
+            |need: &&mut Need| !need.found.is_absent && control.is_file_abandoned(need.name.tenant, need.name.id.0);
         for need in needs.iter_mut().filter(is_back) {
             // A node that has restarted no longer knows that its copy is damaged.
             self.mender.verify(std::slice::from_ref(need)).await;
@@ -486,7 +487,7 @@ impl Leader {
                 node: node.local.id,
                 ..AuditDraft::new(audit::Action::TenantRecover)
             };
-            let change = GapChange::Found { tenant: need.name.tenant, file: need.name.id.0 };
+            let change = GapChange::FileRecovered { tenant: need.name.tenant, file: need.name.id.0 };
             let ended = node.submit(&ControlCommand::Gaps { change, draft }).await;
             ended.map_err(|problem| io::Error::other(format!("cannot clear an accepted loss: {problem}")))?;
         }
@@ -495,8 +496,9 @@ impl Leader {
 
     /// Returns the entries of a page that are not done. Only for those is the region of the upload worth reading.
     fn left(&self, entries: Vec<Entry>, needs: Vec<Need>) -> Vec<Entry> {
-        let is_given_up =
-            |need: &Need| need.found.is_absent && self.node.control().is_given_up(need.name.tenant, need.name.id.0);
+        let is_given_up = |need: &Need| {
+            need.found.is_absent && self.node.control().is_file_abandoned(need.name.tenant, need.name.id.0)
+        };
         let mut left = Vec::new();
         let mut regions = BTreeMap::new();
         for (entry, need) in entries.into_iter().zip(needs).filter(|(_, need)| !need.is_done()) {
@@ -521,11 +523,13 @@ impl Leader {
     }
 }
 
-fn basis(node: &Node, control: &Control, tenant: TenantId) -> io::Result<Basis> {
+fn basis(node: &Node, control: &ControlState, tenant: TenantId) -> io::Result<Basis> {
     let regions = control.tenants.get(&tenant).map(|owner| owner.allowed_regions.clone()).unwrap_or_default();
     let copied = match node.data_of(tenant).machine.presence(tenant)? {
-        Some(own) if own.role.is_whole() || matches!(own.role, Role::Filling(Fill { next: None, .. })) => {
-            Some(own.copied)
+        Some(own)
+            if own.role.has_full_copy() || matches!(own.role, RegionRole::Filling(FillProgress { next: None, .. })) =>
+        {
+            Some(own.copied_vector)
         }
         Some(_) => None,
         None => regions.contains(&node.region.id).then(VersionVector::new),

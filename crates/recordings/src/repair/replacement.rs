@@ -60,8 +60,8 @@ impl<'a> Replacement<'a> {
         topic.node.record(name.tenant, draft.clone()).await?;
         // The accepted loss is cleared first: after a crash in between, the file is reported as missing again, instead
         // of staying exempt.
-        if topic.node.control().is_given_up(name.tenant, name.id.0) {
-            let change = GapChange::Found { tenant: name.tenant, file: name.id.0 };
+        if topic.node.control().is_file_abandoned(name.tenant, name.id.0) {
+            let change = GapChange::FileRecovered { tenant: name.tenant, file: name.id.0 };
             topic.node.submit(&ControlCommand::Gaps { change, draft: AuditDraft { values: None, ..draft } }).await?;
         }
         aside(move || file.commit(true)).await?.map_err(disk_error)?;

@@ -185,7 +185,7 @@ impl Sweeper {
     }
 
     async fn sweep_slots(&self) {
-        let mut changes = self.node.control.machine.changes();
+        let mut changes = self.node.control.machine.subscribe();
         loop {
             self.refresh();
             match self.begin() {

@@ -50,7 +50,7 @@ impl Call for Heard {
 /// Indexes the listens from before an upgrade or a restore, in the groups that this node leads.
 pub(crate) async fn index_listens(node: &Node) {
     let is_due = |data: &DataGroup| {
-        data.group.is_leader() && index::indexed_from(&*data.machine.read_space()).is_ok_and(|from| from > 0)
+        data.group.is_leader() && index::indexed_from(&*data.machine.read_store()).is_ok_and(|from| from > 0)
     };
     loop {
         for group in node.data.keys().copied().collect::<Vec<_>>() {
@@ -89,7 +89,7 @@ pub(super) async fn heard(
                 resource: format!("tenants/{}/tables/{bucket}/records/", rows.tenant.name),
                 from_ms: dropped_ms.unwrap_or(0),
                 name: hash(name),
-                prefix: id.map_or_else(|| index::of_name(name), |id| index::of_version(&id.to_string())),
+                prefix: id.map_or_else(|| index::name_prefix(name), |id| index::version_prefix(&id.to_string())),
                 has_id: id.is_some(),
             };
             asking.push(async move {
@@ -138,13 +138,13 @@ pub(super) async fn read_index(
     prefix: &[u8],
     mut note: impl FnMut(AuditEvent, Option<Detail>) -> bool,
 ) -> io::Result<Option<u64>> {
-    let held = node.read_held(group, |data| index::indexed_from(&*data.machine.read_space()));
+    let held = node.read_held(group, |data| index::indexed_from(&*data.machine.read_store()));
     let size = log.head.size;
     let deadline = node.world.clock.monotonic() + SEARCH_TIME_MAX;
     let from = held.ok_or_else(|| unreached(group))??.min(size);
     let mut end = size;
     while node.world.clock.monotonic() < deadline {
-        let held = node.read_held(group, |data| index::find(&*data.machine.read_space(), prefix, end, BATCH_ENTRIES));
+        let held = node.read_held(group, |data| index::find(&*data.machine.read_store(), prefix, end, BATCH_ENTRIES));
         let mut numbers = held.ok_or_else(|| unreached(group))??;
         numbers.retain(|number| *number >= from.max(log.head.first));
         let Some(oldest) = numbers.last() else { return Ok(Some(from)) };

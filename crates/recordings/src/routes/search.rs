@@ -177,7 +177,7 @@ impl Search {
             found.listeners.len() < LISTENERS_MAX
         };
         let mut end =
-            match read_index(node, self.group, log, &index::of_version(&self.version.to_string()), note).await? {
+            match read_index(node, self.group, log, &index::version_prefix(&self.version.to_string()), note).await? {
                 Some(end) if end > head.first => end,
                 end => return Ok(Found { is_complete: end.is_some(), ..found }),
             };

@@ -11,7 +11,7 @@ use crate::problems::{RETRY_AFTER, internal};
 use crate::wait::{until, wait_caught_up_within};
 use api::problem::{Problem, UnavailableReason};
 use consensus::RaftGroup;
-use machine::state::log_writer::first_entry;
+use machine::state::log_writer::first_audit_entry;
 use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -151,7 +151,7 @@ impl GroupLog {
     /// Reads from the replica that the head came from, or else from one with at least `size_min` entries.
     pub async fn scan(&self, scan: Scan, size_min: u64) -> io::Result<Scanned> {
         let here = self.node.read_held(self.group, |data| {
-            (self.deletions == Some(data.group.deletion_count())).then(|| scan.read(&*data.machine.read_space()))
+            (self.deletions == Some(data.group.deletion_count())).then(|| scan.read(&*data.machine.read_store()))
         });
         if let Some(scanned) = here.flatten() {
             return scanned;
@@ -220,7 +220,7 @@ impl Node {
 
     fn scan_held(&self, group: GroupId, scan: &Scan, size_min: u64) -> Option<io::Result<Scanned>> {
         let found = self.read_held(group, |data| {
-            (data.machine.audit_head().0 >= size_min).then(|| scan.read(&*data.machine.read_space()))
+            (data.machine.audit_head().0 >= size_min).then(|| scan.read(&*data.machine.read_store()))
         });
         found.flatten()
     }
@@ -228,7 +228,7 @@ impl Node {
 
 fn head_of(data: &DataGroup) -> Head {
     let (size, root) = data.machine.audit_head();
-    Head { first: first_entry(&*data.machine.read_space()).unwrap_or(0), size, root }
+    Head { first: first_audit_entry(&*data.machine.read_store()).unwrap_or(0), size, root }
 }
 
 fn logged<T>(read: io::Result<T>) -> Option<T> {
@@ -260,10 +260,10 @@ async fn serve_poll(node: Arc<Node>, _: Peer, Poll { group, from, limit }: Poll)
     }
     let waited_ms = arrived.elapsed().as_millis() as u64;
     let polled = node.read_held(group, |data| -> io::Result<Polled> {
-        let space = data.machine.read_space();
+        let space = data.machine.read_store();
         let leaves = Scan::forwards(Part::Leaves, from..u64::MAX, limit).read(&*space)?;
         // Read last, so that entries which are purged meanwhile do not look like a gap.
-        Ok(Polled { first: first_entry(&*space)?, leaves, waited_ms })
+        Ok(Polled { first: first_audit_entry(&*space)?, leaves, waited_ms })
     });
     logged(polled?)
 }

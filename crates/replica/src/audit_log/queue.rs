@@ -6,7 +6,7 @@
 
 use super::journal::Journal;
 use futures::future::BoxFuture;
-use machine::command::{Command, ReadAudits};
+use machine::command::{Command, ReadAuditBatch};
 use machine::draft::AuditDraft;
 use model::NodeId;
 use model::codec::{decode, encode, encode_with_capacity};
@@ -195,7 +195,8 @@ impl Queue {
         // Splices the encoded drafts into the command, whose last field they are. A list is encoded as its length and
         // its items, so the empty list's length (the last byte) is cut off, as is the leading version byte of each
         // part.
-        let empty = encode(&Command::ReadAudits(ReadAudits { node, boot_id, first, drafts: Vec::new() }));
+        let empty =
+            encode(&Command::ReadAudits(ReadAuditBatch { node, boot_id, first_sequence: first, drafts: Vec::new() }));
         let length = encode(&drafts.len());
         let mut parts = vec![&empty[..empty.len() - 1], &length[1..]];
         parts.extend(drafts.iter().map(|draft| &draft[1..]));
@@ -234,7 +235,7 @@ mod tests {
         (0, AuditDraft { user, request_id, values, ..AuditDraft::new(audit::Action::RecordQuery) })
     }
 
-    fn views(batch: &Batch) -> ReadAudits {
+    fn views(batch: &Batch) -> ReadAuditBatch {
         let Ok(Command::ReadAudits(views)) = decode(&batch.command) else { panic!("not a batch of reads") };
         views
     }
@@ -251,7 +252,7 @@ mod tests {
             let drafts: Vec<View> =
                 (0..count).map(|at| read(&at.to_string(), "a", (at % 2 == 0).then_some("1"))).collect();
             drafts.iter().for_each(|view| assert!(queue.add(view.clone()).is_none()));
-            let command = Command::ReadAudits(ReadAudits { node: NODE, boot_id: 7, first: 0, drafts });
+            let command = Command::ReadAudits(ReadAuditBatch { node: NODE, boot_id: 7, first_sequence: 0, drafts });
             assert_eq!(queue.batch(NODE).unwrap().command, encode(&command));
         }
     }
@@ -294,10 +295,10 @@ mod tests {
         fn take(&mut self, batch: &Batch) {
             let batch = views(batch);
             let next = if self.next.0 == batch.boot_id { self.next.1 } else { 0 };
-            for (view, _) in batch.drafts.iter().zip(batch.first..).filter(|(_, number)| *number >= next) {
+            for (view, _) in batch.drafts.iter().zip(batch.first_sequence..).filter(|(_, number)| *number >= next) {
                 self.reads.extend(keys(view).into_iter().map(|key| (view.1.user.clone().unwrap(), key)));
             }
-            self.next = (batch.boot_id, next.max(batch.first + batch.drafts.len() as u64));
+            self.next = (batch.boot_id, next.max(batch.first_sequence + batch.drafts.len() as u64));
         }
     }
 

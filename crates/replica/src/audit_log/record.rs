@@ -7,7 +7,7 @@ use api::problem::Problem;
 use api::types::Requester;
 use futures::future::try_join_all;
 use identity::lockout::counting_address;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::draft::AuditDraft;
 use model::id::HexId;
 use model::{TenantId, UserId};
@@ -123,7 +123,7 @@ impl Node {
         let account = who.session.account();
         AuditDraft {
             tenant: self.tenant_name(account.tenant),
-            user: (!self.home().machine.has(crate::defects::ACTOR_UNRECORDED))
+            user: (!self.home().machine.has_defect(crate::defects::ACTOR_UNRECORDED))
                 .then(|| account.login.as_str().to_owned()),
             session: Some(who.session.id()),
             address: Some(who.caller.address.to_canonical().to_string()),
@@ -183,7 +183,7 @@ impl Node {
 }
 
 /// Returns the tenant that owns a resource, if the resource names an existing tenant, account or proposal.
-fn tenant_of(control: &Control, resource: &str) -> Option<TenantId> {
+fn tenant_of(control: &ControlState, resource: &str) -> Option<TenantId> {
     let mut parts = resource.split('/');
     match (parts.next()?, parts.next()?) {
         ("tenants", name) => control.tenant(name).map(|tenant| tenant.id),

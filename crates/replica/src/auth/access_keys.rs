@@ -34,7 +34,7 @@ impl Node {
     }
 
     fn key_for(&self, purpose: SecretPurpose, session: &Session) -> ApiResult<(String, String)> {
-        let id = match self.control().edition >= since::HIDDEN_ADDRESSES {
+        let id = match self.control().feature_version >= since::HIDDEN_ADDRESSES {
             true => self.session_keys().and_then(|keys| AccessKeyId::from_session(session, &keys)),
             false => Some(AccessKeyId::from_session_unencrypted(session)),
         };

@@ -4,7 +4,7 @@
 //! which a grant, an attestation or the password expires.
 
 use identity::Account;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::UserId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -24,8 +24,8 @@ struct Entry {
 }
 
 impl AccountCache {
-    /// Returns the same as [`Control::effective_account`].
-    pub fn get(&self, control: &Control, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
+    /// Returns the same as [`ControlState::effective_account`].
+    pub fn get(&self, control: &ControlState, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
         let is_valid = |entry: &&Entry| entry.control_version == control.version && entry.valid_ms.contains(&now_ms);
         if let Some(entry) = self.0.lock().get(&user).filter(is_valid) {
             return Some(Arc::clone(&entry.account));

@@ -15,7 +15,7 @@ use api::types::Requester;
 use identity::{
     Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
 };
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::control::restriction::Restrictions;
 use machine::control::table::TableDetails;
 use model::topology::Topology;
@@ -40,7 +40,7 @@ pub struct Target {
     /// The records that do not exist for any session: [`crate::release::mask::masked`] leaves nothing of them.
     pub restricted: Restrictions,
     /// The state of the control plane that all this is from.
-    pub control: Arc<Control>,
+    pub control: Arc<ControlState>,
 }
 
 impl Target {
@@ -85,8 +85,12 @@ impl Node {
         if let Some(capability) = cache.get(&key).filter(|capability| capability.is_current_for(account)) {
             return Arc::clone(capability);
         }
-        let subject =
-            || Subject::new(account, session.has_second_factor() || self.home().machine.has(defects::FACTOR_IGNORED));
+        let subject = || {
+            Subject::new(
+                account,
+                session.has_second_factor() || self.home().machine.has_defect(defects::FACTOR_IGNORED),
+            )
+        };
         // Accounts that no policy can tell apart share their cached decisions.
         let alike = cache.values().find_map(|other| other.for_equivalent_subject(subject()));
         if cache.len() >= CAPABILITIES_MAX {
@@ -106,9 +110,11 @@ impl Node {
         {
             return Some(Arc::clone(keys));
         }
-        let announced = control.secrets.announced.as_ref().map(|(key, _)| key);
+        let announced = control.secrets.announced_key.as_ref().map(|(key, _)| key);
         let keys = Arc::new(
-            SessionKeys::new(&control.keys).ok()?.with_announced_and_retired(announced, &control.secrets.ended),
+            SessionKeys::new(&control.session_keys)
+                .ok()?
+                .with_announced_and_retired(announced, &control.secrets.retired_keys),
         );
         *cache = Some((control.version, Arc::clone(&keys)));
         Some(keys)
@@ -122,8 +128,10 @@ impl Node {
         };
         match who.session.scope(tenant.id) {
             Ok(_) => Ok(tenant),
-            Err(ScopeError::OtherTenant) if self.home().machine.has(defects::TENANT_IGNORED) => Ok(tenant),
-            Err(ScopeError::SecondFactorNeeded) if self.home().machine.has(defects::FACTOR_IGNORED) => Ok(tenant),
+            Err(ScopeError::OtherTenant) if self.home().machine.has_defect(defects::TENANT_IGNORED) => Ok(tenant),
+            Err(ScopeError::SecondFactorNeeded) if self.home().machine.has_defect(defects::FACTOR_IGNORED) => {
+                Ok(tenant)
+            }
             Err(ScopeError::OtherTenant) => {
                 Err(self.deny(who, resource(), "another tenant", Problem::not_found("tenant")).await)
             }
@@ -166,7 +174,7 @@ impl Node {
             self.known.with(|topology| Some(topology.residences.get(&tenant)?.added.contains(&self.region.id)));
         let Some(is_added) = is_added.filter(|_| self.serves(tenant)) else { return true };
         let presence = self.data_of(tenant).machine.presence(tenant);
-        presence.is_ok_and(|presence| presence.map_or(!is_added, |own| own.role.is_whole()))
+        presence.is_ok_and(|presence| presence.map_or(!is_added, |own| own.role.has_full_copy()))
     }
 
     /// Checks access to a table for an action, and returns the table as the session may see it.
@@ -181,7 +189,7 @@ impl Node {
         if action == Action::TableRead || control.gap(self.region.id, owner.id, table).is_none() {
             return Ok(());
         }
-        let detail = match control.is_missing(owner, table) {
+        let detail = match control.is_missing_everywhere(owner, table) {
             true => {
                 "this data was lost with the disks of its regions: it needs `holdfast restore tenant`, or `holdfast \
                      tenants accept-loss`"
@@ -214,7 +222,7 @@ impl Node {
                 if action != Action::RecordRead || self.recipient_in(&control, who).is_none() {
                     self.note_use(&control, &who.session, action, found);
                 }
-                let is_ignored = self.home().machine.has(defects::FIELDS_IGNORED);
+                let is_ignored = self.home().machine.has_defect(defects::FIELDS_IGNORED);
                 let mask = if is_ignored {
                     identity::Grant::unrestricted(identity::Role::Reader).mask(found.id)
                 } else {
@@ -222,8 +230,8 @@ impl Node {
                 };
                 let table = mask.apply_to_table(found).into_owned();
                 let details = control.details(tenant.id, found.id);
-                let is_forgotten = self.home().machine.has(defects::COPY_UNRESTRICTED)
-                    && control.sources.contains_key(&(tenant.id, found.id));
+                let is_forgotten = self.home().machine.has_defect(defects::COPY_UNRESTRICTED)
+                    && control.table_sources.contains_key(&(tenant.id, found.id));
                 let restricted =
                     if is_forgotten { Default::default() } else { control.restrictions(tenant.id, found.id) };
                 Ok(Target { tenant, table, mask, details, restricted, control })
@@ -235,7 +243,7 @@ impl Node {
                 let stored = control.account(who.session.user());
                 let now_ms = self.world.clock.wall_ms();
                 if let Some(detail) =
-                    stored.and_then(|stored| control.why_not_instructed(stored, action, found, now_ms))
+                    stored.and_then(|stored| control.instruction_refusal(stored, action, found, now_ms))
                 {
                     return Err(self.deny(who, resource, "not-instructed", Problem::NotInstructed { detail }).await);
                 }

@@ -18,8 +18,8 @@ use identity::lockout::counting_address;
 use identity::service_account::{self, PREFIX};
 use identity::session::TokenOwner;
 use identity::{Account, Session, SessionError, SessionKeys};
-use machine::command::Select;
-use machine::control::{Control, platform};
+use machine::command::RecordSelection;
+use machine::control::{ControlState, platform};
 use machine::draft::AuditDraft;
 use model::{SessionId, TenantId, UserId};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Node {
         let control = self.control();
         let now_ms = self.world.clock.wall_ms();
         let is_revoked = |session: SessionId| {
-            let key = Select::Key(session.to_string());
+            let key = RecordSelection::Key(session.to_string());
             // If the revocations cannot be read, treat the session as revoked.
             !self.platform_records(platform::REVOCATIONS, &key).is_ok_and(|found| found.records.is_empty())
         };
@@ -64,7 +64,9 @@ impl Node {
         };
         if !is_service_account(caller) {
             return match verify(caller.address) {
-                Err(_) if self.home().machine.has(defects::ADDRESS_IGNORED) => verify(counting_address(caller.address)),
+                Err(_) if self.home().machine.has_defect(defects::ADDRESS_IGNORED) => {
+                    verify(counting_address(caller.address))
+                }
                 verified => verified,
             };
         }
@@ -218,7 +220,7 @@ fn is_service_account(caller: &Caller) -> bool {
 }
 
 /// Returns the owner of a service account; `None` if the account is that of a person.
-pub fn owner_of(control: &Control, account: &Account) -> Option<UserId> {
+pub fn owner_of(control: &ControlState, account: &Account) -> Option<UserId> {
     control.profile(account.id).service_account.as_ref().map(|program| program.owner)
 }
 
@@ -233,7 +235,7 @@ pub struct Checked {
 impl Checked {
     /// Notes the state on which a check is about to rely.
     pub fn now(node: &Node) -> Self {
-        let platform = node.home().machine.platform_changes();
+        let platform = node.home().machine.subscribe_platform();
         let at = node.world.clock.monotonic();
         Self { control_version: node.control().version, platform, at }
     }
@@ -256,7 +258,7 @@ pub async fn confirm(node: Arc<Node>) {
     let Some(confirmation) = node.auth.confirmation.get() else { return };
     // An adopted cluster may get a second region at any time.
     let has_regions = node.cluster().regions.len() > 1;
-    let _ = node.known.changes().wait_for(|epoch| *epoch > 0 || has_regions).await;
+    let _ = node.known.subscribe().wait_for(|epoch| *epoch > 0 || has_regions).await;
     let mut before = Honoured::All;
     loop {
         let started = node.world.clock.monotonic();

@@ -68,7 +68,7 @@ async fn run_assigned(node: Arc<Node>, mut wanted: LeasedTasks, alert: Alert) {
     let mut random = [0; 8];
     node.world.entropy.fill(&mut random);
     let boot_id = u64::from_be_bytes(random);
-    let mut assigned = node.home().machine.assignments();
+    let mut assigned = node.home().machine.subscribe_leases();
     let mut jobs = JoinSet::new();
     let mut running: BTreeMap<String, Job> = BTreeMap::new();
     loop {
@@ -187,7 +187,7 @@ async fn restart(node: Arc<Node>, task: String, (epoch, boot_id): (u64, u64), ex
 
 /// Claims an assigned lease for this boot. This creates a lease with a new epoch, under which the task starts.
 async fn claim(node: Arc<Node>, task: String, epoch: u64, boot_id: u64) {
-    let command = Command::Claim { task, epoch, boot_id };
+    let command = Command::ClaimLease { task, epoch, boot_id };
     while node.propose(node.home_id(), &command).await.is_err() {
         tokio::time::sleep(RETRY_AFTER).await;
     }
@@ -222,7 +222,7 @@ async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks, offers: watch::Rece
             }
         }
         if let Some((task, to)) = state.next(now, live, &tasks, &leases) {
-            let command = Command::Assign { task: task.clone(), to };
+            let command = Command::AssignLease { task: task.clone(), to };
             // A failed proposal is repeated in the next round.
             if node.propose_and_apply(node.home_id(), &command).await.is_ok() {
                 tracing::info!(task, to = node.node_name(to), "a leased task was assigned");
@@ -309,7 +309,7 @@ mod tests {
     fn leases(of: &[(&str, u64)]) -> BTreeMap<String, Lease> {
         of.iter()
             .map(|(task, id)| {
-                ((*task).to_owned(), Lease { holder: NodeId::new(*id), epoch: 2, boot_id: Some(7), number: 0 })
+                ((*task).to_owned(), Lease { holder: NodeId::new(*id), epoch: 2, boot_id: Some(7), last_checkpoint: 0 })
             })
             .collect()
     }

@@ -10,7 +10,10 @@ use crate::node::Node;
 use crate::raft::batch::ProposeFailed;
 use crate::world::World;
 use async_trait::async_trait;
-use machine::command::{Command, Lease, OperationChange, Outcome, RecordOperation, Refused, Report, Row, Transact};
+use machine::command::{
+    Command, Lease, LeaseCheckpoint, OperationChange, Outcome, RecordOperation, RecordTransaction, RefusedTransactions,
+    RowUpdate,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -25,7 +28,7 @@ const ALERT_INTERVAL_MS: u64 = 3_600_000;
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Returns the transaction that raises an alert about a task, given its name and a description of the fault.
-pub type Alert = fn(&Node, &str, String) -> Option<Transact>;
+pub type Alert = fn(&Node, &str, String) -> Option<RecordTransaction>;
 
 /// The handle of a lease, with which a task reads and stores its state.
 pub struct LeaseHandle {
@@ -37,7 +40,7 @@ pub struct LeaseHandle {
 }
 
 /// A part of a checkpoint: rows and transactions.
-type Part = (Vec<Row>, Vec<Transact>);
+type Part = (Vec<RowUpdate>, Vec<RecordTransaction>);
 
 impl LeaseHandle {
     pub(super) fn new(node: Arc<Node>, task: String, lease: Lease, alert: Alert) -> Self {
@@ -72,7 +75,7 @@ impl LeaseHandle {
 
     /// Stores results atomically, and retries until the outcome is certain. Results that are too large or are refused
     /// are left out, and an alert reports them.
-    pub async fn report(&mut self, rows: Vec<Row>, writes: Vec<Transact>) -> Result<(), LeaseLost> {
+    pub async fn report(&mut self, rows: Vec<RowUpdate>, writes: Vec<RecordTransaction>) -> Result<(), LeaseLost> {
         let (mut parts, left_out) = split_report(rows, writes);
         let last = parts.pop().unwrap_or_default();
         // The state machine buffers the parts until the last one, which is marked with `true`.
@@ -84,14 +87,15 @@ impl LeaseHandle {
         Ok(())
     }
 
-    async fn send(&mut self, is_whole: bool, (rows, writes): Part) -> Result<Refused, LeaseLost> {
-        let Lease { epoch, number, .. } = self.lease;
-        let report = Report { task: self.task.clone(), epoch, number: number + 1, is_whole, rows, writes };
-        let command = Command::Report(report);
+    async fn send(&mut self, is_whole: bool, (rows, writes): Part) -> Result<RefusedTransactions, LeaseLost> {
+        let Lease { epoch, last_checkpoint: number, .. } = self.lease;
+        let report =
+            LeaseCheckpoint { task: self.task.clone(), epoch, number: number + 1, is_last: is_whole, rows, writes };
+        let command = Command::Checkpoint(report);
         loop {
             let refused = match self.node.propose_and_apply(self.node.home_id(), &command).await {
-                Ok(Outcome::Noted) => Refused::default(),
-                Ok(Outcome::Partly(refused)) => refused,
+                Ok(Outcome::Done) => RefusedTransactions::default(),
+                Ok(Outcome::PartlyApplied(refused)) => refused,
                 Ok(Outcome::Fenced) => return Err(LeaseLost),
                 // The checkpoint comes from this version of Holdfast, and its parts are bounded. Any other response is
                 // therefore a defect. The task restarts from the stored state.
@@ -105,13 +109,13 @@ impl LeaseHandle {
                     continue;
                 }
             };
-            self.lease.number += 1;
+            self.lease.last_checkpoint += 1;
             return Ok(refused);
         }
     }
 
     /// Counts and logs results that were not stored, and raises an alert.
-    async fn alert_on_losses(&mut self, left_out: Vec<String>, refused: Refused) {
+    async fn alert_on_losses(&mut self, left_out: Vec<String>, refused: RefusedTransactions) {
         let metric = |what: &str, count: u64| {
             self.node.metrics.duties.with_label_values(&[self.task.as_str(), what]).inc_by(count);
         };
@@ -120,10 +124,10 @@ impl LeaseHandle {
         for what in &left_out {
             tracing::error!(task = self.task, what, "a checkpoint item is too large to be stored");
         }
-        for (resource, refusal) in &refused.first {
+        for (resource, refusal) in &refused.examples {
             tracing::error!(task = self.task, resource, reason = refusal.reason(), "a checkpoint write was refused");
         }
-        let lost = refused.first.first().map(|(resource, refusal)| format!("{resource}: {}", refusal.reason()));
+        let lost = refused.examples.first().map(|(resource, refusal)| format!("{resource}: {}", refusal.reason()));
         if let Some(what) = left_out.into_iter().next().or(lost) {
             self.degraded(format!("{} could not store its results: {what}", self.task)).await;
         }
@@ -157,7 +161,7 @@ pub async fn certainly(node: &Node, command: &Command) {
 }
 
 /// Splits a checkpoint into one or more parts. Also describes the items that are too large for any part.
-fn split_report(rows: Vec<Row>, writes: Vec<Transact>) -> (Vec<Part>, Vec<String>) {
+fn split_report(rows: Vec<RowUpdate>, writes: Vec<RecordTransaction>) -> (Vec<Part>, Vec<String>) {
     let mut parts = Vec::new();
     let mut part = Part::default();
     let mut size_bytes = 0;
@@ -241,12 +245,12 @@ mod tests {
     proptest! {
         #[test]
         fn every_part_fits_into_a_command_and_nothing_else_is_left_out(sizes in proptest::collection::vec(0..6_000_000_usize, 0..12)) {
-            let rows: Vec<Row> = (0..).zip(&sizes).map(|(key, size)| (vec![key], Some(vec![7; *size]))).collect();
+            let rows: Vec<RowUpdate> = (0..).zip(&sizes).map(|(key, size)| (vec![key], Some(vec![7; *size]))).collect();
             let (parts, left_out) = split_report(rows.clone(), Vec::new());
-            let too_large = |row: &&Row| row.1.as_ref().is_some_and(|value| value.len() + 1 > ITEM_BYTES_MAX);
+            let too_large = |row: &&RowUpdate| row.1.as_ref().is_some_and(|value| value.len() + 1 > ITEM_BYTES_MAX);
             prop_assert_eq!(left_out.len(), rows.iter().filter(too_large).count());
             prop_assert!(parts.iter().all(|part| encode(part).len() < crate::raft::batch::COMMAND_BYTES_MAX));
-            let stored: Vec<Row> = parts.into_iter().flat_map(|(rows, _)| rows).collect();
+            let stored: Vec<RowUpdate> = parts.into_iter().flat_map(|(rows, _)| rows).collect();
             prop_assert_eq!(stored, rows.into_iter().filter(|row| !too_large(&row)).collect::<Vec<_>>());
         }
     }

@@ -7,7 +7,7 @@ use super::row::{key, system_draft};
 use crate::node::Node;
 use crate::platform::{decode_record, put};
 use api::ApiResult;
-use machine::command::{Condition, RecordOperation, Select};
+use machine::command::{RecordOperation, RecordSelection, WriteCondition};
 use machine::control::platform::DELIVERIES;
 use model::TenantId;
 use model::duration::DAY_MS;
@@ -69,13 +69,14 @@ impl Node {
         let to = Some(key(tenant, &[&day_key(days.end)]));
         let mut after = None;
         loop {
-            let select = Select::Range { from: from.clone(), to: to.clone(), after, limit: PAGE_RECORDS_MAX as u32 };
+            let select =
+                RecordSelection::Range { from: from.clone(), to: to.clone(), after, limit: PAGE_RECORDS_MAX as u32 };
             let found = self.platform_records(DELIVERIES, &select)?;
             for (key, record) in &found.records {
                 let Some((_, (delivery, amount))) = decode_record::<(Delivery, Amount)>(key, record) else { continue };
                 all.entry(delivery).or_default().add(amount);
             }
-            after = found.more;
+            after = found.next_cursor;
             if after.is_none() {
                 break;
             }
@@ -114,7 +115,7 @@ impl Node {
         let mut total = stored.map(|(_, (_, total))| total).unwrap_or_default();
         total.add(amount.clone());
         let resource = format!("deliveries/{}/{}", self.tenant_name(delivery.tenant).unwrap_or_default(), delivery.way);
-        put(DELIVERIES, key, Condition::Nothing, &(delivery, total), resource)
+        put(DELIVERIES, key, WriteCondition::Always, &(delivery, total), resource)
     }
 }
 

@@ -10,8 +10,8 @@ use crate::platform::put;
 use api::ApiResult;
 use identity::role::TableCoverage;
 use identity::{Action, Role, Session};
-use machine::command::Condition;
-use machine::control::Control;
+use machine::command::WriteCondition;
+use machine::control::ControlState;
 use machine::control::platform::PROCESSING;
 use machine::control::transfer::SECURITY_EVENTS;
 use model::duration::DAY_MS;
@@ -32,7 +32,7 @@ const USES_MAX: usize = 100_000;
 
 impl Node {
     /// Notes a permitted action on a table, if the probes are set up or the tenant has an agreement.
-    pub(crate) fn note_use(&self, control: &Control, session: &Session, action: Action, table: &Table) {
+    pub(crate) fn note_use(&self, control: &ControlState, session: &Session, action: Action, table: &Table) {
         let tenant = session.tenant();
         if action == Action::TableRead || control.probe_tenant.is_none() && control.agreement(tenant).is_none() {
             return;
@@ -91,13 +91,13 @@ impl Node {
 
     /// Returns whether a tenant holds no data yet: no account has ever had permission to write, and no use of tables or
     /// events is recorded. The recorded uses are complete only if the tenant was created after the probes were set up.
-    pub fn is_being_set_up(&self, control: &Control, tenant: &Tenant) -> bool {
+    pub fn is_being_set_up(&self, control: &ControlState, tenant: &Tenant) -> bool {
         control.has_had_no_writer(tenant.id)
             && matches!(self.first_json_record::<(Use, Days)>(PROCESSING, &prefix(tenant.id)), Ok(None))
     }
 
     /// Returns whether the cluster began with its safeguards less than [`SET_UP_MS`] ago, and no customer has data yet.
-    pub fn is_cluster_being_set_up(&self, control: &Control, now_ms: u64) -> bool {
+    pub fn is_cluster_being_set_up(&self, control: &ControlState, now_ms: u64) -> bool {
         let first = control.safeguard(TenantId::PLATFORM, safeguard::BASELINE).filter(|entry| entry.by.is_none());
         first.is_some_and(|entry| now_ms < entry.created_ms + SET_UP_MS)
             && control.customers().all(|tenant| self.is_being_set_up(control, tenant))
@@ -133,7 +133,8 @@ impl Node {
                 if stored != Some(days) {
                     let resource =
                         format!("processing/{}/{}", self.tenant_name(found.tenant).unwrap_or_default(), found.table);
-                    operations.insert(key.clone(), put(PROCESSING, key, Condition::Nothing, &(found, days), resource)?);
+                    operations
+                        .insert(key.clone(), put(PROCESSING, key, WriteCondition::Always, &(found, days), resource)?);
                 }
             }
             if !operations.is_empty() {

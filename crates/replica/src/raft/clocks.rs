@@ -8,7 +8,7 @@
 
 use crate::call::{Call, Calls, send};
 use crate::world::World;
-use machine::compat::Edition;
+use machine::compat::FeatureVersion;
 use machine::control::ControlMachine;
 use machine::state::known_topology::KnownTopology;
 use model::NodeId;
@@ -60,7 +60,7 @@ struct Reading {
 pub struct Clocks {
     own: Arc<dyn Clock>,
     /// For each peer: the offset of its wall clock from this node's monotonic clock, and its newest feature version.
-    peers: Mutex<BTreeMap<NodeId, (i64, Edition)>>,
+    peers: Mutex<BTreeMap<NodeId, (i64, FeatureVersion)>>,
     /// The offset of the agreed time from this node's monotonic clock, once another node has responded.
     agreed: Mutex<Option<i64>>,
     /// Whether the first round of polling has ended.
@@ -126,15 +126,15 @@ impl Clocks {
 
     /// Returns the newest feature version that this node and all given ones support. A node that has never responded is
     /// assumed to have the oldest version that can connect.
-    pub fn edition(&self, nodes: impl IntoIterator<Item = NodeId>) -> Edition {
+    pub fn edition(&self, nodes: impl IntoIterator<Item = NodeId>) -> FeatureVersion {
         let peers = self.peers.lock();
-        let reads = |node| peers.get(&node).map_or(Edition::OLDEST_PEER, |(_, edition)| *edition);
-        nodes.into_iter().map(reads).min().unwrap_or(Edition::NEWEST)
+        let reads = |node| peers.get(&node).map_or(FeatureVersion::OLDEST_PEER, |(_, edition)| *edition);
+        nodes.into_iter().map(reads).min().unwrap_or(FeatureVersion::NEWEST)
     }
 
     /// Like [`ClusterClock::common_feature_version`], for all other nodes of all regions. No region upgrades ahead of
     /// the others, so a downgrade stays possible until the whole cluster has upgraded.
-    pub fn edition_in(&self, topology: &Topology, local: NodeId) -> Edition {
+    pub fn edition_in(&self, topology: &Topology, local: NodeId) -> FeatureVersion {
         self.edition(topology.cluster.nodes().map(|(_, node)| node.id).filter(|id| *id != local))
     }
 
@@ -146,7 +146,7 @@ impl Clocks {
     pub fn register(self: &Arc<Self>, calls: &mut Calls) {
         calls.on(self, |clocks, _, Poll| async move {
             let agreed_ms = clocks.agreed_and_ahead().map(|(agreed_ms, _)| agreed_ms);
-            Some(Reading { wall_ms: clocks.own.wall_ms(), agreed_ms, edition: Edition::NEWEST as u8 })
+            Some(Reading { wall_ms: clocks.own.wall_ms(), agreed_ms, edition: FeatureVersion::NEWEST as u8 })
         });
     }
 
@@ -161,7 +161,11 @@ impl Clocks {
         let mut peers = self.peers.lock();
         let mut peers_agreed = Vec::new();
         for (node, at_ms, reading) in responses {
-            let edition = if reading.edition < Edition::NEWEST as u8 { Edition::OLDEST_PEER } else { Edition::NEWEST };
+            let edition = if reading.edition < FeatureVersion::NEWEST as u8 {
+                FeatureVersion::OLDEST_PEER
+            } else {
+                FeatureVersion::NEWEST
+            };
             peers.insert(node, (signed(reading.wall_ms).saturating_sub(at_ms), edition));
             peers_agreed.extend(reading.agreed_ms.map(|agreed_ms| now(signed(agreed_ms).saturating_sub(at_ms))));
         }
@@ -205,7 +209,8 @@ impl Clocks {
         let mut fault = None;
         loop {
             // An upgrade needs the feature version of every node.
-            let is_upgrading = control.control().edition < Edition::NEWEST && !control.control().keys.is_empty();
+            let is_upgrading = control.control().feature_version < FeatureVersion::NEWEST
+                && !control.control().session_keys.is_empty();
             let others = sample(&known.get(), local, if is_upgrading { usize::MAX } else { PEERS_MAX });
             self.peers.lock().retain(|node, _| others.contains(node));
             let polls = others.iter().map(|node| self.poll(&world, *node));
@@ -277,7 +282,11 @@ mod tests {
     fn reading(clocks: &Clocks, all: &[(u64, u64)]) {
         let at_ms = clocks.monotonic_ms();
         let response = |(node, wall_ms): &(u64, u64)| {
-            (NodeId::new(*node), at_ms, Reading { wall_ms: *wall_ms, agreed_ms: None, edition: Edition::NEWEST as u8 })
+            (
+                NodeId::new(*node),
+                at_ms,
+                Reading { wall_ms: *wall_ms, agreed_ms: None, edition: FeatureVersion::NEWEST as u8 },
+            )
         };
         clocks.update(all.iter().map(response));
     }
@@ -325,7 +334,7 @@ mod tests {
         clocks.update([(
             NodeId::new(2),
             clocks.monotonic_ms(),
-            Reading { wall_ms, agreed_ms, edition: Edition::NEWEST as u8 },
+            Reading { wall_ms, agreed_ms, edition: FeatureVersion::NEWEST as u8 },
         )]);
         assert_eq!(clocks.wall_ms(), NOON_MS);
     }
@@ -334,14 +343,14 @@ mod tests {
     fn the_newest_edition_is_written_once_everybody_reads_it() {
         let clocks = Clocks::new(Arc::new(ManualClock::default()));
         let others = [NodeId::new(2), NodeId::new(3)];
-        assert_eq!(clocks.edition([]), Edition::NEWEST, "alone");
+        assert_eq!(clocks.edition([]), FeatureVersion::NEWEST, "alone");
         reading(&clocks, &[(2, 0)]);
-        assert_eq!(clocks.edition(others), Edition::OLDEST_PEER);
+        assert_eq!(clocks.edition(others), FeatureVersion::OLDEST_PEER);
         reading(&clocks, &[(3, 0)]);
-        assert_eq!(clocks.edition(others), Edition::NEWEST);
-        let downgraded = Reading { wall_ms: 0, agreed_ms: None, edition: Edition::OLDEST_PEER as u8 };
+        assert_eq!(clocks.edition(others), FeatureVersion::NEWEST);
+        let downgraded = Reading { wall_ms: 0, agreed_ms: None, edition: FeatureVersion::OLDEST_PEER as u8 };
         clocks.update([(NodeId::new(3), 0, downgraded)]);
-        assert_eq!(clocks.edition(others), Edition::OLDEST_PEER);
+        assert_eq!(clocks.edition(others), FeatureVersion::OLDEST_PEER);
     }
 
     #[test]

@@ -16,10 +16,10 @@ use bytes::Bytes;
 use consensus::{ProposeError, RaftGroup};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use machine::compat::Edition;
+use machine::compat::FeatureVersion;
 use machine::control::ControlMachine;
-use machine::log::entry::Entry;
-use machine::log::evaluate::Prepare;
+use machine::log::entry::CommandEntry;
+use machine::log::evaluate::PrepareEntry;
 use machine::state::known_topology::KnownTopology;
 use model::codec::{decode, encode};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
@@ -150,7 +150,7 @@ pub struct BatchSender {
     pub group: RaftGroup,
     pub id: GroupId,
     /// The group's state machine, which prepares log entries.
-    pub machine: Arc<dyn Prepare>,
+    pub machine: Arc<dyn PrepareEntry>,
     /// The control plane. A group of a new or restored region has no feature version yet, and takes the cluster's.
     pub control: Arc<ControlMachine>,
     pub local: NodeId,
@@ -312,14 +312,14 @@ impl BatchSender {
 
     /// Returns the feature version of the next entry: the newest that all nodes have reported, or the cluster's if that
     /// is newer. The group must have applied its whole log.
-    fn edition(&self) -> Edition {
+    fn edition(&self) -> FeatureVersion {
         let control = self.control.control();
         // A cluster without session keys is being created, so it has no nodes of earlier releases. Waiting for all
         // nodes to say so would refuse the first requests.
-        if self.region.is_none() && control.keys.is_empty() {
-            return Edition::NEWEST;
+        if self.region.is_none() && control.session_keys.is_empty() {
+            return FeatureVersion::NEWEST;
         }
-        self.known.with(|topology| self.clocks.edition_in(topology, self.local)).max(control.edition)
+        self.known.with(|topology| self.clocks.edition_in(topology, self.local)).max(control.feature_version)
     }
 
     /// Executes commands as the leader: all of them, or the first ones if their effects need several entries.
@@ -344,7 +344,7 @@ impl BatchSender {
             let mut nonce = [0; 16];
             self.world.entropy.fill(&mut nonce);
             let wall_ms = self.world.clock.wall_ms();
-            let entry = Entry { wall_ms, nonce, commands: commands.clone(), edition: self.edition() };
+            let entry = CommandEntry { wall_ms, nonce, commands: commands.clone(), feature_version: self.edition() };
             let mut prepared = match self.machine.prepare(base, entry) {
                 Ok(prepared) => prepared,
                 Err(error) => {
@@ -357,7 +357,7 @@ impl BatchSender {
             let entry = std::mem::take(&mut prepared.entry);
             let applied = self.group.propose(entry.into()).await.map_err(failed)?;
             // No results: another entry was committed after `base`, so this one had no effect. Evaluate again.
-            if let Some(results) = prepared.outcomes(&applied.result) {
+            if let Some(results) = prepared.into_outcomes(&applied.result) {
                 return Ok(Executed { index: applied.index, results });
             }
         }

@@ -9,7 +9,7 @@ use api::types::Requester;
 use identity::Action;
 use identity::rights::AssignedRole;
 use identity::role::TableCoverage;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::register::{kind, safeguard};
 use model::{NodeId, Table, TableId, Tenant, TenantId, UserId};
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,7 @@ impl Node {
     /// Returns whether reads of a tenant's records have budgets. Without an agreement it has no recipients either.
     pub fn has_budgets(&self, tenant: TenantId) -> bool {
         let control = self.control();
-        control.binds(tenant, safeguard::BUDGETS) && control.needs_instructions(tenant)
+        control.is_bound_by_safeguard(tenant, safeguard::BUDGETS) && control.needs_instructions(tenant)
     }
 
     /// Returns whether a session's lists are masked. Applications get true values, because they write them back.
@@ -126,7 +126,7 @@ impl Node {
 /// Returns the budget for reading fields together: the smallest of the fields' budgets, where each field has that of
 /// its best grant. A large budget for harmless fields thus does not apply to the others.
 fn budget(
-    control: &Control,
+    control: &ControlState,
     user: UserId,
     (tenant, table): (TenantId, &Table),
     fields: &BTreeSet<String>,

@@ -12,7 +12,7 @@ use api::types::{AuditEntry, Requester};
 use audit::AuditEvent;
 use identity::role::TableCoverage;
 use identity::{Action, FieldMask, Grant, Session};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::sensitive::Masker;
 use model::{Table, TableId, TenantId};
 use serde_json::Value;
@@ -28,7 +28,7 @@ const WHOLE_LOGS: TableId = TableId::new(0);
 pub struct EntryRights {
     /// The history of field names. It must be set if [`EntryRights::limits_fields`].
     pub former: FormerFields,
-    control: Arc<Control>,
+    control: Arc<ControlState>,
     tenant: TenantId,
     /// The name of the session's tenant. Entries without a tenant are of the platform.
     own: String,
@@ -159,7 +159,7 @@ impl EntryRights {
         let tenant = self.tenant;
         let present = control.tenants.get(&tenant).and_then(|owner| owner.table(name));
         let mut excluded: Vec<TableId> =
-            present.into_iter().flat_map(|table| control.restored_from(tenant, table.id).skip(1)).collect();
+            present.into_iter().flat_map(|table| control.restore_lineage(tenant, table.id).skip(1)).collect();
         let gone = control.dropped_tables(tenant).filter(|(_, at_ms)| at_ms.saturating_add(DROP_DELAY_MS) < time_ms);
         excluded.extend(gone.map(|(table, _)| table.id));
         let is_named = |table: &&Table| self.names_of(table).contains(&name) && !excluded.contains(&table.id);

@@ -14,7 +14,7 @@ use api::problem::Problem;
 use api::types::Obstacle;
 use api::types::{ChangeView, ConflictView, Duplicate, Fields, RecordView, Requester, VersionView};
 use identity::Action;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::control::instructions::UNCLASSIFIED;
 use machine::draft::AuditDraft;
 use model::sensitive::Masker;
@@ -42,11 +42,11 @@ impl Node {
         self.recipient_in(&self.control(), who).map(str::to_owned)
     }
 
-    pub(crate) fn recipient_in<'a>(&self, control: &'a Control, who: &'a Requester) -> Option<&'a str> {
-        control.recipient_of(who.session.account()).or(who.caller.recipient.as_deref())
+    pub(crate) fn recipient_in<'a>(&self, control: &'a ControlState, who: &'a Requester) -> Option<&'a str> {
+        control.account_recipient(who.session.account()).or(who.caller.recipient.as_deref())
     }
 
-    fn note_released(&self, control: &Control, who: &Requester, tenant: &Tenant, table: &str) {
+    fn note_released(&self, control: &ControlState, who: &Requester, tenant: &Tenant, table: &str) {
         if let Some(table) = tenant.table_or_bucket(table) {
             self.note_use(control, &who.session, Action::RecordRead, table);
         }
@@ -69,7 +69,7 @@ impl Node {
 
     /// Refuses recordings of these categories unless the request's recipient may have them, if it has one.
     pub async fn admit_recordings(&self, who: &Requester, tenant: &Tenant, categories: &[&str]) -> ApiResult<()> {
-        let named = self.recipient(who).filter(|_| !self.home().machine.has(defects::RECIPIENT_IGNORED));
+        let named = self.recipient(who).filter(|_| !self.home().machine.has_defect(defects::RECIPIENT_IGNORED));
         let Some(named) = named else { return Ok(()) };
         let refusal = self.control().check_transfer(tenant.id, &named, categories, self.world.clock.wall_ms()).err();
         match refusal {

@@ -9,8 +9,8 @@ use api::problem::{Problem, UnavailableReason};
 use api::types::Requester;
 use identity::Session;
 use identity::strict::DelegationScope;
-use machine::control::Control;
-use machine::control::instructions::SECURITY;
+use machine::control::ControlState;
+use machine::control::instructions::SECURITY_PURPOSE;
 use model::TenantId;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub struct Gate<'a> {
 /// The tenants that admit a session to their events and audit values at one time. It only restricts the platform's
 /// staff, and replaces no permission.
 pub struct Admission {
-    control: Arc<Control>,
+    control: Arc<ControlState>,
     is_staff: bool,
     has_second_factor: bool,
     now_ms: u64,
@@ -66,7 +66,8 @@ impl Admission {
     /// Returns whether a tenant admits the session. Deleted tenants keep their mode; unknown ones have the cluster's.
     pub fn admits(&self, tenant: &str) -> bool {
         self.admitted(tenant, |id| {
-            !self.control.needs_instructions(id) || self.control.instructed(id, SECURITY, self.now_ms).is_ok()
+            !self.control.needs_instructions(id)
+                || self.control.instructed_categories(id, SECURITY_PURPOSE, self.now_ms).is_ok()
         })
     }
 

@@ -19,7 +19,7 @@ pub fn visible_ids(target: &Target) -> Option<BTreeSet<FieldId>> {
 /// Returns a record as the session sees it: with converted values, and as if hidden fields had never been written.
 /// A restricted record looks as if it had never existed.
 pub fn masked<'a>(target: &Target, key: &str, record: &'a Record) -> Cow<'a, Record> {
-    if target.restricted.has(key) {
+    if target.restricted.contains(key) {
         return Cow::Owned(Record::default());
     }
     let mut record = resolve_record(record, target.evolved());
@@ -28,7 +28,7 @@ pub fn masked<'a>(target: &Target, key: &str, record: &'a Record) -> Cow<'a, Rec
     if !target.mask.allows_all() && !record.fields.keys().all(is_visible) {
         record.to_mut().fields.retain(|id, _| is_visible(id));
     }
-    for field in target.details.iter().flat_map(|details| details.stock(&target.table)) {
+    for field in target.details.iter().flat_map(|details| details.stock_fields(&target.table)) {
         let negative = record.fields.get(&field).filter(|state| matches!(state.value(), Value::Int(..0)));
         // Regions erase one after the other, so a decrement can outlast the units that it took, until its write-off.
         if let Some(stamp) = negative.map(FieldState::stamp)
@@ -43,20 +43,20 @@ pub fn masked<'a>(target: &Target, key: &str, record: &'a Record) -> Cow<'a, Rec
 
 /// Encodes all that [`masked`] reads of a target. Caches of masked records rely on that being complete.
 pub fn encode_masking(target: &Target) -> Vec<u8> {
-    let stock = target.details.iter().flat_map(|details| details.stock(&target.table));
+    let stock = target.details.iter().flat_map(|details| details.stock_fields(&target.table));
     let erased = Vec::from_iter(stock.map(|field| (field, Vec::from_iter(erased_stock(target, field)))));
     encode(&(&target.table.fields, visible_ids(target), target.restricted.keys(), target.evolved(), erased))
 }
 
 /// Returns whether [`masked`] changes no value of a record that is not restricted.
 pub fn keeps_values(target: &Target) -> bool {
-    let mut stock = target.details.iter().flat_map(|details| details.stock(&target.table));
+    let mut stock = target.details.iter().flat_map(|details| details.stock_fields(&target.table));
     target.evolved().is_empty() && stock.all(|field| erased_stock(target, field).next().is_none())
 }
 
 /// Returns the keys under which each erasure may have overdrawn a stock.
 fn erased_stock(target: &Target, field: FieldId) -> impl Iterator<Item = &BTreeSet<String>> {
     let was_stock = move |erasure| target.details.as_ref().is_some_and(|details| details.was_stock_at(field, erasure));
-    let erasures = target.control.erasures_of(target.tenant.id, target.table.id);
+    let erasures = target.control.table_erasures(target.tenant.id, target.table.id);
     erasures.filter_map(move |(erasure, _, keys)| was_stock(erasure).then_some(keys))
 }

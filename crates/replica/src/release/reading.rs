@@ -75,7 +75,7 @@ impl<'a> Reading<'a> {
     /// no change. Without the latter, a field whose definition is lost would block its record for ever.
     async fn wait_for_schema(&self) -> bool {
         let Target { tenant, table, .. } = &self.target;
-        let mut changes = self.node.control.machine.changes();
+        let mut changes = self.node.control.machine.subscribe();
         let is_it = |known: &model::Table| (known.id, known.version) == (table.id, table.version);
         let is_same = || self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables.iter().any(is_it));
         let changed = async { while is_same() && changes.changed().await.is_ok() {} };

@@ -2,8 +2,8 @@
 
 use super::metrics::Metrics;
 use crate::raft::log_clock::LogClock;
-use machine::command::Refusal;
-use machine::data::Observer;
+use machine::command::TransactionRefusal;
+use machine::data::MachineObserver;
 use machine::state::known_topology::KnownTopology;
 use model::time::Clock;
 use model::{GroupId, Hlc, Origin};
@@ -17,19 +17,19 @@ pub struct Watcher {
     pub known: KnownTopology,
 }
 
-impl Observer for Watcher {
-    fn command(&self, group: GroupId, kind: &'static str) {
+impl MachineObserver for Watcher {
+    fn on_command(&self, group: GroupId, kind: &'static str) {
         self.metrics.commands.with_label_values(&[&group.to_string(), kind]).inc();
     }
-    fn foreign(&self, _group: GroupId, origin: Origin, hlc: Hlc) {
+    fn on_replicated(&self, _group: GroupId, origin: Origin, hlc: Hlc) {
         let behind_ms = self.clock.wall_ms().saturating_sub(hlc.wall_ms());
         let from = self.known.with(|topology| topology.region_name(origin.region));
         self.metrics.remote_durable_seconds.with_label_values(&[&from]).observe(behind_ms as f64 / 1000.0);
     }
-    fn conflict(&self, group: GroupId) {
+    fn on_conflict(&self, group: GroupId) {
         self.metrics.conflicts.with_label_values(&[&group.to_string()]).inc();
     }
-    fn refused(&self, group: GroupId, action: &audit::Action, why: Refusal) {
+    fn on_refusal(&self, group: GroupId, action: &audit::Action, why: TransactionRefusal) {
         let action = action.as_str();
         tracing::error!(
             group = group.name(),
@@ -39,7 +39,7 @@ impl Observer for Watcher {
         );
         self.metrics.reports_refused.with_label_values(&[action]).inc();
     }
-    fn entry(&self, group: GroupId, wall_ms: u64) {
+    fn on_entry(&self, group: GroupId, wall_ms: u64) {
         if group == self.known.with(|topology| topology.cluster.home_group()) {
             self.log_clock.observe(&*self.clock, wall_ms);
         }

@@ -74,7 +74,7 @@ fn smallest_transition() -> dto::TransitionDefaultMinimumObjectSize {
 }
 
 fn retention(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule> {
-    let days = endpoint.topic.node.control().imposed_ms(bucket.tenant.id, bucket.id)?.div_ceil(DAY_MS);
+    let days = endpoint.topic.node.control().imposed_retention_ms(bucket.tenant.id, bucket.id)?.div_ceil(DAY_MS);
     Some(LifecycleRule {
         id: RETENTION_ID.into(),
         is_enabled: true,

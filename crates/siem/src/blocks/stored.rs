@@ -8,8 +8,8 @@
 use crate::types::BlockView;
 use api::ApiResult;
 use detection::{Entity, EntityKind};
-use machine::command::{Condition, OperationChange, RecordOperation};
-use machine::control::platform::{BLOCKS, ONLY};
+use machine::command::{OperationChange, RecordOperation, WriteCondition};
+use machine::control::platform::{BLOCKS, JSON_FIELD};
 use model::{FieldId, FieldState, MergeRule, Record, TenantId, Value};
 use replica::Node;
 use replica::platform::decode_record;
@@ -62,23 +62,23 @@ impl Block {
         let mut cause = serde_json::json!(self.cause);
         cause["address"] = self.address.to_string().into();
         let cause = Value::Text(cause.to_string());
-        self.operation(Condition::BeAbsent, vec![(ONLY, MergeRule::Lww, cause), end(self.until_ms)])
+        self.operation(WriteCondition::Absent, vec![(JSON_FIELD, MergeRule::Lww, cause), end(self.until_ms)])
     }
 
     /// Returns the operation that ends the block.
     pub fn lift(&self, now_ms: u64) -> RecordOperation {
-        self.operation(Condition::Exist, vec![end(now_ms)])
+        self.operation(WriteCondition::Exists, vec![end(now_ms)])
     }
 
-    fn operation(&self, condition: Condition, set: Vec<(FieldId, MergeRule, Value)>) -> RecordOperation {
+    fn operation(&self, condition: WriteCondition, set: Vec<(FieldId, MergeRule, Value)>) -> RecordOperation {
         RecordOperation {
             table: BLOCKS,
             key: self.key(),
             condition,
-            seen: None,
+            visible_fields: None,
             change: OperationChange::Upsert { set, increment: Vec::new() },
             resource: self.resource(),
-            names: [(ONLY, "cause".to_owned()), (UNTIL_MS, "until_ms".to_owned())].into(),
+            field_names: [(JSON_FIELD, "cause".to_owned()), (UNTIL_MS, "until_ms".to_owned())].into(),
         }
     }
 
@@ -130,7 +130,7 @@ pub(crate) fn of_incident(node: &Node, incident: &incidents::Incident) -> ApiRes
         node.each_record(BLOCKS, &format!("{}/", tenant.id.get()), |key, record| {
             let block = Block::of(&key, &record).filter(|block| has(EntityKind::Address, &block.address.to_string()));
             // The cause is written once, with the block.
-            let since_ms = record.fields.get(&ONLY).map(|cause| cause.stamp().hlc.wall_ms());
+            let since_ms = record.fields.get(&JSON_FIELD).map(|cause| cause.stamp().hlc.wall_ms());
             blocks.extend(since_ms.zip(block.map(|block| block.view(node))));
         })?;
     }

@@ -10,11 +10,11 @@ use crate::incidents::change_log::{self, ChangeLogEntry};
 use api::problem::Problem;
 use async_trait::async_trait;
 use detection::Alert;
-use machine::command::{Command, RecordOperation, Transact};
-use machine::control::erasure::Subject;
-use machine::control::platform::{ALERTS, BLOCKS, ONLY, SEARCHES};
+use machine::command::{Command, RecordOperation, RecordTransaction};
+use machine::control::erasure::ErasureScope;
+use machine::control::platform::{ALERTS, BLOCKS, JSON_FIELD, SEARCHES};
 use machine::draft::AuditDraft;
-use machine::retention::forget::{Expired, PurgeCommand};
+use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use model::duration::{HOUR_MS, MINUTE_MS};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TableId, TenantId};
@@ -131,7 +131,7 @@ impl Blocks {
 
     /// Returns the block that a new alert calls for, and the time of the alert's last event.
     fn block_of(&self, entry: &ChangeLogEntry) -> Option<(Block, u64)> {
-        let alert: Alert = serde_json::from_str(entry.text(ONLY).filter(|_| entry.table == ALERTS)?).ok()?;
+        let alert: Alert = serde_json::from_str(entry.text(JSON_FIELD).filter(|_| entry.table == ALERTS)?).ok()?;
         let rules = Arc::clone(&self.rules.borrow().rules);
         let config = self.config();
         let name = rules.header(&alert.rule.id).and_then(|header| header.name.as_deref());
@@ -203,7 +203,7 @@ impl Blocks {
         }
         purge(node, BLOCKS, &keys, draft(node, audit::Action::BlockPurge, "blocks".to_owned())).await;
         let mut searches = Vec::new();
-        for erasure in node.control().erasures.values().filter(|one| one.subject == Subject::Tenant) {
+        for erasure in node.control().erasures.values().filter(|one| one.subject == ErasureScope::Tenant) {
             if is_erased(node, erasure.tenant) {
                 node.each_record(SEARCHES, &format!("{}/", erasure.tenant.get()), |key, _| searches.push(key))?;
             }
@@ -218,13 +218,14 @@ async fn purge(node: &Node, table: TableId, keys: &[String], draft: AuditDraft) 
     let tenant = TenantId::PLATFORM;
     let before = Hlc::new(node.world.clock.wall_ms(), 0);
     for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
-        let expired = Expired { tenant, table, schema_version: 1, keys: some.to_vec(), before, draft: draft.clone() };
+        let expired =
+            ExpiredRecords { tenant, table, schema_version: 1, keys: some.to_vec(), before, draft: draft.clone() };
         certainly(node, &Command::Purge(PurgeCommand::Records(expired))).await;
     }
 }
 
 /// Returns the transaction of an operation, whose audit log entry belongs to the tenant of the block.
-fn audited(node: &Node, action: audit::Action, block: &Block, operation: RecordOperation) -> Transact {
+fn audited(node: &Node, action: audit::Action, block: &Block, operation: RecordOperation) -> RecordTransaction {
     let entry = AuditDraft { tenant: node.tenant_name(block.tenant), ..draft(node, action, block.resource()) };
     transact(vec![operation], entry)
 }
@@ -237,5 +238,5 @@ fn last_old_change(node: &Node) -> io::Result<u64> {
     let head = machine.positions().remove(&partition).and_then(|mut all| all.remove(&origin));
     let Some(head) = head else { return Ok(0) };
     let time = Hlc::new(node.world.clock.wall_ms().saturating_sub(AGE_MS_MAX), 0);
-    Ok(machine.last_before(partition, origin, head, time)?.unwrap_or(0))
+    Ok(machine.last_change_before(partition, origin, head, time)?.unwrap_or(0))
 }

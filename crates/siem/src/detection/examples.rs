@@ -2,7 +2,7 @@
 
 use detection::engine::ShadowAlerts;
 use detection::{Alert, entity};
-use machine::command::Row;
+use machine::command::RowUpdate;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(crate) fn read(row: &[u8]) -> Examples {
 #[derive(Default)]
 pub(crate) struct ExamplePublisher {
     published: Option<Examples>,
-    row: Option<Row>,
+    row: Option<RowUpdate>,
 }
 
 impl ExamplePublisher {
@@ -75,7 +75,7 @@ impl ExamplePublisher {
         true
     }
 
-    pub(crate) fn take_row(&mut self) -> Option<Row> {
+    pub(crate) fn take_row(&mut self) -> Option<RowUpdate> {
         self.row.take()
     }
 }

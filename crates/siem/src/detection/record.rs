@@ -7,8 +7,8 @@ use crate::defects;
 use crate::ingest::streams;
 use detection::engine::{Effect, coverage_degraded_alert};
 use detection::{Alert, EntityCounts, EntityKind, MatchRecord};
-use machine::command::{Condition, Select, Transact, record};
-use machine::control::platform::{self, ONLY};
+use machine::command::{RecordSelection, RecordTransaction, WriteCondition, platform_upsert};
+use machine::control::platform::{self, JSON_FIELD};
 use model::{FieldId, MergeRule, Value};
 use replica::Node;
 use replica::audit_log::record::draft;
@@ -36,22 +36,28 @@ const TEXT_CHARACTERS_MAX: usize = 128;
 const NAMES_MAX: usize = 16;
 
 /// Returns the transaction that stores an effect, or `None` if it cannot be stored.
-pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<Transact> {
+pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<RecordTransaction> {
     let (alert, condition, set, action) = match effect {
         Effect::Alert(alert) => return alert_transaction(node, &alert),
         Effect::Superseded { old, by } => {
             let by = Value::Text(by.to_string());
-            (old, Condition::Exist, vec![(SUPERSEDED_BY, MergeRule::Lww, by)], audit::Action::AlertSuperseded)
+            (old, WriteCondition::Exists, vec![(SUPERSEDED_BY, MergeRule::Lww, by)], audit::Action::AlertSuperseded)
         }
         Effect::Extended { alert, count, last_ms, entities: whom } => {
             let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
             let whom = Value::Text(format!("{count:0COUNT_DIGITS$}{}", serde_json::to_string(&whom).ok()?));
             let numbers = [(COUNT, count), (LAST_MS, last_ms)].map(|(field, of)| (field, MergeRule::Max, number(of)));
             let set = numbers.into_iter().chain([(ENTITIES, MergeRule::Max, whom)]).collect();
-            (alert, Condition::Exist, set, audit::Action::AlertExtended)
+            (alert, WriteCondition::Exists, set, audit::Action::AlertExtended)
         }
     };
-    Some(record(platform::ALERTS, alert.to_string(), condition, set, draft(node, action, format!("alerts/{alert}"))))
+    Some(platform_upsert(
+        platform::ALERTS,
+        alert.to_string(),
+        condition,
+        set,
+        draft(node, action, format!("alerts/{alert}")),
+    ))
 }
 
 /// Decodes the entities that a burst's events concern. Returns none if the field is missing or invalid.
@@ -65,13 +71,13 @@ pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
 }
 
 /// Returns the transaction that stores an alert, or `None` if it cannot be stored.
-pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<Transact> {
+pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<RecordTransaction> {
     let draft = draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
-    let set = vec![(ONLY, MergeRule::Lww, Value::Text(fitted_json(alert)?))];
+    let set = vec![(JSON_FIELD, MergeRule::Lww, Value::Text(fitted_json(alert)?))];
     // A region's sinks get only what it stores itself, so it does that even if another region was faster.
     let is_due = is_of_control(node, alert) && !is_stored_here(node, alert);
-    let condition = if is_due { Condition::Nothing } else { Condition::BeAbsent };
-    Some(record(platform::ALERTS, alert.id.to_string(), condition, set, draft))
+    let condition = if is_due { WriteCondition::Always } else { WriteCondition::Absent };
+    Some(platform_upsert(platform::ALERTS, alert.id.to_string(), condition, set, draft))
 }
 
 /// Returns whether an alert is about the control plane's audit log, which several regions read. Only the last day
@@ -83,21 +89,27 @@ pub(crate) fn is_of_control(node: &Node, alert: &Alert) -> bool {
 }
 
 fn is_stored_here(node: &Node, alert: &Alert) -> bool {
-    let found = node.platform_records(platform::ALERTS, &Select::Key(alert.id.to_string())).ok();
-    let stamp = found.and_then(|found| Some(found.records.first()?.1.fields.get(&ONLY)?.stamp()));
+    let found = node.platform_records(platform::ALERTS, &RecordSelection::Key(alert.id.to_string())).ok();
+    let stamp = found.and_then(|found| Some(found.records.first()?.1.fields.get(&JSON_FIELD)?.stamp()));
     stamp.is_some_and(|stamp| stamp.origin.region == node.region.id)
 }
 
 /// Returns the transaction that stores a match record. The key depends only on event and rule, so an event that all
 /// regions see, such as one in the control plane's audit log, leads to one record.
-pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<Transact> {
-    if node.home().machine.has(defects::TUPLE_LOST) && matched.event.as_bytes()[0].is_multiple_of(2) {
+pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<RecordTransaction> {
+    if node.home().machine.has_defect(defects::TUPLE_LOST) && matched.event.as_bytes()[0].is_multiple_of(2) {
         return None;
     }
     let json = serde_json::to_string(matched).ok()?;
     let key = format!("{}-{}", matched.event, &blake3::hash(matched.rule.as_bytes()).to_hex()[..16]);
     let draft = draft(node, audit::Action::MatchRecordSent, format!("tuples/{key}"));
-    Some(record(platform::TUPLES, key, Condition::BeAbsent, vec![(ONLY, MergeRule::Lww, Value::Text(json))], draft))
+    Some(platform_upsert(
+        platform::MATCH_RECORDS,
+        key,
+        WriteCondition::Absent,
+        vec![(JSON_FIELD, MergeRule::Lww, Value::Text(json))],
+        draft,
+    ))
 }
 
 /// Returns an alert's JSON, shortened if it does not fit into a field. Events in the middle are dropped first, since
@@ -180,7 +192,7 @@ fn cut(text: &str) -> String {
 }
 
 /// Returns the transaction that raises an alert about a leased task which has lost results.
-pub fn degraded(node: &Node, task: &str, text: String) -> Option<Transact> {
+pub fn degraded(node: &Node, task: &str, text: String) -> Option<RecordTransaction> {
     alert_transaction(node, &coverage_degraded_alert("platform".into(), node.world.clock.wall_ms(), task, text))
 }
 

@@ -11,7 +11,7 @@
 use crate::incidents::cache::{Stored, stored_alert};
 use detection::engine::Effect;
 use detection::{Alert, AlertId, RuleReference, SemanticHash};
-use machine::command::Row;
+use machine::command::RowUpdate;
 use machine::control::platform;
 use model::codec::{decode, encode};
 use replica::Node;
@@ -34,7 +34,7 @@ pub(super) struct Replay {
     /// The id of each dropped alert, mapped to that of its stored duplicate.
     originals: BTreeMap<AlertId, AlertId>,
     /// The rows for the next checkpoint, so that the next leaseholder can continue the replay.
-    rows: Vec<Row>,
+    rows: Vec<RowUpdate>,
 }
 
 impl Replay {
@@ -80,7 +80,7 @@ impl Replay {
         });
     }
 
-    pub(super) fn take_rows(&mut self) -> Vec<Row> {
+    pub(super) fn take_rows(&mut self) -> Vec<RowUpdate> {
         std::mem::take(&mut self.rows)
     }
 
@@ -97,7 +97,7 @@ impl Replay {
     }
 }
 
-fn row(prefix: &[u8], entry: &impl Serialize) -> Row {
+fn row(prefix: &[u8], entry: &impl Serialize) -> RowUpdate {
     let value = encode(entry);
     ([prefix, &blake3::hash(&value).as_bytes()[..16]].concat(), Some(value))
 }

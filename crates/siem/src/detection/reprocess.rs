@@ -13,7 +13,7 @@ use detection::Event;
 use detection::engine::{DetectorOptions, Effect, ReprocessSpan, reprocess_span};
 use detection::normalise::normalise_for;
 use detection::rules::RuleSet;
-use machine::command::Row;
+use machine::command::RowUpdate;
 use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
 use replica::leases::handle::LeaseHandle;
@@ -177,7 +177,7 @@ impl Reprocessor {
         Some(result.ok().flatten().ok_or_else(|| (span.rule.clone(), span.events.len() as u64)))
     }
 
-    pub(crate) fn take_rows(&mut self) -> Vec<Row> {
+    pub(crate) fn take_rows(&mut self) -> Vec<RowUpdate> {
         let changed = std::mem::take(&mut self.changed);
         let are_marks_changed = std::mem::take(&mut self.marks.is_changed);
         let row = |key: Vec<u8>| {

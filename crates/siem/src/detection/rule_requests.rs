@@ -23,7 +23,7 @@ use detection::alert::fields_for_kind;
 use detection::report::{ListedRule, list_rules};
 use detection::sigma::{Audience, FilterTarget, Rule, RuleHeader, SigmaFilter};
 use detection::{EntityKind, SemanticHash};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use replica::problems::internal;
@@ -136,7 +136,7 @@ impl Detection {
         let key = format!("{PROMOTION_PREFIX}{}", &blake3::hash(reference.id.as_bytes()).to_hex()[..32]);
         let resource = Some(format!("detection/rules/{}", reference.id));
         let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::RulePromote) };
-        self.node.keep_json(platform::POLICIES, key, Condition::Nothing, &promotion, draft).await?;
+        self.node.keep_json(platform::POLICIES, key, WriteCondition::Always, &promotion, draft).await?;
         self.rule_detail(None, &reference.id)
     }
 }

@@ -4,7 +4,7 @@
 //! than the event's audit log entry. A segment is written once, and a second row says which of its rows are deleted.
 
 use bytes::Bytes;
-use machine::command::Row;
+use machine::command::RowUpdate;
 use model::codec::{decode, encode};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,8 +106,8 @@ impl Segments {
     }
 
     /// Returns the rows to store, in order, for these changes of the detector's rows.
-    pub fn store(&mut self, changes: Vec<Row>) -> Vec<Row> {
-        let mut stored: Vec<Row> = self.damaged.drain(..).map(|key| (key, None)).collect();
+    pub fn store(&mut self, changes: Vec<RowUpdate>) -> Vec<RowUpdate> {
+        let mut stored: Vec<RowUpdate> = self.damaged.drain(..).map(|key| (key, None)).collect();
         let mut new = Vec::new();
         let mut changed = BTreeSet::new();
         // Remove the old version of each changed row. `new` collects the rows to write, `changed` the segments hit.
@@ -148,7 +148,7 @@ impl Segments {
         stored
     }
 
-    fn pack(&mut self, rows: impl Iterator<Item = Pair>) -> Row {
+    fn pack(&mut self, rows: impl Iterator<Item = Pair>) -> RowUpdate {
         let number = self.next;
         self.next += 1;
         let rows: Vec<(Bytes, Bytes)> = rows.map(|(key, value)| (key.into(), value.into())).collect();
@@ -167,7 +167,7 @@ mod tests {
 
     type Disk = BTreeMap<Vec<u8>, Vec<u8>>;
 
-    fn write(disk: &mut Disk, rows: Vec<Row>) {
+    fn write(disk: &mut Disk, rows: Vec<RowUpdate>) {
         for (key, value) in rows {
             match value {
                 Some(value) => disk.insert(key, value),
@@ -183,7 +183,7 @@ mod tests {
         (segments, rows)
     }
 
-    fn rows(keys: std::ops::Range<u16>, value: Option<&[u8]>) -> Vec<Row> {
+    fn rows(keys: std::ops::Range<u16>, value: Option<&[u8]>) -> Vec<RowUpdate> {
         keys.map(|key| (key.to_be_bytes().into(), value.map(Vec::from))).collect()
     }
 

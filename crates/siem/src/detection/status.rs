@@ -4,7 +4,7 @@ use super::gauge::counters;
 use detection::SemanticHash;
 use detection::engine::{Detector, DetectorCounts};
 use detection::rollout::RuleSetId;
-use machine::command::Row;
+use machine::command::RowUpdate;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -118,7 +118,7 @@ pub(crate) fn top_rules(rules: impl Iterator<Item = (Arc<str>, u64)>) -> Vec<(Ar
 pub(crate) struct StatusPublisher {
     published: Status,
     checked_ms: Option<u64>,
-    row: Option<Row>,
+    row: Option<RowUpdate>,
 }
 
 impl StatusPublisher {
@@ -142,7 +142,7 @@ impl StatusPublisher {
         true
     }
 
-    pub(crate) fn take_row(&mut self) -> Option<Row> {
+    pub(crate) fn take_row(&mut self) -> Option<RowUpdate> {
         self.row.take()
     }
 }

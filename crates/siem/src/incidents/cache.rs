@@ -12,8 +12,11 @@ use api::problem::Problem;
 use detection::rules::TENANT_FIELD;
 use detection::{Alert, AlertId, Entity, EntityCounts, EntityKind, IncidentId, VersionId, entity};
 use incidents::{Change, ChangeKind, Incident, IncidentEffect, IncidentEngine, IncidentIndex, IncidentInput};
-use machine::command::{Command, Condition, Idempotency, Outcome, RecordOperation, Refusal, Row, Select, Transact};
-use machine::control::platform::{self, ONLY};
+use machine::command::{
+    Command, IdempotencyToken, Outcome, RecordOperation, RecordSelection, RecordTransaction, RowUpdate,
+    TransactionRefusal, WriteCondition,
+};
+use machine::control::platform::{self, JSON_FIELD};
 use machine::draft::AuditDraft;
 use model::{FieldState, Record, TenantId, Value, VersionVector};
 use replica::Node;
@@ -43,7 +46,7 @@ pub struct CacheState {
 /// The changes that follow from some inputs. They are applied in memory, but not stored yet.
 pub(crate) struct Decided {
     /// One transaction for each input that changes something.
-    pub(crate) writes: Vec<Transact>,
+    pub(crate) writes: Vec<RecordTransaction>,
     pub(crate) effects: Vec<IncidentEffect>,
     /// The alerts that are too large for any incident.
     pub(crate) oversized: Vec<AlertId>,
@@ -170,7 +173,7 @@ impl CacheState {
                     .map_err(|error| internal("a change of an incident cannot be stored", &error))?;
                 let key = change.change.key();
                 let resource = format!("incidents/{}/{}", incident.id, change.revision);
-                operations.push(put_json(platform::INCIDENTS, key.clone(), Condition::BeAbsent, json, resource));
+                operations.push(put_json(platform::INCIDENTS, key.clone(), WriteCondition::Absent, json, resource));
                 self.known.insert(key);
             }
             if !operations.is_empty() {
@@ -196,7 +199,7 @@ fn repeated(node: &Node, engine: &IncidentEngine, input: &IncidentInput) -> Opti
     let change =
         Some(&entry.change).filter(|change| change.region != node.region.id && change.corrected_hlc.is_none())?;
     let resource = format!("incidents/{}/{}", incident.id, entry.revision);
-    Some(put_json(platform::INCIDENTS, change.key(), Condition::Nothing, change.encode().ok()?, resource))
+    Some(put_json(platform::INCIDENTS, change.key(), WriteCondition::Always, change.encode().ok()?, resource))
 }
 
 fn concerns(change: &Change) -> Vec<IncidentId> {
@@ -219,7 +222,7 @@ fn changes(node: &Node, wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<(String,
         if !wanted(&key) {
             return;
         }
-        let Some(Value::Text(json)) = record.fields.get(&ONLY).map(FieldState::value) else { return };
+        let Some(Value::Text(json)) = record.fields.get(&JSON_FIELD).map(FieldState::value) else { return };
         match Change::decode(json.as_bytes()) {
             Ok(change) => all.push((key, change.with_commit_time(record.version().hlc))),
             Err(error) => tracing::error!(%error, key, "a change of an incident cannot be read"),
@@ -287,7 +290,7 @@ impl Stored {
             Some(Value::Int(number)) => u64::try_from(number).ok(),
             _ => None,
         };
-        let Some(Value::Text(json)) = value(&ONLY) else { return None };
+        let Some(Value::Text(json)) = value(&JSON_FIELD) else { return None };
         let superseded_by = match value(&SUPERSEDED_BY) {
             Some(Value::Text(by)) => Some(by),
             _ => None,
@@ -315,7 +318,7 @@ pub(super) fn shared_with(alert: &Alert, events: u64) -> Option<&str> {
 }
 
 pub(crate) fn stored_alert(node: &Node, id: AlertId) -> ApiResult<Option<Stored>> {
-    let found = node.platform_records(platform::ALERTS, &Select::Key(id.to_string()))?;
+    let found = node.platform_records(platform::ALERTS, &RecordSelection::Key(id.to_string()))?;
     Ok(found.records.first().and_then(|(_, record)| Stored::of(record)))
 }
 
@@ -351,8 +354,8 @@ impl Cache {
     pub(crate) async fn report(
         &self,
         lease: &mut LeaseHandle,
-        rows: Vec<Row>,
-        mut writes: Vec<Transact>,
+        rows: Vec<RowUpdate>,
+        mut writes: Vec<RecordTransaction>,
         inputs: &[IncidentInput],
         draft: &AuditDraft,
         precondition: impl FnOnce(&IncidentEngine) -> bool,
@@ -433,14 +436,16 @@ impl Cache {
     }
 
     /// Stores a change with the version that it follows as the idempotency key, so the log accepts only one successor.
-    async fn store_successor(&self, version: VersionId, write: Transact) -> ApiResult<()> {
+    async fn store_successor(&self, version: VersionId, write: RecordTransaction) -> ApiResult<()> {
         let keys: Vec<&str> = write.operations.iter().map(|operation| operation.key.as_str()).collect();
         let digest = *blake3::hash(keys.concat().as_bytes()).as_bytes();
-        let idempotency = Some(Idempotency { key: format!("incident/{version}"), digest });
-        let command = Command::Transact(Transact { idempotency, ..write });
+        let idempotency = Some(IdempotencyToken { key: format!("incident/{version}"), digest });
+        let command = Command::Transact(RecordTransaction { idempotency, ..write });
         match self.node.propose_and_apply(self.node.home_id(), &command).await.map_err(failed)? {
             Outcome::Written(_) => Ok(()),
-            Outcome::Refused(Refusal::IdempotencyReuse) => Err(Problem::PreconditionFailed { operation: None }),
+            Outcome::Refused(TransactionRefusal::IdempotencyReuse) => {
+                Err(Problem::PreconditionFailed { operation: None })
+            }
             other => Err(internal("a change of an incident was refused", &format!("{other:?}"))),
         }
     }

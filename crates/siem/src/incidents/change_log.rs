@@ -93,6 +93,6 @@ pub fn after(node: &Node, position: u64) -> io::Result<(Vec<ChangeLogEntry>, u64
 
 /// Waits until there may be new entries, or for `timeout`.
 pub async fn wait_for_changes(node: &Node, timeout: std::time::Duration) {
-    let mut changes = node.home().machine.platform_changes();
+    let mut changes = node.home().machine.subscribe_platform();
     let _ = tokio::time::timeout(timeout, changes.changed()).await;
 }

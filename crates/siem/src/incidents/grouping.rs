@@ -9,7 +9,7 @@ use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_e
 use async_trait::async_trait;
 use detection::AlertId;
 use incidents::IncidentInput;
-use machine::control::platform::{self, ONLY};
+use machine::control::platform::{self, JSON_FIELD};
 use model::codec::encode;
 use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
@@ -72,13 +72,13 @@ async fn store(
     }
 }
 
-/// Returns the engine's inputs from an alert's record: it is new (`ONLY` has its JSON), superseded or extended.
+/// Returns the engine's inputs from an alert's record: it is new (`JSON_FIELD` has its JSON), superseded or extended.
 fn inputs_of(entry: &ChangeLogEntry) -> Vec<IncidentInput> {
     let Some(alert) = entry.key.parse::<AlertId>().ok().filter(|_| entry.table == platform::ALERTS) else {
         return Vec::new();
     };
     let mut inputs = Vec::new();
-    if let Some(json) = entry.text(ONLY) {
+    if let Some(json) = entry.text(JSON_FIELD) {
         match serde_json::from_str(json) {
             Ok(alert) => inputs.push(IncidentInput::Alert(alert)),
             Err(error) => tracing::error!(%error, %alert, "an alert cannot be read"),

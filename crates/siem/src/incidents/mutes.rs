@@ -11,7 +11,7 @@ use api::types::Requester;
 use detection::entity;
 use incidents::IncidentEngine;
 use incidents::mute::{MUTES_MAX, Mute, MuteError, MuteSubject, VERSION, seen_entities};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Incidents {
     async fn store_mute(&self, who: &Requester, action: audit::Action, mute: &Mute) -> ApiResult<()> {
         let id = mute.id().to_string();
         let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.draft(who, action) };
-        self.node.keep_json(platform::MUTES, id, Condition::Nothing, mute, draft).await
+        self.node.keep_json(platform::MUTES, id, WriteCondition::Always, mute, draft).await
     }
 
     async fn subject(&self, request: &NewMute) -> ApiResult<MuteSubject> {

@@ -5,7 +5,7 @@
 
 use archive::export::ExportRow;
 use async_trait::async_trait;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::control::transfer::SECURITY_EVENTS;
 use model::TenantId;
 use model::sensitive::Masker;
@@ -207,7 +207,7 @@ impl CheckedSink {
         node.warn_of_transfer(audit::Action::TransferRefuse, self.resource(), format!("tenant {tenant}: {reason}"));
     }
 
-    fn inspection(&self, control: &Control, tenant: &str) -> (TenantId, Masker) {
+    fn inspection(&self, control: &ControlState, tenant: &str) -> (TenantId, Masker) {
         let tenant = owner(control, tenant);
         let Some(id) = &self.recipient else { return (tenant, Masker::disabled()) };
         let found = control.configured_recipient(tenant, id);
@@ -238,7 +238,7 @@ impl CheckedSink {
 }
 
 /// Returns the tenant whose rules apply. Events of the probes, and about names that no tenant has, are the platform's.
-fn owner(control: &Control, tenant: &str) -> TenantId {
+fn owner(control: &ControlState, tenant: &str) -> TenantId {
     let id = control.tenant_ids.get(tenant).copied();
     id.filter(|id| Some(*id) != control.probe_tenant).unwrap_or(TenantId::PLATFORM)
 }

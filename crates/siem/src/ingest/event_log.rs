@@ -3,7 +3,9 @@
 use api::ApiResult;
 use api::problem::Problem;
 use detection::{EventOwner, RawEvent, SourceKind};
-use machine::command::{Command, DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
+use machine::command::{
+    Command, DedupKey, EventIdentity, IdempotencyToken, IngestCommand, Outcome, TransactionRefusal,
+};
 use machine::draft::AuditDraft;
 use model::codec::{CodecError, decode, encode};
 use replica::Node;
@@ -49,9 +51,9 @@ pub(crate) enum Dedup<'a> {
     /// By position in this stream. Events are delivered in order.
     Position(&'a str),
     /// By an identity for each event. Events without one are not deduplicated.
-    Each(Vec<Option<Identity>>),
+    Each(Vec<Option<EventIdentity>>),
     /// By the idempotency key of the request.
-    Request(Idempotency),
+    Request(IdempotencyToken),
 }
 
 /// Writes events to the region's event log, except those that were stored before. Returns the number of new ones.
@@ -67,14 +69,14 @@ pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, dr
         let key = match &dedup {
             Dedup::Position(stream) => DedupKey::Positions((*stream).to_owned(), part.sequences),
             Dedup::Each(identities) => DedupKey::Identities(identities[indexes].to_vec()),
-            Dedup::Request(Idempotency { key, digest }) => {
-                DedupKey::Request(Idempotency { key: format!("{key}/{number}"), digest: *digest })
+            Dedup::Request(IdempotencyToken { key, digest }) => {
+                DedupKey::Request(IdempotencyToken { key: format!("{key}/{number}"), digest: *digest })
             }
         };
-        let command = Command::Ingest(Ingest { events: part.encoded, dedup: key, draft: draft.clone() });
+        let command = Command::Ingest(IngestCommand { events: part.encoded, dedup: key, draft: draft.clone() });
         match node.propose(node.home_id(), &command).await.map_err(failed)? {
-            Outcome::Taken { applied, .. } => new_count += u64::from(applied),
-            Outcome::Refused(Refusal::IdempotencyReuse) => return Err(Problem::IdempotencyReuse),
+            Outcome::Applied { count: applied, .. } => new_count += u64::from(applied),
+            Outcome::Refused(TransactionRefusal::IdempotencyReuse) => return Err(Problem::IdempotencyReuse),
             other => return Err(internal("storing events had an unexpected result", &format!("{other:?}"))),
         }
     }

@@ -172,7 +172,7 @@ impl RunningIntake {
     /// Follows the files and the settings, and never returns.
     pub async fn keep_current(&mut self, mut hangup: Signal, mut settings: mpsc::Receiver<Reconfigure>) {
         let node = Arc::clone(&self.ingestion.node);
-        let mut epochs = node.known.changes();
+        let mut epochs = node.known.subscribe();
         loop {
             self.pause_while_removed().await;
             self.report().await;
@@ -207,7 +207,7 @@ impl RunningIntake {
     /// Takes no events from outside while this node is being removed, so that its buffers become empty and stay so.
     async fn pause_while_removed(&mut self) {
         let node = Arc::clone(&self.ingestion.node);
-        let mut epochs = node.known.changes();
+        let mut epochs = node.known.subscribe();
         let is_removed = || node.topology().is_removing(node.local.id);
         if !is_removed() {
             return;

@@ -13,7 +13,7 @@ use detection::rules::TENANT_FIELD;
 use detection::source::ndjson::for_each_event;
 use detection::{Event, RawEvent, SourceKind};
 use identity::{Action, Session};
-use machine::command::{Idempotency, Identity};
+use machine::command::{EventIdentity, IdempotencyToken};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use std::collections::BTreeMap;
@@ -88,18 +88,18 @@ impl Ingestion {
 }
 
 /// Returns the idempotency key of a request. It includes the user, so that nobody can probe for others' requests.
-fn idempotency(session: &Session, key: &str, source: &str, lines: &[Bytes]) -> Idempotency {
+fn idempotency(session: &Session, key: &str, source: &str, lines: &[Bytes]) -> IdempotencyToken {
     let owned = [b"events/".as_slice(), &session.user().get().to_be_bytes(), key.as_bytes()].concat();
     let mut hasher = blake3::Hasher::new();
     for part in std::iter::once(source.as_bytes()).chain(lines.iter().map(|line| &**line)) {
         hasher.update(&(part.len() as u64).to_be_bytes()).update(part);
     }
-    Idempotency { key: blake3::hash(&owned).to_hex().to_string(), digest: *hasher.finalize().as_bytes() }
+    IdempotencyToken { key: blake3::hash(&owned).to_hex().to_string(), digest: *hasher.finalize().as_bytes() }
 }
 
 /// Returns the identity of each line. It consists of the content and the number of equal lines before it in the
 /// request. A line without a time has no identity, because the same text may describe another event at another time.
-fn line_ids(tenant: TenantId, source: &str, lines: &[Bytes]) -> Vec<Option<Identity>> {
+fn line_ids(tenant: TenantId, source: &str, lines: &[Bytes]) -> Vec<Option<EventIdentity>> {
     let mut equal: BTreeMap<&[u8], u64> = BTreeMap::new();
     let mut nth = |line| {
         let nth = equal.entry(line).or_default();
@@ -108,7 +108,7 @@ fn line_ids(tenant: TenantId, source: &str, lines: &[Bytes]) -> Vec<Option<Ident
     };
     let identity = |line: &[u8], nth: u64| {
         let parts: [&[u8]; 4] = [&tenant.get().to_be_bytes(), source.as_bytes(), line, &nth.to_be_bytes()];
-        has_timestamp(line).then(|| Identity::of("holdfast event by its content 1", &parts))
+        has_timestamp(line).then(|| EventIdentity::from_parts("holdfast event by its content 1", &parts))
     };
     lines.iter().map(|line| identity(line, nth(line))).collect()
 }

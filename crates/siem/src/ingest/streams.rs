@@ -9,9 +9,9 @@ use super::event_log::Taken;
 use super::user_type;
 use bytes::Bytes;
 use detection::{Position, RawEvent, SourceKind};
-use machine::control::platform::{self, ONLY};
+use machine::control::platform::{self, JSON_FIELD};
 use machine::keys;
-use machine::state::log_writer::first_entry;
+use machine::state::log_writer::first_audit_entry;
 use model::{GroupId, Origin, PartitionId, RegionId, TenantId, Topology, Value};
 use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
@@ -120,7 +120,7 @@ pub fn head(node: &Node, stream: &str) -> u64 {
         return vectors.get(&partition(node)).map_or(0, |vector| vector.get(origin)) + 1;
     }
     if stream.starts_with("events/") {
-        return node.home().machine.event_next();
+        return node.home().machine.next_event();
     }
     if stream == CONTROL {
         return node.control.machine.audit_head().0;
@@ -165,7 +165,7 @@ pub(crate) async fn fetch(
 
 /// Returns the first position that retention has left of an audit log, or 0 for other streams.
 pub fn first(node: &Node, stream: &str) -> io::Result<u64> {
-    if is_audit(stream) { with_state(node, stream, first_entry) } else { Ok(0) }
+    if is_audit(stream) { with_state(node, stream, first_audit_entry) } else { Ok(0) }
 }
 
 fn read(
@@ -185,7 +185,7 @@ fn read(
     if !stream.starts_with("events/") {
         return Ok(Turn::default());
     }
-    let events = rows(&*node.home().machine.read_space(), keys::EVENT, at, backwards)?;
+    let events = rows(&*node.home().machine.read_store(), keys::EVENT, at, backwards)?;
     Ok(turn_of(stream, events, |position, value| {
         let sequence = position.sequence;
         Taken::read(&value)
@@ -257,10 +257,10 @@ fn partition(node: &Node) -> PartitionId {
 /// Returns the match record that a change wrote, if any.
 fn match_record_of(change: &Change) -> Option<&str> {
     let ChangeContent::Body(body) = &change.content else { return None };
-    let op = body.ops.iter().find(|op| op.table == platform::TUPLES)?;
+    let op = body.ops.iter().find(|op| op.table == platform::MATCH_RECORDS)?;
     let OpKind::Upsert { fields } = &op.kind else { return None };
     fields.iter().find_map(|(field, write)| match write {
-        FieldWrite::Set { value: Value::Text(text), .. } if *field == ONLY => Some(text.as_str()),
+        FieldWrite::Set { value: Value::Text(text), .. } if *field == JSON_FIELD => Some(text.as_str()),
         _ => None,
     })
 }
@@ -299,8 +299,8 @@ fn leading_time(leaf: &[u8]) -> Option<u64> {
 
 /// Reads the state that has an audit log. The log of a group that this node does not hold is an error.
 fn with_state<T>(node: &Node, stream: &str, read: impl FnOnce(&dyn StateStore) -> io::Result<T>) -> io::Result<T> {
-    let Some(group) = group_of(stream) else { return read(&*node.control.machine.read_space()) };
-    node.read_held(group, |data| read(&*data.machine.read_space())).unwrap_or_else(|| Err(unreached(group)))
+    let Some(group) = group_of(stream) else { return read(&*node.control.machine.read_store()) };
+    node.read_held(group, |data| read(&*data.machine.read_store())).unwrap_or_else(|| Err(unreached(group)))
 }
 
 /// Returns the data group whose audit log a stream is, or `None` for other streams.

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use detection::{Event, RawEvent};
 use encryption::FileCipher;
-use machine::command::Identity;
+use machine::command::EventIdentity;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::DAY_MS;
@@ -158,9 +158,12 @@ impl DeadLetterHooks for DeadLetterAudit {
 
 /// Returns the identity for deduplicating an event that is sent again. It includes the event's unique position, or its
 /// content if it has none. It also includes the processed event, because several routes of the topology may lead here.
-fn identity(event: &RawEvent) -> Identity {
+fn identity(event: &RawEvent) -> EventIdentity {
     let own = event.id();
-    Identity::of("holdfast event of the pipeline 1", &[own.as_bytes(), &[event.source as u8], &event.bytes])
+    EventIdentity::from_parts(
+        "holdfast event of the pipeline 1",
+        &[own.as_bytes(), &[event.source as u8], &event.bytes],
+    )
 }
 
 /// The region's event log, which detection reads.

@@ -2,10 +2,10 @@
 //!
 //! The mark is added when an entry is read. The stored entry, and so its hash, stays as it is.
 
-use machine::control::Control;
+use machine::control::ControlState;
 
 /// Adds `user_type` to the JSON of an entry, if a service account acted on a record or a recording.
-pub(super) fn marked(control: &Control, mut leaf: Vec<u8>) -> Vec<u8> {
+pub(super) fn marked(control: &ControlState, mut leaf: Vec<u8>) -> Vec<u8> {
     let account = user_of_record(&leaf).and_then(|login| control.user(login));
     let is_service = account.is_some_and(|account| control.profile(account.id).service_account.is_some());
     if is_service && leaf.pop_if(|last| *last == b'}').is_some() {

@@ -75,7 +75,7 @@ impl Search {
     /// `WouldBlock` while a full backup of this node would lack events.
     pub fn export(&self) -> io::Result<Option<ArchiveExport>> {
         let Some(worker) = self.archive() else { return Ok(None) };
-        if recordings::archive::Head::read(&*self.node.home().machine.read_space())?
+        if recordings::archive::Head::read(&*self.node.home().machine.read_store())?
             .is_some_and(|head| head.has_inherited())
         {
             return Ok(None);

@@ -54,7 +54,7 @@ impl Catalog {
     /// Applies the commits that this node's replica has.
     pub async fn refresh(self: &Arc<Self>) -> io::Result<()> {
         let catalog = Arc::clone(self);
-        let space = self.blobs.recordings.node.home().machine.read_space();
+        let space = self.blobs.recordings.node.home().machine.read_store();
         if Head::read(&*space)?.is_none_or(|head| self.head.lock().as_ref() == Some(&head)) {
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl Blobs {
         let sized = recordings::row::Blob::unkeyed(blob.size_bytes, [0; 32]);
         match copies.read(name, &sized, &blob.key, range).try_collect::<Vec<Bytes>>().await {
             Ok(chunks) => Ok(Some(chunks.concat().into())),
-            Err(_) if node.control().is_given_up(name.tenant, blob.id) => Ok(None),
+            Err(_) if node.control().is_file_abandoned(name.tenant, blob.id) => Ok(None),
             Err(_) => Err(io::Error::other(format!(
                 "no node or object store responds with an intact copy of {name}; see `holdfast status`"
             ))),

@@ -8,7 +8,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Requester;
 use identity::Action;
-use machine::command::{Condition, OperationChange, RecordOperation};
+use machine::command::{OperationChange, RecordOperation, WriteCondition};
 use machine::control::platform::SEARCHES;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -46,7 +46,7 @@ impl Search {
         let by = who.session.account().login.as_str().to_owned();
         let search = SavedSearch { id, name, language, text, dialect, by };
         self.node
-            .keep_json(SEARCHES, key(who.session.tenant(), &search.id), Condition::Nothing, &search, draft)
+            .keep_json(SEARCHES, key(who.session.tenant(), &search.id), WriteCondition::Always, &search, draft)
             .await?;
         Ok(search)
     }
@@ -71,11 +71,11 @@ pub(crate) fn deletion(tenant: TenantId, id: &str) -> RecordOperation {
     RecordOperation {
         table: SEARCHES,
         key: key(tenant, id),
-        condition: Condition::Nothing,
-        seen: None,
+        condition: WriteCondition::Always,
+        visible_fields: None,
         change: OperationChange::Delete,
         resource: resource(RESOURCE, id),
-        names: BTreeMap::new(),
+        field_names: BTreeMap::new(),
     }
 }
 

@@ -83,7 +83,7 @@ impl ArchiveWorker {
         let mut broken = self.archive().broken_files();
         let control = node.control();
         let files = self.catalog.archive.files().into_iter();
-        let lost = files.filter(|file| control.is_given_up(TenantId::PLATFORM, id_of(file).0));
+        let lost = files.filter(|file| control.is_file_abandoned(TenantId::PLATFORM, id_of(file).0));
         broken.extend(lost.map(|file| (file.path.clone(), archive::blob::LOSS_ACCEPTED.into())));
         broken
     }
@@ -92,7 +92,7 @@ impl ArchiveWorker {
     pub fn is_awaited(&self, node: &Node) -> bool {
         let is_awaited = match self.catalog.head() {
             Some(head) => !head.has_inherited(),
-            None => node.control().edition < machine::compat::since::SHARED_ARCHIVE,
+            None => node.control().feature_version < machine::compat::since::SHARED_ARCHIVE,
         };
         is_awaited && self.local().is_none()
     }
@@ -112,7 +112,7 @@ impl ArchiveWorker {
 
     /// Returns the settings of the region's archive. Those of other nodes count as the writer has last stored them.
     pub(super) fn shared_config(&self, node: &Node) -> io::Result<ArchiveConfig> {
-        let mut stored = recordings::archive::settings::<Option<ArchiveConfig>>(&*node.home().machine.read_space())?;
+        let mut stored = recordings::archive::settings::<Option<ArchiveConfig>>(&*node.home().machine.read_store())?;
         stored.remove(&node.local.id);
         Ok(policy::of_region(node, &self.config, stored.into_values().flatten()))
     }

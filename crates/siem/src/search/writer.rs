@@ -18,7 +18,7 @@ use archive::archive::{Flush, Positions, covers};
 use archive::retention::RetentionPolicy;
 use async_trait::async_trait;
 use futures::future::join_all;
-use machine::command::Row;
+use machine::command::RowUpdate;
 use machine::compat::since;
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
@@ -177,7 +177,7 @@ impl Writer<'_> {
             let command = ControlCommand::ShareArchive {
                 draft: policy::draft(node, audit::Action::ArchiveAdopt, "archive".into()),
             };
-            let is_supported = node.control().edition >= since::SHARED_ARCHIVE;
+            let is_supported = node.control().feature_version >= since::SHARED_ARCHIVE;
             if !is_supported || node.propose_control(&command).await.is_err() {
                 sleep(BEGIN_POLL).await;
             }
@@ -215,7 +215,7 @@ impl Writer<'_> {
             .or(Err(LeaseLost))
     }
 
-    async fn report(&mut self, rows: Vec<Row>) -> Result<(), LeaseLost> {
+    async fn report(&mut self, rows: Vec<RowUpdate>) -> Result<(), LeaseLost> {
         timeout(COMMIT_WAIT, self.lease.report(rows, Vec::new())).await.unwrap_or(Err(LeaseLost))
     }
 
@@ -248,7 +248,7 @@ impl Writer<'_> {
             Err(error) => return Ok(self.worker.note_write(self.node, Err(error))),
         };
         if let Some((mut rows, checkpoint)) = stored {
-            if self.node.home().machine.has(defects::POSITIONS_APART) {
+            if self.node.home().machine.has_defect(defects::POSITIONS_APART) {
                 self.commit(self.head(), &std::mem::take(&mut rows), &[]).await?;
                 sleep(RETRY).await;
             }

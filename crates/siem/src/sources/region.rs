@@ -11,7 +11,7 @@ use super::watch::record;
 use super::{PLATFORM, Sources};
 use async_trait::async_trait;
 use futures::future::join_all;
-use machine::command::Row;
+use machine::command::RowUpdate;
 use model::NodeId;
 use model::codec::{decode, encode};
 use model::duration::HOUR_MS;
@@ -137,7 +137,7 @@ impl Sources {
     }
 
     /// Ends the round for the sources of a tenant. Returns the rows to store.
-    async fn judge(&self, tenant: &str, sources: &mut BTreeMap<String, Watched>) -> Vec<Row> {
+    async fn judge(&self, tenant: &str, sources: &mut BTreeMap<String, Watched>) -> Vec<RowUpdate> {
         let node = &*self.node;
         let mut rows = Vec::new();
         let is_here =

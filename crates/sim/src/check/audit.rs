@@ -26,9 +26,9 @@ struct Log {
 
 fn logs(node: &Node) -> Vec<Log> {
     let log = |group, space, (size, root)| Log { group, space, size, root };
-    let data = node.data.iter().map(|(group, data)| log(*group, data.machine.read_space(), data.machine.audit_head()));
+    let data = node.data.iter().map(|(group, data)| log(*group, data.machine.read_store(), data.machine.audit_head()));
     let control = &node.control.machine;
-    data.chain([log(GroupId::CONTROL, control.read_space(), control.audit_head())]).collect()
+    data.chain([log(GroupId::CONTROL, control.read_store(), control.audit_head())]).collect()
 }
 
 /// Checks that every leaf exists, that their tree has the root the node reports, and that details match their digests.

@@ -10,7 +10,7 @@ use crate::sink::ExternalSink;
 use audit::AuditEvent;
 use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::{Alert, Event, Position, RawEvent};
-use machine::control::platform::{self, ONLY};
+use machine::control::platform::{self, JSON_FIELD};
 use machine::keys;
 use model::codec::decode;
 use model::{Record, TenantId, Value};
@@ -90,14 +90,14 @@ pub struct StoredAlert {
 
 /// Returns the alerts that a node stores, by id.
 pub fn stored(node: &replica::Node) -> BTreeMap<String, StoredAlert> {
-    let space = node.data_of(TenantId::PLATFORM).machine.read_space();
+    let space = node.data_of(TenantId::PLATFORM).machine.read_store();
     let prefix = keys::record(TenantId::PLATFORM, platform::ALERTS, "");
     let of_alerts = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&prefix));
     let alert = |(key, value): (Vec<u8>, Vec<u8>)| {
         let record: Record = decode(&value).ok()?;
         let field = |id| record.visible_fields().find(|(field, _)| *field == id).map(|(_, state)| state.value());
-        // An alert is a record of the platform's tenant, with its JSON in the field `ONLY`.
-        let Some(Value::Text(json)) = field(ONLY) else { return None };
+        // An alert is a record of the platform's tenant, with its JSON in the field `JSON_FIELD`.
+        let Some(Value::Text(json)) = field(JSON_FIELD) else { return None };
         let alert: Alert = serde_json::from_str(&json).ok()?;
         let superseded_by = match field(SUPERSEDED_BY) {
             Some(Value::Text(by)) => Some(by),
@@ -191,7 +191,7 @@ pub fn each_event_counts_once(evidence: &Evidence, findings: &mut Findings) {
     findings.extend(difference(&expected, &evidence.regions[0].node));
     let mut raised: BTreeMap<String, u32> = BTreeMap::new();
     for region in &evidence.regions {
-        let space = region.node.data_of(TenantId::PLATFORM).machine.read_space();
+        let space = region.node.data_of(TenantId::PLATFORM).machine.read_store();
         for (_, leaf) in rows(&*space, keys::AUDIT_LEAF) {
             let Ok(event) = AuditEvent::decode(&leaf) else { continue };
             if event.action.as_str() == "alert.raised" && event.outcome == audit::Outcome::Success {

@@ -64,7 +64,7 @@ pub(super) type Log = BTreeMap<Vec<u8>, Change>;
 
 /// Returns every change of a region that is or was in its log, by key.
 pub(super) fn log(world: &World, region: usize, node: &Node) -> Log {
-    let spaces = node.data.values().map(|data| data.machine.read_space());
+    let spaces = node.data.values().map(|data| data.machine.read_store());
     let here = spaces.flat_map(|space: Arc<dyn StateStore>| rows(&*space, keys::CHANGE));
     let removed = world.removed[region].lock().clone();
     let all = removed.into_iter().chain(here);

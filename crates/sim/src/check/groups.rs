@@ -8,7 +8,7 @@
 use super::evidence::Findings;
 use crate::world::{World, groups_of};
 use consensus::{GroupStatus, Members, RaftGroup, RaftRole};
-use machine::partitions::Stage;
+use machine::partitions::OwnershipStage;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -131,7 +131,7 @@ impl Leader {
         self.node.data[&self.group].machine.owns(partition)
     }
 
-    fn stage(&self, partition: PartitionId) -> Stage {
+    fn stage(&self, partition: PartitionId) -> OwnershipStage {
         self.node.data[&self.group].machine.ownership(partition).stage
     }
 }
@@ -141,7 +141,7 @@ impl Leader {
 fn one_group_has_a_partition(leaders: &[Leader], partition: PartitionId) -> Option<String> {
     let owners: Vec<&Leader> = leaders.iter().filter(|leader| leader.owns(partition)).collect();
     (owners.len() > 1).then_some(())?;
-    let has_sealed = owners.iter().any(|owner| matches!(owner.stage(partition), Stage::Sealed(_)));
+    let has_sealed = owners.iter().any(|owner| matches!(owner.stage(partition), OwnershipStage::Sealed(_)));
     (has_sealed || owners.iter().all(|owner| owner.is_at_rest)).then(|| {
         let describe = |owner: &&Leader| (owner.group, owner.node.local.name.clone(), owner.stage(partition));
         format!("ownership: several groups serve {partition}: {:?}", owners.iter().map(describe).collect::<Vec<_>>())

@@ -5,7 +5,7 @@
 
 use crate::world::{World, groups_of};
 use consensus::RaftGroup;
-use machine::partitions::Stage;
+use machine::partitions::OwnershipStage;
 use model::{PartitionId, Topology};
 use replica::Node;
 use std::collections::BTreeSet;
@@ -52,7 +52,9 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
         let Some(data) = node.data.get(&id) else { continue };
         let is_wrong =
             |partition: &PartitionId| data.machine.owns(*partition) != (topology.partition_group(*partition) == id);
-        if let Some(partition) = partitions(topology).find(is_wrong).or(data.machine.moving().first().copied()) {
+        if let Some(partition) =
+            partitions(topology).find(is_wrong).or(data.machine.moving_partitions().first().copied())
+        {
             return Some(format!("has {partition} in group {name} as {:?}", data.machine.ownership(partition)));
         }
     }
@@ -111,8 +113,8 @@ fn replica(node: &Node, group: &RaftGroup, topology: &Topology) -> String {
     line += &format!(", voters {:?}, learners {:?}", members.voters, members.learners);
     if let Some(data) = node.data.get(&id) {
         let open: Vec<PartitionId> = partitions(topology).filter(|one| data.machine.owns(*one)).collect();
-        let moving: Vec<(PartitionId, Stage)> =
-            data.machine.moving().into_iter().map(|one| (one, data.machine.ownership(one).stage)).collect();
+        let moving: Vec<(PartitionId, OwnershipStage)> =
+            data.machine.moving_partitions().into_iter().map(|one| (one, data.machine.ownership(one).stage)).collect();
         line += &format!(", open {open:?}, moving {moving:?}");
         if group.is_leader() {
             line += &format!(", vectors {:?}", data.machine.vectors());

@@ -47,7 +47,8 @@ pub async fn unsettled(world: &World) -> Option<String> {
 pub fn has_lost_file(world: &World) -> bool {
     let present: BTreeSet<BlobName> = world.all().into_iter().flat_map(|id| world.blobs_of(id)).collect();
     world.nodes().any(|node| {
-        let is_lost = |name: &BlobName| !present.contains(name) && !node.control().is_given_up(name.tenant, name.id.0);
+        let is_lost =
+            |name: &BlobName| !present.contains(name) && !node.control().is_file_abandoned(name.tenant, name.id.0);
         live(&node).iter().any(|(name, _)| is_lost(name))
     })
 }
@@ -81,7 +82,7 @@ fn keys_stay_in_their_regions(world: &World) -> Option<String> {
         let control = node.control();
         for tenant in control.tenants.keys().filter(|tenant| is_forbidden(&node, **tenant)) {
             let start = keys::record(*tenant, recordings::keys::TABLE, "");
-            let mut all = node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA));
+            let mut all = node.data.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA));
             if all.any(|(key, _)| key.starts_with(&start)) {
                 return Some(format!("files: {} has a key of {tenant}, which may not be there", node.local.name));
             }
@@ -99,7 +100,7 @@ fn no_disk_has_plaintext(world: &World, files: &Files) -> Option<String> {
             return Some(format!("files: {} has plaintext in {name}", node.local.name));
         }
         for (keyspace, name) in (0..).map(Keyspace).zip(KEYSPACES) {
-            let mut all = node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keyspace));
+            let mut all = node.data.values().flat_map(|data| rows(&*data.machine.read_store(), keyspace));
             if all.any(|(_, value)| has_it(&value)) {
                 return Some(format!("files: {} has plaintext in '{name}'", node.local.name));
             }
@@ -117,7 +118,7 @@ fn live(node: &Node) -> Vec<(BlobName, Blob)> {
         buckets.filter(|((tenant, _), _)| node.serves(*tenant) && !control.is_deleted(*tenant))
     {
         let start = keys::record(tenant, bucket, "");
-        let space = node.data_of(tenant).machine.read_space();
+        let space = node.data_of(tenant).machine.read_store();
         for (_, value) in rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&start)) {
             let record = decode::<Record>(&value).ok().filter(Record::exists);
             let row = record.and_then(|record| Row::of_record(&record).ok());
@@ -125,7 +126,7 @@ fn live(node: &Node) -> Vec<(BlobName, Blob)> {
             blobs.extend(blob.map(|(id, blob)| (BlobName { id, tenant, bucket }, blob.clone())));
         }
     }
-    let archived = FileRow::page(&*node.home().machine.read_space(), Bound::Unbounded, usize::MAX).unwrap_or_default();
+    let archived = FileRow::page(&*node.home().machine.read_store(), Bound::Unbounded, usize::MAX).unwrap_or_default();
     blobs.extend(archived.iter().map(|row| (row.name(), row.blob())));
     blobs
 }
@@ -159,7 +160,9 @@ fn no_purged_file_is_left(world: &World, files: &Files, purged: &[String]) -> Op
     let control = world.newest()?.control();
     let is_erased = |tenant: TenantId| {
         let mut all = control.erasures.values().filter(|erasure| erasure.tenant == tenant);
-        all.any(|erasure| erasure.subject == machine::control::erasure::Subject::Tenant && erasure.ended_ms.is_some())
+        all.any(|erasure| {
+            erasure.subject == machine::control::erasure::ErasureScope::Tenant && erasure.ended_ms.is_some()
+        })
     };
     let is_purged = |name: &BlobName| purged.contains(&name.id.to_string()) || is_erased(name.tenant);
     let on_disk = files.iter().find_map(|(id, files)| {

@@ -8,7 +8,7 @@ use super::evidence::{Evidence, Findings, Ids, RegionState};
 use crate::history::Outcome;
 use crate::setup::TENANTS;
 use crate::workload::CALL_KEYS;
-use machine::command::Select;
+use machine::command::RecordSelection;
 use machine::data::DataMachine;
 use model::{FieldId, Stamp, TenantId, Value, VersionVector};
 use replication::{Conflict, FieldWrite, OpKind};
@@ -28,7 +28,7 @@ pub fn writes_survive(evidence: &Evidence, findings: &mut Findings) {
         .map(|region| {
             let ids = region.changes.iter().filter_map(|change| change.body()?.request_id.as_deref());
             ids.fold(BTreeMap::new(), |mut counts, id| {
-                *counts.entry(machine::command::Idempotency::split(id).0).or_default() += 1;
+                *counts.entry(machine::command::IdempotencyToken::split(id).0).or_default() += 1;
                 counts
             })
         })
@@ -116,7 +116,8 @@ pub fn winners_are_right(evidence: &Evidence, findings: &mut Findings) {
             let machine = &region.node.data_of(ids.tenant).machine;
             let losers = losers(machine, ids.tenant);
             for key in CALL_KEYS {
-                let found = machine.read_local(ids.tenant, ids.calls, &Select::Key(key.into())).unwrap_or_default();
+                let found =
+                    machine.read_local(ids.tenant, ids.calls, &RecordSelection::Key(key.into())).unwrap_or_default();
                 let record = found.records.first().map(|(_, record)| record.clone()).unwrap_or_default();
                 for field in [OWNER, NOTE] {
                     let writes = writes_of(region, ids, key, field);

@@ -72,7 +72,7 @@ impl Residency {
             let keyspaces = (0..).map(Keyspace).zip(KEYSPACES);
             for (keyspace, name) in keyspaces.filter(|(keyspace, _)| !has_left || *keyspace != keys::AUDIT_DETAIL) {
                 for (group, data) in node.data.iter() {
-                    let all = rows(&*data.machine.read_space(), keyspace);
+                    let all = rows(&*data.machine.read_store(), keyspace);
                     if let Some((key, _)) = all.iter().find(|(_, value)| has_value_of(tenant, value)) {
                         let node = &node.local.name;
                         let key = key.escape_ascii();

@@ -10,7 +10,7 @@ use super::evidence::{Evidence, Findings, rows};
 use crate::door::PINNED_MARK;
 use crate::setup::TENANTS;
 use crate::world::World;
-use machine::control::destroy::Discarded;
+use machine::control::destroy::DiscardedData;
 use machine::keys::{self, KEYSPACES};
 use machine::kinds;
 use model::codec::decode;
@@ -26,7 +26,7 @@ pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
     let mut first: BTreeMap<(usize, GroupId), (Option<u64>, String, blake3::Hash)> = BTreeMap::new();
     for node in world.nodes() {
         for (group, data) in node.data.iter().filter(|(group, _)| node.holds(**group)) {
-            let space = data.machine.read_space();
+            let space = data.machine.read_store();
             let mut hasher = blake3::Hasher::new();
             // Keyspace 0, `meta`, is left out.
             for number in 1..KEYSPACES.len() {
@@ -114,9 +114,10 @@ pub fn regions_are_equal(evidence: &Evidence, findings: &mut Findings) {
 
 /// Returns a tenant's records without their tombstones, which regions purge at different times.
 fn records_of(node: &replica::Node, tenant: TenantId) -> BTreeMap<Vec<u8>, Record> {
-    let space = node.data_of(tenant).machine.read_space();
+    let space = node.data_of(tenant).machine.read_store();
     let own = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&tenant.get().to_be_bytes()));
-    let is_destroyed = |key: &[u8]| node.control().is_destroyed(Discarded::Table(tenant, keys::parse_record(key).1));
+    let is_destroyed =
+        |key: &[u8]| node.control().is_destroyed(DiscardedData::Table(tenant, keys::parse_record(key).1));
     let records = own.map(|(key, row)| (key, decode::<Record>(&row).unwrap_or_default()));
     // The same goes for the totals of counters in destroyed tables.
     let records = records.filter(|(key, record)| record.exists() || !is_destroyed(key));
@@ -188,7 +189,7 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
         let control = node.control();
         let marks =
             TENANTS.map(|plan| (control.tenant_ids.get(plan.name).map(|id| id.get()), format!("{}~", plan.name)));
-        for (key, value) in node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA)) {
+        for (key, value) in node.data.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA)) {
             // A record's key begins with its tenant's id.
             let head = key.first_chunk::<8>().copied().map(u64::from_be_bytes);
             if let Some((_, mark)) = marks.iter().find(|(id, mark)| *id != head && contains(&value, mark.as_bytes())) {
@@ -201,7 +202,7 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
     let forbidden = world.nodes().filter(|node| !node.is_adopted() && is_forbidden(node.local.id));
     for node in forbidden {
         for data in node.data.values() {
-            let space = data.machine.read_space();
+            let space = data.machine.read_store();
             for (number, name) in KEYSPACES.iter().enumerate() {
                 let all = rows(&*space, Keyspace(u8::try_from(number).unwrap_or(0)));
                 if all.iter().any(|(_, value)| contains(value, PINNED_MARK)) {
@@ -218,7 +219,7 @@ pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings
     for node in world.nodes().filter(|_| !erased.is_empty()) {
         for (data, number) in node.data.values().flat_map(|data| (0..KEYSPACES.len()).map(move |number| (data, number)))
         {
-            for (key, value) in rows(&*data.machine.read_space(), Keyspace(u8::try_from(number).unwrap_or(0))) {
+            for (key, value) in rows(&*data.machine.read_store(), Keyspace(u8::try_from(number).unwrap_or(0))) {
                 let ends = (1..=value.len()).filter(|end| value[end - 1] == b'~');
                 let mut found =
                     ends.filter_map(|end| erased.iter().find(|text| value[..end].ends_with(text.as_bytes())));
@@ -236,14 +237,14 @@ pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings
 /// Checks that every stored row has a kind in `machine::kinds`, which says how it is backed up and erased.
 pub fn all_kinds_are_decided(world: &World, findings: &mut Findings) {
     let Some(first) = world.any_node() else { return };
-    let mut spaces = vec![(true, first.control.machine.read_space())];
+    let mut spaces = vec![(true, first.control.machine.read_store())];
     for node in world.nodes().filter(|node| node.is_adopted() || node.local.id == first.local.id) {
-        spaces.extend(node.held().map(|data| (false, data.machine.read_space())));
+        spaces.extend(node.held().map(|data| (false, data.machine.read_store())));
     }
     for (is_control, space) in spaces {
         for (keyspace, name) in (0..).map(Keyspace).zip(KEYSPACES) {
             let unknown =
-                rows(&*space, keyspace).into_iter().find(|(key, _)| kinds::of(is_control, keyspace, key).is_none());
+                rows(&*space, keyspace).into_iter().find(|(key, _)| kinds::lookup(is_control, keyspace, key).is_none());
             findings.extend(
                 unknown.map(|(key, _)| format!("kinds: '{name}' has {}, which has no known kind", key.escape_ascii())),
             );

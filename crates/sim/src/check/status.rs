@@ -110,7 +110,7 @@ async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
 fn damage_follower(all: &[Arc<Node>]) -> Option<(String, Lasts)> {
     let mut replicas = all.iter().flat_map(|node| node.held().map(move |data| (node, data)));
     replicas.find_map(|(node, data)| {
-        let space = Some(data.machine.read_space()).filter(|_| !data.group.is_leader())?;
+        let space = Some(data.machine.read_store()).filter(|_| !data.group.is_leader())?;
         let (key, _) = rows(&*space, keys::BUCKET).pop()?;
         let lasts = flip(&[space], key)?;
         Some((format!("{} has a row that differs from its leader's", node.local.name), lasts))
@@ -129,10 +129,10 @@ fn damage_region(world: &World, node: &Node) -> Option<(String, Lasts)> {
     };
     let data = node.held().next().filter(|_| world.regions().len() > 1)?;
     let of = |key: &[u8]| key.first_chunk().copied().map(u16::from_be_bytes).map(PartitionId::new);
-    let mut hashes = rows(&*data.machine.read_space(), keys::BUCKET).into_iter();
+    let mut hashes = rows(&*data.machine.read_store(), keys::BUCKET).into_iter();
     let (key, _) = hashes.rfind(|(key, _)| of(key).is_some_and(|id| is_whole(id) && data.machine.owns(id)))?;
     let near = world.nodes().filter(|other| other.region.id == node.region.id && other.holds(data.group.id()));
-    let spaces = Vec::from_iter(near.map(|other| other.data[&data.group.id()].machine.read_space()));
+    let spaces = Vec::from_iter(near.map(|other| other.data[&data.group.id()].machine.read_store()));
     Some((format!("region {} has records that differ from the other regions'", node.region.name), flip(&spaces, key)?))
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Fault, Nemesis, others};
 use crate::world::{World, groups_of};
-use machine::partitions::Stage;
+use machine::partitions::OwnershipStage;
 use model::topology::{ChangeKind, NodeState, REPLICATION_FACTOR};
 use model::{GroupId, NodeId, Topology};
 use reference::topology::Faults;
@@ -190,8 +190,8 @@ fn withhold(world: &World) {
 /// Returns a node that leads a group with a sealed partition.
 fn sealing_leader(world: &World) -> Option<NodeId> {
     let has_sealed = |data: &replica::node::DataGroup| {
-        let is_sealed = |partition| matches!(data.machine.ownership(partition).stage, Stage::Sealed(_));
-        data.group.is_leader() && data.machine.moving().into_iter().any(is_sealed)
+        let is_sealed = |partition| matches!(data.machine.ownership(partition).stage, OwnershipStage::Sealed(_));
+        data.group.is_leader() && data.machine.moving_partitions().into_iter().any(is_sealed)
     };
     world.nodes().find(|node| node.data.values().any(has_sealed)).map(|node| node.local.id)
 }
@@ -206,7 +206,7 @@ fn busy_nodes(world: &World) -> Vec<NodeId> {
             let members = group.members();
             let wanted = topology.voters(node.region.id, id);
             let new: Vec<NodeId> = wanted.iter().copied().filter(|voter| !members.voters.contains(voter)).collect();
-            let has_moves = node.data.get(&id).is_some_and(|data| !data.machine.moving().is_empty());
+            let has_moves = node.data.get(&id).is_some_and(|data| !data.machine.moving_partitions().is_empty());
             if id == GroupId::CONTROL || has_moves || !members.is_settled || !new.is_empty() {
                 busy.extend(new.into_iter().chain([node.local.id]));
             }

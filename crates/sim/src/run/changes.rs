@@ -29,7 +29,7 @@ pub(super) fn shape(options: &Options, scenario: Scenario) -> Shape {
     }
     // A copy fetches one piece in each round trip, and these clients insert faster than the smallest pieces carry.
     if options.swarm().has(reference::Feature::Queries) || options.seed >= MIXED_FROM {
-        shape.sizes.piece_bytes *= 8;
+        shape.sizes.chunk_bytes *= 8;
     }
     shape
 }

@@ -34,7 +34,7 @@ pub(super) fn shape(seed: u64) -> Shape {
         nodes: NODES,
         groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(50)),
         rules: RuleSnapshot::of(setup::rules()),
-        sizes: machine::Sizes::default(),
+        sizes: machine::ChunkSizes::default(),
         has_backups: false,
         without_destination: None,
         bootstrap: setup::bootstrap(seed, false),

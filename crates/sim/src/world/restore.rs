@@ -123,7 +123,7 @@ impl World {
         let mut random = Random::new(self.seed, self.trace.now_us());
         // One region starts the control group: a random one whose backups are not behind those of any other.
         let may_start = |one: &Restored| {
-            regions.iter().all(|(_, other)| !other.restore.knowledge.is_beyond(&one.restore.knowledge))
+            regions.iter().all(|(_, other)| !other.restore.knowledge.is_ahead_of(&one.restore.knowledge))
         };
         let first =
             (0..regions.len()).filter(|region| may_start(&regions[*region].1)).max_by_key(|_| random.below(1_000));

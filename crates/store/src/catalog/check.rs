@@ -10,10 +10,10 @@ use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::{Obstacle, Requester};
 use identity::Action;
-use machine::command::Select;
+use machine::command::RecordSelection;
 use machine::control::table::{TableChange, TableDetails};
 use machine::draft::AuditDraft;
-use machine::reads::reader::Reader;
+use machine::reads::reader::PartitionReader;
 use model::{Field, FieldId, Table, TableId, Tenant, limit};
 use replica::auth::authorize::Target;
 use replica::problems::{failed, internal};
@@ -65,7 +65,7 @@ impl Catalog {
         let details = TableDetails::clone(&control.details(owner.id, table.id).unwrap_or_default());
         let before = Schema { table: table.clone(), details };
         let mut after = before.clone();
-        if let Err(reason) = after.details.change_all(&mut after.table, changes.to_vec()) {
+        if let Err(reason) = after.details.apply_changes(&mut after.table, changes.to_vec()) {
             // The control plane will refuse the change too, and audits that refusal.
             return if check == Check::DryRun { Err(Problem::invalid("body", reason)) } else { Ok(None) };
         }
@@ -181,7 +181,7 @@ impl Catalog {
 
 /// Feeds the checker the records that the session may read, until the table ends or a limit is reached.
 fn scan(
-    reader: &Reader,
+    reader: &PartitionReader,
     (table, targets): (TableId, &Targets),
     mut survey: Survey,
     may_continue: impl Fn() -> bool,
@@ -192,21 +192,23 @@ fn scan(
     let exists = |table: TableId, key: &str| -> io::Result<bool> {
         Ok(reader.record(tenant, table, key)?.is_some_and(|(record, _)| {
             // A reference to a restricted record is intact.
-            targets[&table].restricted.has(key) && record.exists() || masked(&targets[&table], key, &record).exists()
+            targets[&table].restricted.contains(key) && record.exists()
+                || masked(&targets[&table], key, &record).exists()
         }))
     };
     while may_continue() && !survey.is_full() {
-        let select = Select::Range { from: String::new(), to: None, after, limit: limit::PAGE_RECORDS_MAX as u32 };
+        let select =
+            RecordSelection::Range { from: String::new(), to: None, after, limit: limit::PAGE_RECORDS_MAX as u32 };
         let page = reader.read(tenant, table, &select)?;
         for (key, record) in &page.records {
             if masked(target, key, record).exists() {
                 survey.add(key, record, exists)?;
             }
         }
-        if page.more.is_none() {
+        if page.next_cursor.is_none() {
             return Ok(TableCheck { complete: true, ..survey.found });
         }
-        after = page.more;
+        after = page.next_cursor;
     }
     Ok(survey.found)
 }

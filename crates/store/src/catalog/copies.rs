@@ -46,7 +46,7 @@ impl Catalog {
         from: TableId,
     ) -> ApiResult<TableCopy> {
         let may_read = capability.check_table(Action::RecordRead, from).is_ok_and(|mask| mask.allows_all());
-        let copying = self.node.data_of(owner.id).machine.copying(owner.id, from);
+        let copying = self.node.data_of(owner.id).machine.copy_progress(owner.id, from);
         let copying = copying.map_err(|error| internal("a copy's progress cannot be read", &error))?;
         let source = owner.tables.iter().find(|table| table.id == from);
         Ok(TableCopy {

@@ -34,11 +34,11 @@ enum CopyError {
 
 /// Works on copies until the node stops.
 pub async fn run(node: Arc<Node>) {
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     loop {
         let control = node.control();
         for (tenant, owner) in control.tenants.iter().filter(|(tenant, _)| !control.is_deleted(**tenant)) {
-            for (table, from) in control.copies(*tenant) {
+            for (table, from) in control.running_copies(*tenant) {
                 let data = node.data_of(*tenant);
                 let is_led = data.group.is_leader() && data.machine.owns(node.partition_of(*tenant));
                 let runs_here = is_led && home::of(&node, owner) == node.region.id;
@@ -55,14 +55,14 @@ pub async fn run(node: Arc<Node>) {
 async fn copy(node: &Node, data: &DataGroup, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
     let place = purge::TenantIn::new(node, data, owner.id);
     let is_complete = || -> io::Result<bool> {
-        let copying = data.machine.copying(owner.id, from)?;
-        Ok(copying.is_some_and(|copying| copying.to == table.id && copying.is_whole))
+        let copying = data.machine.copy_progress(owner.id, from)?;
+        Ok(copying.is_some_and(|copying| copying.to == table.id && copying.is_complete))
     };
-    if data.machine.copying(owner.id, from)?.is_none_or(|copying| copying.to != table.id) {
+    if data.machine.copy_progress(owner.id, from)?.is_none_or(|copying| copying.to != table.id) {
         // No progress is stored. A region that lost its disks may have got back records of an earlier attempt, so the
         // target is emptied first, but only if the current control plane still lists the copy.
         let is_current = node.confirmed_now().await.is_some();
-        if !is_current || node.control().copies(owner.id).all(|(copy, _)| copy.id != table.id) {
+        if !is_current || node.control().running_copies(owner.id).all(|(copy, _)| copy.id != table.id) {
             return Ok(());
         }
         let rows = (keys::record(owner.id, table.id, ""), keys::table_end(owner.id, table.id));
@@ -76,7 +76,7 @@ async fn copy(node: &Node, data: &DataGroup, owner: &Tenant, table: &Table, from
     let others = node.other_regions(owner);
     let written = data.machine.vector(partition);
     until(&data.machine, REPLICATION_WAIT, || {
-        let progress = data.machine.progress();
+        let progress = data.machine.region_progress();
         others.iter().all(|region| {
             let vector = progress.get(region).and_then(|partitions| partitions.get(&partition));
             vector.is_some_and(|vector| vector.covers(&written))
@@ -106,7 +106,7 @@ async fn copy_batch(
         draft: draft(node, owner, table),
     });
     match node.propose_and_apply(data.group.id(), &command).await? {
-        Outcome::Noted => Ok(()),
+        Outcome::Done => Ok(()),
         other => Err(CopyError::Other(Box::new(other))),
     }
 }

@@ -5,7 +5,7 @@
 
 use machine::command::{Command, IndexCommand, Outcome};
 use machine::control::table::TableDetails;
-use machine::records::index::{Derived, IndexState, Phase};
+use machine::records::index::{IndexPhase, IndexState, TableState};
 use model::{GroupId, PartitionId, Table, TableId, TenantId};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
@@ -29,7 +29,7 @@ enum IndexError {
 
 /// Works on indexes until the node stops.
 pub async fn run(node: Arc<Node>) {
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     // The control plane's version and the led partitions at the last round that left nothing to do.
     let mut done = None;
     loop {
@@ -78,7 +78,7 @@ async fn step_all(node: &Node, led: &Led) -> Result<Backlog, IndexError> {
         // The records of a copy are complete before anything is derived from them.
         for table in owner.tables.iter().chain(control.dropped_tables(owner.id).map(|(dropped, _)| dropped)) {
             let mut details = control.details(owner.id, table.id).unwrap_or_default();
-            let days = match node.home().machine.has(crate::defects::HOLD_UNVERSIONED) {
+            let days = match node.home().machine.has_defect(crate::defects::HOLD_UNVERSIONED) {
                 true => control.details(owner.id, table.id).map_or(0, |details| details.history_days),
                 false => control.version_days(owner.id, table.id),
             };
@@ -104,14 +104,14 @@ async fn step(
     details: &TableDetails,
 ) -> Result<Backlog, IndexError> {
     for _ in 0..STEPS_MAX {
-        let command = match next(tenant, table.id, &data.machine.derived(tenant, table.id)?, details) {
+        let command = match next(tenant, table.id, &data.machine.table_state(tenant, table.id)?, details) {
             None => return Ok(Backlog::Nothing),
             // A definition carries the table's version, so that an older one is refused.
             Some(define @ IndexCommand::Define { .. }) => IndexCommand::Versioned(table.version, Box::new(define)),
             Some(command) => command,
         };
         // The command is refused if an earlier leader knew a later version of the table than this node does.
-        if node.propose_and_apply(data.group.id(), &Command::Index(command)).await? != Outcome::Noted {
+        if node.propose_and_apply(data.group.id(), &Command::Index(command)).await? != Outcome::Done {
             return Ok(Backlog::Waiting);
         }
     }
@@ -119,23 +119,24 @@ async fn step(
 }
 
 /// Returns the next command that brings the region's state (`derived`) closer to the definition (`details`).
-fn next(tenant: TenantId, table: TableId, derived: &Derived, details: &TableDetails) -> Option<IndexCommand> {
+fn next(tenant: TenantId, table: TableId, derived: &TableState, details: &TableDetails) -> Option<IndexCommand> {
     // A leader with an older definition may have dropped an index that is wanted. Its entries are outdated, so `Build`
     // removes them first, and the index is then defined again.
     let is_wanted = |state: &IndexState| details.indexes.iter().any(|index| index.id == state.index.id);
-    let is_dropped = derived.indexes.iter().any(|state| state.phase == Phase::Dropped && is_wanted(state));
+    let is_dropped = derived.indexes.iter().any(|state| state.phase == IndexPhase::Dropped && is_wanted(state));
     if !is_dropped && !is_up_to_date(derived, details) {
         let indexes = details.indexes.clone();
         let evolved = details.evolved.clone();
         return Some(IndexCommand::Define { tenant, table, indexes, history_days: details.history_days, evolved });
     }
-    let is_ready = derived.indexes.iter().all(|state| state.phase == Phase::Ready);
+    let is_ready = derived.indexes.iter().all(|state| state.phase == IndexPhase::Ready);
     (!is_ready).then_some(IndexCommand::Build { tenant, table })
 }
 
 /// Returns whether the region's state matches the definition, except for indexes that are being removed.
-fn is_up_to_date(derived: &Derived, details: &TableDetails) -> bool {
-    let mut stored = derived.indexes.iter().filter(|state| state.phase != Phase::Dropped).map(|state| &state.index);
+fn is_up_to_date(derived: &TableState, details: &TableDetails) -> bool {
+    let mut stored =
+        derived.indexes.iter().filter(|state| state.phase != IndexPhase::Dropped).map(|state| &state.index);
     derived.history_days == details.history_days
         && derived.evolved == details.evolved
         && stored.clone().count() == details.indexes.len()
@@ -155,13 +156,13 @@ mod tests {
         let details = TableDetails { indexes: vec![index.clone()], ..TableDetails::default() };
         let derived = |phase| {
             let state = IndexState { index: index.clone(), phase };
-            Derived { indexes: vec![state], ..Derived::default() }
+            TableState { indexes: vec![state], ..TableState::default() }
         };
         let next = |derived| next(tenant, table, &derived, &details);
         let build = Some(IndexCommand::Build { tenant, table });
-        assert_eq!(next(derived(Phase::Dropped)), build, "outdated entries are removed first");
-        assert!(matches!(next(Derived::default()), Some(IndexCommand::Define { .. })));
-        assert_eq!(next(derived(Phase::Building(String::new()))), build);
-        assert_eq!(next(derived(Phase::Ready)), None);
+        assert_eq!(next(derived(IndexPhase::Dropped)), build, "outdated entries are removed first");
+        assert!(matches!(next(TableState::default()), Some(IndexCommand::Define { .. })));
+        assert_eq!(next(derived(IndexPhase::Building(String::new()))), build);
+        assert_eq!(next(derived(IndexPhase::Ready)), None);
     }
 }

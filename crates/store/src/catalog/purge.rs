@@ -4,7 +4,7 @@
 use machine::command::Command;
 use machine::draft::AuditDraft;
 use machine::keys;
-use machine::retention::forget::{Expired, PurgeCommand};
+use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use model::codec::decode;
 use model::{Hlc, Record, TableId, TenantId, limit};
 use replica::raft::batch::ProposeFailed;
@@ -46,7 +46,7 @@ impl<'a> TenantIn<'a> {
     /// state.
     pub(super) fn confirm(&self) -> Result<(), ProposeFailed> {
         let Self { node, data, tenant, version } = *self;
-        let is_here = node.holds(data.group.id()) && data.machine.has_open(node.partition_of(tenant));
+        let is_here = node.holds(data.group.id()) && data.machine.is_open_in_store(node.partition_of(tenant));
         if is_here && Self::new(node, data, tenant).version == version { Ok(()) } else { Err(ProposeFailed::Moved) }
     }
 
@@ -56,7 +56,7 @@ impl<'a> TenantIn<'a> {
         draft: &AuditDraft,
     ) -> Result<bool, E> {
         let Self { node, data, tenant, .. } = *self;
-        let space = data.machine.read_space();
+        let space = data.machine.read_store();
         let mut from = Bound::Included(from);
         let mut has_any = false;
         loop {
@@ -78,7 +78,7 @@ impl<'a> TenantIn<'a> {
             for (table, keys) in existing {
                 has_any = true;
                 let before = Hlc::from_bits(u64::MAX);
-                let all = Expired { tenant, table, schema_version: 1, keys, before, draft: draft.clone() };
+                let all = ExpiredRecords { tenant, table, schema_version: 1, keys, before, draft: draft.clone() };
                 node.propose_and_apply(data.group.id(), &Command::Purge(PurgeCommand::Records(all))).await?;
             }
             tokio::task::yield_now().await;

@@ -7,8 +7,8 @@ use crate::types::{TableChanges, TableView};
 use api::ApiResult;
 use api::problem::Problem;
 use identity::{Action, Capability};
-use machine::command::Select;
-use machine::control::erasure::{Erasure, Subject};
+use machine::command::RecordSelection;
+use machine::control::erasure::{Erasure, ErasureScope};
 use machine::control::instructions::UNCLASSIFIED;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -73,9 +73,9 @@ impl Catalog {
         let control = self.node.control();
         let erasures = || control.erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id);
         let erased: BTreeSet<&String> = erasures().flat_map(|(_, erasure)| keys_in(erasure, to)).collect();
-        let source = control.sources.get(&(owner.id, to.id));
+        let source = control.table_sources.get(&(owner.id, to.id));
         let is_open = |erasure: &Erasure| {
-            source.is_none_or(|source| source.moment_ms <= erasure.at_ms)
+            source.is_none_or(|source| source.point_in_time_ms <= erasure.at_ms)
                 && keys_in(erasure, from).into_iter().any(|key| !erased.contains(key))
         };
         let Some((id, _)) = erasures().find(|(_, erasure)| is_open(erasure)) else { return Ok(()) };
@@ -111,7 +111,7 @@ impl Catalog {
         let place = TenantIn::new(&self.node, data, owner.id);
         for (id, erasure) in self.node.control().erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id) {
             for key in keys_in(erasure, from) {
-                let found = data.machine.read_local(owner.id, to.id, &Select::Key(key.clone()));
+                let found = data.machine.read_local(owner.id, to.id, &RecordSelection::Key(key.clone()));
                 place.confirm().map_err(failed)?;
                 let found = found.map_err(|error| internal("a record cannot be read", &error))?;
                 if found
@@ -133,6 +133,6 @@ impl Catalog {
 
 /// Returns the keys that an erasure names in a table.
 fn keys_in<'a>(erasure: &'a Erasure, table: &Table) -> Vec<&'a String> {
-    let Subject::Records(records) = &erasure.subject else { return Vec::new() };
+    let ErasureScope::Records(records) = &erasure.subject else { return Vec::new() };
     records.get(&table.id).into_iter().flatten().collect()
 }

@@ -1,13 +1,13 @@
 //! Converts a table definition to its API representation.
 
 use crate::types::{FieldSpec, IndexView, TableSource, TableView};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::{Column, Field, Index, Table, TenantId, Value};
 
 /// Returns the view of a table. An index on a field that `table` lacks (hidden by a field mask) appears as one on the
 /// fields before that one, which is how it serves lists, unless it is multi-valued.
 pub fn describe_table(
-    control: &Control,
+    control: &ControlState,
     tenant: TenantId,
     table: &Table,
     is_ready: impl Fn(&Index) -> bool,
@@ -36,8 +36,9 @@ pub fn describe_table(
         }
     };
     let source = |is_restored: bool| {
-        let source = control.sources.get(&(tenant, table.id)).filter(|source| source.is_restored == is_restored)?;
-        Some(TableSource { table: source.table.get(), moment_ms: source.moment_ms })
+        let source =
+            control.table_sources.get(&(tenant, table.id)).filter(|source| source.is_restored == is_restored)?;
+        Some(TableSource { table: source.table.get(), moment_ms: source.point_in_time_ms })
     };
     TableView {
         id: table.id.get(),

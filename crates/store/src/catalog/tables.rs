@@ -10,12 +10,12 @@ use api::headers::ConditionalHeaders;
 use api::problem::{Problem, Violation};
 use api::types::Requester;
 use identity::{Action, Capability};
-use machine::control::destroy::Discarded;
-use machine::control::source::Source;
+use machine::control::destroy::DiscardedData;
+use machine::control::lineage::TableProvenance;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::records::index::Phase;
+use machine::records::index::IndexPhase;
 use machine::retention::fence::Fence;
 use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
@@ -67,19 +67,28 @@ impl Catalog {
             ..TableChanges::default()
         };
         let fields_only = changes == TableChanges { add_fields: changes.add_fields.clone(), ..TableChanges::default() };
-        // `MakeTable` is the general command. `MakeRestored` also records the source. `CreateTable` has only plain
+        // `CreateTableFromChanges` is the general command. `CreateRestoredTable` also records the source. `CreateTable` has only plain
         // fields, and its audit log entry names them as `fields`.
         let command = if let Some(source) = restored_from {
-            let source = Source { table: TableId::new(source.table), moment_ms: source.moment_ms, is_restored: true };
+            let source = TableProvenance {
+                table: TableId::new(source.table),
+                point_in_time_ms: source.moment_ms,
+                is_restored: true,
+            };
             let draft = change_draft(draft, resource, &changes);
             let changes = self.table_changes(&owner, changes)?;
-            ControlCommand::MakeRestored { tenant: owner.id, name, changes, source, draft }
+            ControlCommand::CreateRestoredTable { tenant: owner.id, name, changes, source, draft }
         } else if has_plain_fields && fields_only {
             let fields = changes.add_fields.into_iter().map(|field| (field.name, field.kind, field.merge)).collect();
             ControlCommand::CreateTable { tenant: owner.id, name, fields, draft: described(draft, resource, &values) }
         } else {
             let draft = change_draft(draft, resource, &changes);
-            ControlCommand::MakeTable { tenant: owner.id, name, changes: self.table_changes(&owner, changes)?, draft }
+            ControlCommand::CreateTableFromChanges {
+                tenant: owner.id,
+                name,
+                changes: self.table_changes(&owner, changes)?,
+                draft,
+            }
         };
         match self.node.command(&command, "table").await? {
             ControlOutcome::Table(table) => self.table_view(owner.id, &table),
@@ -116,7 +125,7 @@ impl Catalog {
             }
             return self.swap_tables(&capability, &owner, existing, other, &changes, draft).await;
         }
-        if let Some(requests) = self.node.control().keeping_requests(owner.id, existing.id)
+        if let Some(requests) = self.node.control().restricting_requests(owner.id, existing.id)
             && !changes.retire_fields.is_empty()
         {
             return Err(Problem::conflict(format!("a restriction of {requests} keeps all fields of this table")));
@@ -130,7 +139,7 @@ impl Catalog {
                 .iter()
                 .any(|field| field.required || field.default.is_some() || field.minimum.is_some());
         // Planted bug: responds without raising the fence.
-        let has_constraints = has_constraints && !self.node.home().machine.has(machine::defects::UNIQUE_EARLY);
+        let has_constraints = has_constraints && !self.node.home().machine.has_defect(machine::defects::UNIQUE_EARLY);
         self.refuse_redefinition(&owner, existing, &changes)?;
         let id = existing.id;
         let version = existing.version;
@@ -297,7 +306,8 @@ impl Catalog {
     pub(super) fn table_view(&self, tenant: TenantId, table: &Table) -> ApiResult<TableView> {
         let stored = self.node.data_of(tenant).machine.indexes(tenant, table.id);
         let stored = stored.map_err(|error| internal("the indexes cannot be read", &error))?;
-        let is_ready = |index: &Index| stored.iter().any(|state| state.index == *index && state.phase == Phase::Ready);
+        let is_ready =
+            |index: &Index| stored.iter().any(|state| state.index == *index && state.phase == IndexPhase::Ready);
         Ok(crate::catalog::table_view::describe_table(&self.node.control(), tenant, table, is_ready))
     }
 
@@ -331,14 +341,14 @@ impl Catalog {
         let may_restore = capability.check_tenant(Action::TableManage, owner.id).is_ok();
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
-        let is_restorable = |table| may_restore && control.is_restorable(Discarded::Table(owner.id, table), now_ms);
+        let is_restorable = |table| may_restore && control.is_restorable(DiscardedData::Table(owner.id, table), now_ms);
         let dropped = control.dropped_tables(owner.id).filter(|(table, _)| is_restorable(table.id));
         let dropped = dropped.map(|(table, dropped_ms)| DroppedTable {
             name: table.name.clone(),
             dropped_ms,
             bucket: table.is_bucket(),
         });
-        let copies = control.copies(owner.id).filter(|_| may_restore);
+        let copies = control.running_copies(owner.id).filter(|_| may_restore);
         let copying =
             copies.map(|(copy, from)| self.copy_view(&capability, &owner, copy, from)).collect::<ApiResult<_>>()?;
         Ok(TableList { tables, dropped: dropped.collect(), copying })

@@ -7,7 +7,7 @@ use api::headers::ConditionalHeaders;
 use api::problem::Problem;
 use api::types::Requester;
 use identity::Action;
-use machine::control::tag::Tagged;
+use machine::control::etag::TaggedObject;
 use machine::control::{ControlCommand, ControlOutcome};
 use model::{Quota, Tenant, TenantId};
 use replica::Node;
@@ -108,7 +108,7 @@ impl Catalog {
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let found = self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).cloned();
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
-        let expected = self.node.expect_tag(conditions, Tagged::Quota(tenant.id)).await?;
+        let expected = self.node.expect_tag(conditions, TaggedObject::Quota(tenant.id)).await?;
         let Some(wanted) = changes.quota else { return Ok(tenant_view(&self.node, &tenant)) };
         let within = |name: &str, is_within: bool, least: u64, most: u64| match is_within {
             true => Ok(()),
@@ -142,7 +142,7 @@ pub(crate) fn tenant_view(node: &Node, tenant: &Tenant) -> TenantView {
         allowed_regions: tenant.allowed_regions.iter().map(|region| node.region_name(*region)).collect(),
         continuity_class: tenant.continuity_class,
         quota: quota_view(control.quotas.get(&tenant.id).copied().unwrap_or_default()),
-        etag: control.tag(&Tagged::Quota(tenant.id)).unwrap_or_default(),
+        etag: control.etag(&TaggedObject::Quota(tenant.id)).unwrap_or_default(),
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
 fn durable_in(node: &Node, partition: PartitionId, stamp: Stamp) -> BTreeSet<RegionId> {
     let machine = &node.data[&node.group_of_partition(partition)].machine;
     let has = |vector: &VersionVector| vector.get(stamp.origin) >= stamp.sequence;
-    let others = machine.progress().into_iter().filter(|(_, all)| all.get(&partition).is_some_and(has));
+    let others = machine.region_progress().into_iter().filter(|(_, all)| all.get(&partition).is_some_and(has));
     others.map(|(region, _)| region).chain(has(&machine.vector(partition)).then_some(node.region.id)).collect()
 }
 

@@ -9,8 +9,8 @@
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
 use futures::future::select_all;
 use machine::data::DataMachine;
-use machine::partitions::{Export, Move, MoveCommand, MoveOutcome};
-use machine::partitions::{Imported, Span};
+use machine::partitions::{ExportRange, ImportedHashes};
+use machine::partitions::{MoveAttempt, MoveCommand, MoveOutcome, PartitionExport};
 use model::topology::NodeState;
 use model::{GroupId, NodeId, PartitionId};
 use replica::call::{Call, Calls};
@@ -40,11 +40,11 @@ impl Call for IsPlaced {
 
 /// Asks a node that holds the target for the rows that it has of a range.
 #[derive(Serialize, Deserialize)]
-struct ListImported(Move, Span);
+struct ListImported(MoveAttempt, ExportRange);
 
 impl Call for ListImported {
     const NAME: &'static str = "partitions.imported";
-    type Response = Imported;
+    type Response = ImportedHashes;
 }
 
 /// Asks a node whether it sends a partition of a group.
@@ -67,17 +67,18 @@ impl Call for HandBack {
 
 pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, _: Peer, IsExporting(group)| async move {
-        Some(node.data.get(&group)?.machine.exported().is_some())
+        Some(node.data.get(&group)?.machine.current_export().is_some())
     });
     calls.on(node, |node, peer: Peer, HandBack(group)| async move {
-        let data = node.data.get(&group).filter(|data| data.group.is_leader() && data.machine.exported().is_none())?;
+        let data =
+            node.data.get(&group).filter(|data| data.group.is_leader() && data.machine.current_export().is_none())?;
         data.group.transfer_leader(peer.node).await.ok()
     });
     calls.on(node, |node, _: Peer, ListImported(attempt, span)| async move {
         let data = node.data.get(&attempt.to)?;
         data.group.wait_applied(data.group.read_index().await?).await.ok()?;
         let machine = Arc::clone(&data.machine);
-        aside(move || machine.imported(attempt, &span)).await.ok()?.ok()?
+        aside(move || machine.imported_hashes(attempt, &span)).await.ok()?.ok()?
     });
     calls.on(node, |node, _: Peer, IsPlaced(group)| async move {
         node.data.get(&group).filter(|_| node.holds(group)).map(|data| is_placed(&node, data))
@@ -172,7 +173,7 @@ async fn relocate(
     }
     let begin = MoveCommand::Resume { partition, from: data.group.id(), generation, epoch };
     match commit(node, to, begin).await? {
-        MoveOutcome::Begun(attempt) => {
+        MoveOutcome::Started(attempt) => {
             Mover { node, data, attempt, target_served: AtomicU64::new(0) }.run(attempt.number > 1).await
         }
         MoveOutcome::Refused => Err(MoveError::Later("the target has not ended its last move of the partition")),
@@ -205,7 +206,7 @@ impl CatchUp {
 struct Mover<'a> {
     node: &'a Node,
     data: &'a DataGroup,
-    attempt: Move,
+    attempt: MoveAttempt,
     /// The size of the target's audit log, as it last reported.
     target_served: AtomicU64,
 }
@@ -221,7 +222,7 @@ impl Mover<'_> {
         let node = self.node;
         let machine = &self.data.machine;
         let attempt = self.attempt;
-        let mut export = self.read(move |machine| machine.begin_export(attempt)).await?;
+        let mut export = self.read(move |machine| machine.start_export(attempt)).await?;
         if resumes {
             export.resume();
         }
@@ -294,14 +295,14 @@ impl Mover<'_> {
     }
 
     /// Sends the next batch, and returns whether there was one.
-    async fn send(&self, mut export: Export) -> Result<(Export, bool), MoveError> {
-        let (pieces, export) = match export.to_compare() {
+    async fn send(&self, mut export: PartitionExport) -> Result<(PartitionExport, bool), MoveError> {
+        let (pieces, export) = match export.next_range_to_compare() {
             Some(span) => {
                 let imported = self.node.call_holder(self.attempt.to, &ListImported(self.attempt, span)).await;
                 let imported = imported.map_err(|_| MoveError::Later("the target has not listed its rows"))?;
-                self.read(move |machine| Ok((machine.compare(&mut export, imported)?, export))).await?
+                self.read(move |machine| Ok((machine.next_differing_chunks(&mut export, imported)?, export))).await?
             }
-            None => self.read(move |machine| Ok((machine.next_pieces(&mut export)?, export))).await?,
+            None => self.read(move |machine| Ok((machine.next_chunks(&mut export)?, export))).await?,
         };
         let has_sent = !pieces.is_empty();
         for piece in pieces {

@@ -3,7 +3,7 @@
 //! Invariant: the source releases a partition's rows only after the route to the target is committed.
 
 use machine::command::{Command, Outcome};
-use machine::partitions::{Move, MoveCommand, MoveOutcome};
+use machine::partitions::{MoveAttempt, MoveCommand, MoveOutcome};
 use model::GroupId;
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
@@ -61,7 +61,7 @@ pub(super) async fn expect(
 }
 
 /// Ends a move whose target has opened: requests go there, then the source deletes its rows.
-pub(super) async fn complete(node: &Node, attempt: Move) -> Result<(), MoveError> {
+pub(super) async fn complete(node: &Node, attempt: MoveAttempt) -> Result<(), MoveError> {
     let route = MoveCommand::Route { partition: attempt.partition, group: attempt.to, generation: attempt.generation };
     expect(node, node.home_id(), route, MoveOutcome::Done).await?;
     expect(node, attempt.from, MoveCommand::Release(attempt), MoveOutcome::Done).await?;
@@ -77,10 +77,10 @@ pub(super) async fn complete(node: &Node, attempt: Move) -> Result<(), MoveError
 /// Returns a future that ends once a group's ownerships or leader, a route or the topology have changed after this
 /// call.
 pub(super) fn next_change(node: &Node, data: &DataGroup) -> impl Future<Output = ()> + Send + use<> {
-    let mut ownerships = data.machine.ownership_changes();
-    let mut routes = node.home().machine.ownership_changes();
+    let mut ownerships = data.machine.subscribe_ownership();
+    let mut routes = node.home().machine.subscribe_ownership();
     let mut leader = data.group.watch_leadership();
-    let mut topology = node.known.changes();
+    let mut topology = node.known.subscribe();
     async move {
         tokio::select! {
             biased;

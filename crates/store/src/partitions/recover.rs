@@ -5,7 +5,7 @@
 
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
 use crate::defects;
-use machine::partitions::{Move, MoveCommand, MoveOutcome, Stage};
+use machine::partitions::{MoveAttempt, MoveCommand, MoveOutcome, OwnershipStage};
 use model::PartitionId;
 use replica::{DataGroup, Node};
 
@@ -31,17 +31,19 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
     let ownership = data.machine.ownership(partition);
     match ownership.stage {
         // This leader is not sending it: the mover has failed, or ran on an earlier leader.
-        Stage::Sealed(attempt)
-            if data.machine.exported() != Some(attempt) && !data.machine.has(defects::SEAL_ABANDONED) =>
+        OwnershipStage::Sealed(attempt)
+            if data.machine.current_export() != Some(attempt) && !data.machine.has_defect(defects::SEAL_ABANDONED) =>
         {
             resolve(node, attempt).await
         }
         // The mover has stopped before it recorded the route, or a restore has left the route in doubt.
-        Stage::Open if node.home().machine.full_route(partition).yields_to(group, ownership.generation) => {
+        OwnershipStage::Open
+            if node.home().machine.full_route(partition).is_superseded_by(group, ownership.generation) =>
+        {
             let route = MoveCommand::Route { partition, group, generation: ownership.generation };
             expect(node, node.home_id(), route, MoveOutcome::Done).await
         }
-        Stage::Importing(import) => {
+        OwnershipStage::Importing(import) => {
             let topology = node.topology();
             // Only a newer topology proves that the import is unwanted; this node's may be older than the mover's.
             if topology.epoch > import.epoch && topology.partition_group(partition) != group {
@@ -49,12 +51,12 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
             }
             Ok(())
         }
-        Stage::Sealed(_) | Stage::Open | Stage::Gone => Ok(()),
+        OwnershipStage::Sealed(_) | OwnershipStage::Open | OwnershipStage::Gone => Ok(()),
     }
 }
 
 /// Lets the target decide a sealed move, and follows its decision.
-async fn resolve(node: &Node, attempt: Move) -> Result<(), MoveError> {
+async fn resolve(node: &Node, attempt: MoveAttempt) -> Result<(), MoveError> {
     // A read is not enough: an `Open` may still be in flight. The target's log orders the abort relative to it.
     match commit(node, attempt.to, MoveCommand::Abort(attempt)).await? {
         MoveOutcome::Opened => complete(node, attempt).await,

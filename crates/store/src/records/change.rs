@@ -9,7 +9,7 @@ use api::ApiResult;
 use api::problem::{Problem, UnavailableReason, Violation};
 use api::types::{Fields, Precondition, Requester};
 use identity::{Action, Capability, FieldMask, Session};
-use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
+use machine::command::{OperationChange, RecordOperation, TableConstraints, ValueConditions, WriteCondition};
 use model::filter::Filter;
 use model::{Field, FieldId, FieldRule, Hlc, MergeRule, Record, TableId, Value};
 use replica::auth::authorize::Target;
@@ -37,7 +37,7 @@ pub(super) struct Converted {
     pub references: Vec<Reference>,
     /// Whether the write takes effect in the tenant's home region.
     pub is_strong: bool,
-    pub table: KnownTable,
+    pub table: TableConstraints,
 }
 
 impl Converted {
@@ -75,7 +75,7 @@ impl Records {
         precondition: &Precondition,
         at: &str,
     ) -> ApiResult<Converted> {
-        if target.restricted.has(key) && !self.restores(who, target, change, precondition) {
+        if target.restricted.contains(key) && !self.restores(who, target, change, precondition) {
             self.refuse_restricted(who, target, key).await?;
         }
         if matches!(change, Some(Change::Put(_) | Change::Patch(_))) {
@@ -95,7 +95,7 @@ impl Records {
         let text = text.or(patch.and_then(|patch| patch.condition.as_deref()));
         if is_insert {
             let mut converted = self.convert_change(&who.session, target, "", change, base, at)?;
-            converted.operation.condition = Condition::NewKey;
+            converted.operation.condition = WriteCondition::NewKey;
             return Ok(converted);
         }
         let needs_record = text.is_some() && !creates && *base == Precondition::Unstated;
@@ -105,12 +105,13 @@ impl Records {
             Some(text) => Some(Box::pin(self.convert_filter(who, target, text, at)).await?),
             None => None,
         };
-        let filter = filter.filter(|_| !self.node.home().machine.has(defects::CONDITION_IGNORED));
+        let filter = filter.filter(|_| !self.node.home().machine.has_defect(defects::CONDITION_IGNORED));
         let expires_at = target.details.as_ref().and_then(|details| details.expires_at).filter(|_| change.is_some());
         let expires_at = expires_at.filter(|_| !self.node.control().retention.holds.contains_key(&target.tenant.id));
         if filter.is_some() || expires_at.is_some() {
-            let base = std::mem::replace(&mut converted.operation.condition, Condition::Nothing);
-            converted.operation.condition = Condition::OnValues(Box::new(OnValues { base, filter, expires_at }));
+            let base = std::mem::replace(&mut converted.operation.condition, WriteCondition::Always);
+            converted.operation.condition =
+                WriteCondition::OnValues(Box::new(ValueConditions { base, filter, expires_at }));
         }
         Ok(converted)
     }
@@ -125,7 +126,7 @@ impl Records {
         control.is_staged(tenant, table)
             && matches!(change, Some(Change::Put(_) | Change::Patch(_)))
             && !has_filter
-            && control.keeping_requests(tenant, table).is_none()
+            && control.restricting_requests(tenant, table).is_none()
             && self.node.capability(&who.session).check_tenant(Action::TableManage, tenant).is_ok()
     }
 
@@ -201,7 +202,15 @@ impl Records {
             let slot = target.evolved().get(&field.id).map_or(field.id, |evolved| evolved.current_slot().id);
             names.insert(slot, field.name.clone());
         }
-        let operation = RecordOperation { table, key: key.to_owned(), condition, seen, change, resource, names };
+        let operation = RecordOperation {
+            table,
+            key: key.to_owned(),
+            condition,
+            visible_fields: seen,
+            change,
+            resource,
+            field_names: names,
+        };
         let is_strong = target.details.as_ref().is_some_and(|details| details.is_strong);
         Ok(Converted { operation, references, is_strong, table: known })
     }
@@ -224,7 +233,7 @@ impl Records {
 
     /// Returns the constraints of a table, also those on fields that the session may not see. `floors` are the counters
     /// that must not fall below zero. Records expire after the table's retention period, unless a legal hold applies.
-    fn known_table(&self, target: &Target) -> KnownTable {
+    fn known_table(&self, target: &Target) -> TableConstraints {
         let tenant = target.tenant.id;
         let table = target.table.id;
         let control = self.node.control();
@@ -235,27 +244,27 @@ impl Records {
         // The clock of the home region may be ahead of this one.
         let before =
             |kept_ms: u64| Hlc::new((self.node.world.clock.wall_ms() + SKEW_MS_MAX).saturating_sub(kept_ms), 0);
-        KnownTable {
+        TableConstraints {
             version: target.table.version,
-            floors: floors.map(|field| field.id).collect(),
-            unique: indexes.filter(|index| index.unique).map(|index| index.id).collect(),
+            stock_fields: floors.map(|field| field.id).collect(),
+            unique_indexes: indexes.filter(|index| index.unique).map(|index| index.id).collect(),
             evolved: target.evolved().clone(),
             expires_before: kept_ms.map(before).unwrap_or_default(),
-            ..KnownTable::default()
+            ..TableConstraints::default()
         }
     }
 }
 
 /// Converts the part of a precondition that is about the record's existence and version.
-fn condition_of(precondition: &Precondition, is_put: bool) -> Condition {
+fn condition_of(precondition: &Precondition, is_put: bool) -> WriteCondition {
     let stamps = |tags: &[api::types::Etag]| tags.iter().filter_map(etag::parse).collect();
     match precondition {
-        Precondition::Unstated if is_put => Condition::BeAbsentOrStated,
-        Precondition::Unstated => Condition::Nothing,
-        Precondition::Exists => Condition::Exist,
-        Precondition::Absent => Condition::BeAbsent,
-        Precondition::Matches(tags) => Condition::BeAt(stamps(tags)),
-        Precondition::Differs(tags) | Precondition::ExistsOtherwise(tags) => Condition::NotBeAt(stamps(tags)),
+        Precondition::Unstated if is_put => WriteCondition::NoBlindOverwrite,
+        Precondition::Unstated => WriteCondition::Always,
+        Precondition::Exists => WriteCondition::Exists,
+        Precondition::Absent => WriteCondition::Absent,
+        Precondition::Matches(tags) => WriteCondition::AtVersion(stamps(tags)),
+        Precondition::Differs(tags) | Precondition::ExistsOtherwise(tags) => WriteCondition::NotAtVersion(stamps(tags)),
         Precondition::If(base, _) => condition_of(base, is_put),
     }
 }

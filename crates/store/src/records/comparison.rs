@@ -8,10 +8,10 @@ use crate::retention::search::{Identifiers, terms};
 use crate::types::{Change, Comparison, Operation};
 use api::types::Requester;
 use identity::Action;
-use machine::command::{Difference, Written};
-use machine::control::Control;
-use machine::control::erasure::Subject;
-use machine::control::follow_up::{Fingerprints, contains};
+use machine::command::{FieldDiff, WriteResult};
+use machine::control::ControlState;
+use machine::control::erasure::ErasureScope;
+use machine::control::follow_up::{Fingerprints, contains_key};
 use machine::draft::AuditDraft;
 use model::{Field, Tenant, Value};
 use replica::auth::authorize::Target;
@@ -57,9 +57,9 @@ impl Records {
 /// Sums up a transaction. `comparable` and `differences` have an item for each operation, or are empty if unknown.
 pub(super) fn of(
     operations: &[Operation],
-    done: &Written,
+    done: &WriteResult,
     comparable: &[Option<Vec<Field>>],
-    differences: &[Vec<Difference>],
+    differences: &[Vec<FieldDiff>],
 ) -> Comparison {
     let mut comparison = Comparison::default();
     // A result from another region has no items for operations that only check a precondition.
@@ -91,7 +91,7 @@ pub(super) fn of(
 }
 
 /// Returns whether an operation that creates its record brings an erased record or person back.
-pub(super) fn is_erased(control: &Control, owner: &Tenant, operation: &Operation) -> bool {
+pub(super) fn is_erased(control: &ControlState, owner: &Tenant, operation: &Operation) -> bool {
     let mut erasures = control.erasures.values().filter(|erasure| erasure.tenant == owner.id).peekable();
     let Some(table) = erasures.peek().and_then(|_| owner.table(&operation.table)) else { return false };
     let fields = match &operation.change {
@@ -99,7 +99,7 @@ pub(super) fn is_erased(control: &Control, owner: &Tenant, operation: &Operation
         Some(Change::Patch(patch)) => &patch.set,
         Some(Change::Delete) | None => return false,
     };
-    let relatives = control.relatives(owner.id, table.id);
+    let relatives = control.related_tables(owner.id, table.id);
     let identifiers = Identifiers::of(control, owner.id, table.id);
     let identifying = |(name, json): (&String, &serde_json::Value)| {
         Value::from_json_exact(table.field(name)?.kind, json).ok().filter(|value| identifiers.has(name, value))
@@ -110,8 +110,8 @@ pub(super) fn is_erased(control: &Control, owner: &Tenant, operation: &Operation
         terms::is_value(person, &operation.key) || values.iter().any(|value| terms::in_value(person, value).is_some())
     };
     erasures.any(|erasure| {
-        let has_key = |keys| relatives.iter().any(|table| contains(keys, *table, &operation.key));
-        matches!(&erasure.subject, Subject::Records(keys) if has_key(keys))
+        let has_key = |keys| relatives.iter().any(|table| contains_key(keys, *table, &operation.key));
+        matches!(&erasure.subject, ErasureScope::Records(keys) if has_key(keys))
             || erasure.follow_up.iter().any(|search| is_of(&search.person))
     })
 }

@@ -96,7 +96,7 @@ impl Records {
         let mask = capability.check_table(Action::RecordRead, table.id).ok()?;
         let field = table.field_by_id(self.field_of(tenant, conflict)).filter(|field| mask.allows(field.id))?;
         let erased = self.node.control().erased_until(self.node.region.id, tenant.id, table.id, &conflict.key);
-        let is_restricted = self.node.control().restrictions(tenant.id, table.id).has(&conflict.key);
+        let is_restricted = self.node.control().restrictions(tenant.id, table.id).contains(&conflict.key);
         if is_restricted || erased.is_some_and(|until| conflict.loser.stamp.hlc <= until) {
             return None;
         }

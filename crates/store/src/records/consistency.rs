@@ -122,7 +122,7 @@ impl Records {
         // The change may have been made in another region than this one.
         let others = || tenant.allowed_regions.iter().copied().filter(|region| *region != stamp.origin.region);
         let is_reached = || {
-            let progress = machine.progress();
+            let progress = machine.region_progress();
             let has = |region: &RegionId| {
                 if *region == self.node.region.id {
                     return machine.vector(partition).get(stamp.origin) >= stamp.sequence;

@@ -7,7 +7,7 @@ use crate::types::DuplicateList;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Duplicate, PageBounds};
-use machine::records::index::{IndexState, Phase};
+use machine::records::index::{IndexPhase, IndexState};
 use model::column::ColumnName;
 use model::{Column, Index, Value};
 use replica::auth::authorize::Target;
@@ -54,8 +54,8 @@ impl Records {
         let after = after.unwrap_or_default();
         let found = aside(move || reader.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until));
         let (mut found, next) = found.await?.map_err(|error| internal("duplicates cannot be read", &error))?;
-        found.iter_mut().for_each(|same| same.keys.retain(|key| !target.restricted.has(key)));
-        found.retain(|same| same.keys.len() + usize::from(same.more) > 1);
+        found.iter_mut().for_each(|same| same.keys.retain(|key| !target.restricted.contains(key)));
+        found.retain(|same| same.keys.len() + usize::from(same.has_more) > 1);
         let mut shown = Shown::default();
         for same in &found {
             for key in &same.keys {
@@ -68,7 +68,7 @@ impl Records {
         let duplicates = found.into_iter().map(|same| Duplicate {
             fields: index.fields.iter().map(name).zip(same.values.iter().map(Value::to_json)).collect(),
             keys: same.keys,
-            more: same.more,
+            more: same.has_more,
         });
         let next = next.map(|next| bind(&bases, &format!("{} {}", index.id, hex::encode(next))));
         let mut duplicates: Vec<Duplicate> = duplicates.collect();
@@ -105,7 +105,7 @@ fn index_on<'a>(target: &'a Target, names: &[String], pinned: Option<u16>) -> Ap
 
 fn check_ready(states: io::Result<Vec<IndexState>>, index: &Index) -> ApiResult<()> {
     let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
-    match states.iter().any(|state| state.index.id == index.id && state.phase == Phase::Ready) {
+    match states.iter().any(|state| state.index.id == index.id && state.phase == IndexPhase::Ready) {
         true => Ok(()),
         false => Err(Problem::conflict("the index on these fields is being built: retry when it is ready")),
     }

@@ -16,10 +16,10 @@ use api::ApiResult;
 use api::problem::{Problem, UnavailableReason};
 use api::types::{ChangeView, RecordView};
 use machine::draft::AuditDraft;
-use machine::history::Version;
-use machine::history::images::Images;
+use machine::history::RecordVersion;
+use machine::history::images::ChangeImages;
 use machine::reads::page::PAGE_BYTES;
-use machine::reads::reader::Reader;
+use machine::reads::reader::PartitionReader;
 use model::filter::Filter;
 use model::{Field, FieldId, Record, Stamp, TenantId, VersionVector};
 use replica::auth::authorize::Target;
@@ -102,8 +102,8 @@ impl Records {
         }
         let at_start = data.machine.vector(partition);
         let until = began + follow.wait;
-        let mut applied = data.machine.changes();
-        let mut schema = self.node.control.machine.changes();
+        let mut applied = data.machine.subscribe();
+        let mut schema = self.node.control.machine.subscribe();
         let mut looks_different = false;
         loop {
             applied.mark_unchanged();
@@ -111,7 +111,7 @@ impl Records {
             let is_behind = !data.machine.vector(partition).covers(&at.seen);
             let step = self.audited_step(&reading, &at, follow, options).await;
             // If the table or the session's permissions have changed, the batch is discarded and read again.
-            if !data.machine.has(defects::FEED_OUTDATED) && !reading.is_current().await? {
+            if !data.machine.has_defect(defects::FEED_OUTDATED) && !reading.is_current().await? {
                 if reading.target.table.id != table {
                     return Err(Problem::ChangesGone);
                 }
@@ -155,9 +155,15 @@ impl Records {
     }
 
     /// Returns the next changes of the tenant's partition, at least `limit` if there are so many.
-    fn changes_after(&self, reader: &Reader, tenant: TenantId, at: &Position, limit: usize) -> ApiResult<Vec<Change>> {
+    fn changes_after(
+        &self,
+        reader: &PartitionReader,
+        tenant: TenantId,
+        at: &Position,
+        limit: usize,
+    ) -> ApiResult<Vec<Change>> {
         let (found, _) = reader
-            .changes_beyond(&at.seen, limit.max(SCAN_CHANGES_MIN))
+            .unseen_changes(&at.seen, limit.max(SCAN_CHANGES_MIN))
             .map_err(|error| internal("the change log cannot be read", &error))?
             .ok_or(Problem::ChangesGone)?;
         if self.has_copied_change(tenant, &found)? { Err(Problem::ChangesGone) } else { Ok(found) }
@@ -248,7 +254,8 @@ impl Records {
         let mut count = 0;
         let mut passed = Passed::new(&at.seen);
         for change in &found {
-            if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field)) && !machine.has(defects::FEED_OUTDATED)
+            if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field))
+                && !machine.has_defect(defects::FEED_OUTDATED)
             {
                 return Ok(Step { rest: Rest::UnknownField, ..step });
             }
@@ -270,7 +277,7 @@ impl Records {
         }
         let presence = self.node.data_of(tenant).machine.presence(tenant);
         let presence = presence.map_err(|error| internal("the state of the tenant cannot be read", &error))?;
-        let copied = presence.map(|presence| presence.copied).unwrap_or_default();
+        let copied = presence.map(|presence| presence.copied_vector).unwrap_or_default();
         let mut headers = changes.iter().map(|change| &change.header);
         Ok(headers.any(|header| header.tenant == tenant && header.sequence <= copied.get(header.origin)))
     }
@@ -280,7 +287,7 @@ impl Records {
         &self,
         step: &mut Step,
         passed: &mut Passed,
-        reader: &Reader,
+        reader: &PartitionReader,
         consumer: &Consumer<'_>,
         change: &Change,
     ) -> ApiResult<()> {
@@ -296,7 +303,7 @@ impl Records {
                 passed.add(&op.key, header.stamp());
             }
             // A deletion gets through, so that consumers drop a restricted record that was erased.
-            let is_restricted = target.restricted.has(&op.key);
+            let is_restricted = target.restricted.contains(&op.key);
             if at < first || is_restricted && !changed.is_empty() || consumer.is_hidden_deletion(reader, change, op)? {
                 continue;
             }
@@ -317,7 +324,7 @@ impl Records {
             step.size_bytes += CHANGE_BYTES + op.key.len() + names_bytes + record_bytes.unwrap_or(0);
             let matches_now = |filter: &Filter| matches(target, filter, &op.key, record.as_ref());
             let shown = images.as_ref().filter(|_| consumer.wants_images);
-            let image = |version: &Option<Version>| consumer.view(op, version.as_ref().map(|(_, record)| record));
+            let image = |version: &Option<RecordVersion>| consumer.view(op, version.as_ref().map(|(_, record)| record));
             step.changes.push(ChangeView {
                 id: format!("{}-{}-{at}", header.origin, header.sequence),
                 key: op.key.clone(),
@@ -337,13 +344,19 @@ impl Records {
     }
 
     /// Returns the images of an operation if the consumer needs them, this region has them, and no erasure hides them.
-    fn images(&self, reader: &Reader, consumer: &Consumer<'_>, change: &Change, op: &Op) -> ApiResult<Option<Images>> {
+    fn images(
+        &self,
+        reader: &PartitionReader,
+        consumer: &Consumer<'_>,
+        change: &Change,
+        op: &Op,
+    ) -> ApiResult<Option<ChangeImages>> {
         if !consumer.needs_images() {
             return Ok(None);
         }
         let images = reader.images(&change.header, op).map_err(|error| internal("versions cannot be read", &error))?;
         let until = self.node.control().erased_until(self.node.region.id, change.header.tenant, op.table, &op.key);
-        let is_erased = |version: &Version| versions::is_erased(consumer.target, &op.key, until, version);
+        let is_erased = |version: &RecordVersion| versions::is_erased(consumer.target, &op.key, until, version);
         Ok(images.filter(|images| !images.old.iter().chain(&images.new).any(is_erased)))
     }
 }
@@ -374,10 +387,10 @@ impl Consumer<'_> {
     /// images cannot decide: they are missing, or older than a change that the consumer has passed.
     fn matches_in_order(
         &self,
-        reader: &Reader,
+        reader: &PartitionReader,
         passed: &mut Passed,
         op: &Op,
-        images: Option<&Images>,
+        images: Option<&ChangeImages>,
         change: Stamp,
     ) -> ApiResult<Option<[bool; 2]>> {
         let Some((filter, images)) = self.filter.zip(images) else { return Ok(None) };
@@ -400,7 +413,7 @@ impl Consumer<'_> {
     }
 
     /// Returns whether an operation deleted a record that had only hidden fields.
-    fn is_hidden_deletion(&self, reader: &Reader, change: &Change, op: &Op) -> ApiResult<bool> {
+    fn is_hidden_deletion(&self, reader: &PartitionReader, change: &Change, op: &Op) -> ApiResult<bool> {
         let Some(mask) = &self.mask else { return Ok(false) };
         let is_hidden = reader.is_hidden_deletion(change.header.stamp(), op, mask, self.seen);
         is_hidden.map_err(|error| internal("the change log cannot be read", &error))

@@ -32,7 +32,7 @@ pub(super) fn convert(target: &Target, expression: &Expression<'_>, at: &str) ->
     let mut violations = Vec::new();
     let filter = converted(&target.table, expression, at, &mut violations);
     violations.dedup();
-    if filter.uses_key() && target.control.edition < since::KEY_FILTERS {
+    if filter.uses_key() && target.control.feature_version < since::KEY_FILTERS {
         return Err(Problem::conflict(OLD_NODES));
     }
     if violations.is_empty() { Ok(filter) } else { Err(Problem::Invalid { violations }) }

@@ -14,10 +14,10 @@ pub(super) use query::{Asked, Query};
 use super::cursor::{Basis, invalid_token, outdated};
 use api::ApiResult;
 use api::problem::Problem;
-use machine::command::{IndexRange, Plan, Search, Select, TextOrder};
+use machine::command::{IndexRange, RecordSearch, RecordSelection, SearchPlan, TextOrder};
 use machine::control::table::TableDetails;
-use machine::reads::reader::Reader;
-use machine::records::index::{IndexState, Phase};
+use machine::reads::reader::PartitionReader;
+use machine::records::index::{IndexPhase, IndexState};
 use model::codec::encode;
 use model::column::ColumnForm;
 use model::filter::Filter;
@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 
 /// The number of hexadecimal digits of the hashes in positions.
 const HASH_DIGITS: usize = 16;
-/// The first character of a cursor in a [`Plan`]. A cursor in a single index range starts with a digit.
+/// The first character of a cursor in a [`SearchPlan`]. A cursor in a single index range starts with a digit.
 pub(super) const PLAN_MARK: char = '~';
 
 /// A query, and the indexes that the region has of its table.
@@ -64,14 +64,14 @@ impl Finder<'_> {
     }
 
     /// Returns the plans for a first page, the best one first.
-    pub fn plans(&self) -> Vec<Plan> {
+    pub fn plans(&self) -> Vec<SearchPlan> {
         self.planner().plans(&self.ready())
     }
 
-    pub fn search(&self, plan: Plan, after: Option<Vec<u8>>, limit: usize) -> Search {
+    pub fn search(&self, plan: SearchPlan, after: Option<Vec<u8>>, limit: usize) -> RecordSearch {
         let filter = self.query.filter.clone();
         let evolved = self.target.evolved().clone();
-        Search { plan, filter, evolved, after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
+        RecordSearch { plan, filter, evolved, after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
     }
 
     /// Returns the order of the query if it sorts by texts or bytes, of which indexes store only a prefix.
@@ -84,7 +84,7 @@ impl Finder<'_> {
     }
 
     /// Returns the prefix of the cursors in a plan: `~HASH,INDEX,… `.
-    pub fn start(&self, plan: &Plan) -> String {
+    pub fn start(&self, plan: &SearchPlan) -> String {
         let ids: BTreeSet<u16> = plan.spans().iter().map(|span| span.index).collect();
         // The order of entries depends on the number of visible columns too.
         let planner = self.planner();
@@ -95,7 +95,7 @@ impl Finder<'_> {
     }
 
     /// Parses a cursor, and returns its plan and the position in that plan.
-    pub fn resume(&self, position: &str) -> ApiResult<(Plan, Vec<u8>)> {
+    pub fn resume(&self, position: &str) -> ApiResult<(SearchPlan, Vec<u8>)> {
         let (start, after) = position.split_once(' ').ok_or_else(invalid_token)?;
         let ids: Result<Vec<u16>, _> = start.split(',').skip(1).filter(|id| !id.is_empty()).map(str::parse).collect();
         let (ids, after) = ids.ok().zip(hex::decode(after).ok()).ok_or_else(invalid_token)?;
@@ -114,7 +114,7 @@ impl Finder<'_> {
     pub fn refusal(&self, may_sort: bool) -> Problem {
         let planner = self.planner();
         let Target { tenant, table, .. } = self.target;
-        let stored = self.states.iter().filter(|state| state.phase != Phase::Dropped).map(|state| &state.index);
+        let stored = self.states.iter().filter(|state| state.phase != IndexPhase::Dropped).map(|state| &state.index);
         if planner.plans(&stored.collect::<Vec<_>>()).iter().any(|plan| may_sort || !plan.is_sort()) {
             return building();
         }
@@ -144,7 +144,7 @@ impl Finder<'_> {
     fn ready(&self) -> Vec<&Index> {
         // A change of a field's type replaces its indexes, and this region may still store the old ones.
         let defined = self.target.details.as_ref().map_or(&[][..], |details| &details.indexes);
-        let ready = self.states.iter().filter(|state| state.phase == Phase::Ready).map(|state| &state.index);
+        let ready = self.states.iter().filter(|state| state.phase == IndexPhase::Ready).map(|state| &state.index);
         ready.filter(|index| defined.iter().any(|one| one.id == index.id)).collect()
     }
 }
@@ -152,7 +152,7 @@ impl Finder<'_> {
 /// Returns the next matching records as they are stored, in a stable order, and the `after` for the next call. A call
 /// may return no records although more follow. It blocks, does not audit, and includes restricted records.
 pub(crate) fn scan(
-    reader: &Reader,
+    reader: &PartitionReader,
     target: &Target,
     filter: Option<&Filter>,
     after: Option<&[u8]>,
@@ -170,15 +170,15 @@ pub(crate) fn scan(
         None => (finder.plans().into_iter().next().unwrap_or_else(whole_table), None),
     };
     let start = finder.start(&plan);
-    let select = with_mask(Select::Search(Box::new(finder.search(plan, after, limit))), visible_ids(target));
+    let select = with_mask(RecordSelection::Search(Box::new(finder.search(plan, after, limit))), visible_ids(target));
     let found = reader.read(tenant, table, &select).map_err(|error| internal("records cannot be read", &error))?;
-    Ok((found.records, found.more.map(|last| format!("{start}{last}").into_bytes())))
+    Ok((found.records, found.next_cursor.map(|last| format!("{start}{last}").into_bytes())))
 }
 
 /// Returns a selection for a caller with the field mask `fields`.
-pub(super) fn with_mask(select: Select, fields: Option<BTreeSet<FieldId>>) -> Select {
+pub(super) fn with_mask(select: RecordSelection, fields: Option<BTreeSet<FieldId>>) -> RecordSelection {
     match fields {
-        Some(fields) => Select::Masked(Box::new(select), fields),
+        Some(fields) => RecordSelection::Masked(Box::new(select), fields),
         None => select,
     }
 }
@@ -206,8 +206,8 @@ fn hash(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex()[..HASH_DIGITS].to_owned()
 }
 
-fn whole_table() -> Plan {
-    Plan::Table { from: String::new(), to: None, backwards: false }
+fn whole_table() -> SearchPlan {
+    SearchPlan::Table { from: String::new(), to: None, backwards: false }
 }
 
 fn building() -> Problem {
@@ -215,7 +215,7 @@ fn building() -> Problem {
 }
 
 /// Returns the index range for a filter that tests only the first field of that index.
-pub(crate) fn plain_range(reader: &Reader, target: &Target, filter: &Filter) -> Option<IndexRange> {
+pub(crate) fn plain_range(reader: &PartitionReader, target: &Target, filter: &Filter) -> Option<IndexRange> {
     let mut states = reader.indexes(target.tenant.id, target.table.id).ok()?;
     let is_plain = |column: &Column| {
         column.form == ColumnForm::Plain

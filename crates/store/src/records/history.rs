@@ -12,11 +12,11 @@ use crate::types::{KeyRange, Read, ReadOptions, RecordCount, VersionPage};
 use api::ApiResult;
 use api::problem::{Problem, UnavailableReason};
 use api::types::{PageBounds, RecordView, VersionView};
-use machine::command::{Command, IndexRange, Search};
+use machine::command::{Command, IndexRange, RecordSearch};
 use machine::draft::AuditDraft;
-use machine::history::Version;
-use machine::reads::reader::Reader;
-use machine::records::index::{IndexState, Phase};
+use machine::history::RecordVersion;
+use machine::reads::reader::PartitionReader;
+use machine::records::index::{IndexPhase, IndexState};
 use model::codec::encode;
 use model::filter::Filter;
 use model::{FieldId, Hlc, Record, TenantId};
@@ -42,7 +42,7 @@ impl Records {
     }
 
     /// Returns a snapshot of the tenant's partition.
-    pub(super) fn reader(&self, tenant: TenantId) -> ApiResult<Reader> {
+    pub(super) fn reader(&self, tenant: TenantId) -> ApiResult<PartitionReader> {
         let reader = self.node.data_of(tenant).machine.reader(self.node.partition_of(tenant));
         reader.map_err(|error| match error.kind() {
             machine::partitions::MOVED => replica::problems::failed(replica::raft::batch::ProposeFailed::Moved),
@@ -83,7 +83,7 @@ impl Records {
             let may_continue = || clock.monotonic() < until;
             let all = match found {
                 Counted::Range(range) => reader.count(id, table, range.as_ref(), fields.as_ref(), may_continue),
-                Counted::Search(search) => reader.count_found(id, table, &search, fields.as_ref(), may_continue),
+                Counted::Search(search) => reader.count_matches(id, table, &search, fields.as_ref(), may_continue),
             };
             Ok(all?.map(|all| all.saturating_sub(withheld)))
         };
@@ -153,7 +153,7 @@ impl Records {
         let next = next.map(|last| last.bits().to_string());
         // An unfinished erasure hides the versions that began before it was requested, or have a value from before.
         let erased = self.node.control().erased_until(self.node.region.id, id, target.table.id, key);
-        let is_erased = |version: &Version| versions::is_erased(target, key, erased, version);
+        let is_erased = |version: &RecordVersion| versions::is_erased(target, key, erased, version);
         let versions = found.iter().filter(|version| !is_erased(version)).map(|(began, record)| VersionView {
             began_ms: began.wall_ms(),
             record: view(target, &wanted, options.values, key, record),
@@ -168,7 +168,7 @@ impl Records {
 enum Counted {
     /// A range of an index, or `None` for the records themselves.
     Range(Option<IndexRange>),
-    Search(Search),
+    Search(RecordSearch),
 }
 
 /// Returns the records to count, and the field mask that they must pass.
@@ -181,7 +181,7 @@ fn range_of(
     let fields = visible_ids(target);
     if query.filter == Filter::EVERYTHING {
         // A single-valued index has each record once, and is smaller than the table. It cannot apply a field mask.
-        let is_complete = |state: &&IndexState| state.phase == Phase::Ready && !state.index.is_multi_valued();
+        let is_complete = |state: &&IndexState| state.phase == IndexPhase::Ready && !state.index.is_multi_valued();
         let any = states.iter().find(is_complete).filter(|_| fields.is_none());
         let range = any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() });
         return Ok((Counted::Range(range), fields));

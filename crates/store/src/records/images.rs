@@ -2,8 +2,8 @@
 //!
 //! A filter drops a change only if that is certain to be safe. When in doubt, the change is delivered.
 
-use machine::history::images::Images;
-use machine::reads::reader::Reader;
+use machine::history::images::ChangeImages;
+use machine::reads::reader::PartitionReader;
 use model::filter::Filter;
 use model::{Origin, Record, Stamp, VersionVector};
 use replica::auth::authorize::Target;
@@ -21,7 +21,7 @@ pub(super) fn matches(target: &Target, filter: &Filter, key: &str, record: Optio
 }
 
 /// Returns whether the record matches before a change, and after it.
-pub(super) fn matches_around(target: &Target, filter: &Filter, key: &str, images: &Images) -> [bool; 2] {
+pub(super) fn matches_around(target: &Target, filter: &Filter, key: &str, images: &ChangeImages) -> [bool; 2] {
     [&images.old, &images.new].map(|image| matches(target, filter, key, image.as_ref().map(|(_, record)| record)))
 }
 
@@ -52,7 +52,7 @@ impl Passed {
     /// `changed_keys` lists the records of a change that the consumer sees.
     pub(super) fn is_overtaken(
         &mut self,
-        reader: &Reader,
+        reader: &PartitionReader,
         key: &str,
         applied: &VersionVector,
         keys: impl Fn(&Change) -> Vec<String>,

@@ -11,7 +11,7 @@ use crate::types::{KeyRange, Level, Read, ReadOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Requester;
-use machine::command::{IndexRange, Plan, Select, TextOrder};
+use machine::command::{IndexRange, RecordSelection, SearchPlan, TextOrder};
 use machine::compat::since;
 use machine::records::mask::first_hidden;
 use model::{FieldId, Record};
@@ -80,10 +80,10 @@ impl Records {
         let ((found, draft), start) = if range.filter.is_none() && range.order.is_none() {
             let (from, to) = key_bounds(range);
             let after = after.map(str::to_owned);
-            let select = with_mask(Select::Range { from, to, after, limit: limit_of(range) }, fields);
+            let select = with_mask(RecordSelection::Range { from, to, after, limit: limit_of(range) }, fields);
             (self.read_at_level(target, select, options, entry).await?, String::new())
         } else {
-            let (before_run, next) = after.and_then(|after| after.split_once(TextOrder::MARK)).unzip();
+            let (before_run, next) = after.and_then(|after| after.split_once(TextOrder::SEPARATOR)).unzip();
             let request = Request { target, range, after: before_run.or(after), next, options, fields };
             let (found, start) = Box::pin(self.find(&request, &asked, entry)).await?;
             let tenant = target.tenant.id;
@@ -96,7 +96,7 @@ impl Records {
         let visibility = Visibility::of(&self.node, who, target);
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
         let records = found.records.iter().filter_map(view).collect();
-        let mut value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(start + &last))) };
+        let mut value = RecordPage { records, more: found.next_cursor.map(|last| bind(&bases, &(start + &last))) };
         let released = self.node.export_table(who, target, &wanted, &mut value.records).await;
         self.node.audit_release(target, draft, released).await?;
         Ok(Read { value, token: self.sign_position(target, Position::new(found.vector, visibility))? })
@@ -116,20 +116,20 @@ impl Records {
         let Some((range, start)) = self.select_index(request, &finder)? else {
             return Box::pin(self.search(request, &finder, entry)).await;
         };
-        Ok((self.read_in_order(request, &finder, Select::Index(range), entry).await?, start))
+        Ok((self.read_in_order(request, &finder, RecordSelection::Index(range), entry).await?, start))
     }
 
     async fn read_in_order(
         &self,
         request: &Request<'_>,
         finder: &Finder<'_>,
-        select: Select,
+        select: RecordSelection,
         entry: ReadEntry,
     ) -> ApiResult<Fetched> {
         // A node that is behind the one of the previous page may not know the feature version yet.
-        let is_supported = request.next.is_some() || self.node.control().edition >= since::WHOLE_TEXTS;
+        let is_supported = request.next.is_some() || self.node.control().feature_version >= since::FULL_TEXT_ORDER;
         let select = match finder.text_order(request.next).filter(|_| is_supported) {
-            Some(order) => Select::Ordered(Box::new(select), order),
+            Some(order) => RecordSelection::Ordered(Box::new(select), order),
             None => select,
         };
         let select = with_mask(select, request.fields.clone());
@@ -149,7 +149,7 @@ impl Records {
             request.after.map(|after| after.split_at(after.find('/').map_or(0, |slash| slash + 1))).unzip();
         let (pinned, after) = after.map(parse_index_position).transpose()?.unzip();
         let pinned =
-            pinned.filter(|_| !self.node.data_of(request.target.tenant.id).machine.has(defects::INDEX_RECHOSEN));
+            pinned.filter(|_| !self.node.data_of(request.target.tenant.id).machine.has_defect(defects::INDEX_RECHOSEN));
         let Some((found, index)) = finder.range(pinned)? else { return Ok(None) };
         let count = first_hidden(request.fields.as_ref(), index).map(|count| format!("{count}/")).unwrap_or_default();
         if count_before.is_some_and(|before| before != count) {
@@ -174,11 +174,12 @@ impl Records {
         for mut plan in plans {
             let start = finder.start(&plan);
             let is_sort = plan.is_sort();
-            if let (Plan::Table { from, to, .. }, None) = (&mut plan, &request.range.filter) {
+            if let (SearchPlan::Table { from, to, .. }, None) = (&mut plan, &request.range.filter) {
                 (*from, *to) = key_bounds(request.range);
             }
             let search = finder.search(plan, after.clone().filter(|after| !after.is_empty()), request.range.limit);
-            let found = self.read_in_order(request, finder, Select::Search(Box::new(search)), entry.clone()).await;
+            let found =
+                self.read_in_order(request, finder, RecordSelection::Search(Box::new(search)), entry.clone()).await;
             if !is_sort || found.as_ref().err() != Some(&unsortable()) {
                 return Ok((found?, start));
             }

@@ -7,7 +7,7 @@ use crate::types::{LookupResult, Read, ReadOptions};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{RecordView, Requester};
-use machine::command::Select;
+use machine::command::RecordSelection;
 use machine::reads::page::LOOKUP_BYTES_MAX;
 use model::Record;
 use replica::release::mask::visible_ids;
@@ -44,7 +44,7 @@ impl Records {
         let Reading { who, target, .. } = reading;
         let wanted = requested_fields(target, options)?;
         let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &wanted);
-        let select = with_mask(Select::Keys(keys.to_vec()), visible_ids(target));
+        let select = with_mask(RecordSelection::Keys(keys.to_vec()), visible_ids(target));
         let found = self.read_at_level(target, select, options, self.read_entry(who, target, draft)).await;
         let (found, draft) = found.map_err(|problem| if problem == unsortable() { too_large() } else { problem })?;
         reading.require_schema(&found.records).await?;

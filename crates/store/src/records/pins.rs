@@ -5,7 +5,7 @@ use super::validity::Validity;
 use super::visibility::Visibility;
 use api::ApiResult;
 use api::problem::Problem;
-use machine::reads::reader::Reader;
+use machine::reads::reader::PartitionReader;
 use model::TenantId;
 use model::filter::Filter;
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The state that all pages of an export read.
 pub(super) struct Snapshot {
-    pub(super) reader: Reader,
+    pub(super) reader: PartitionReader,
     pub(super) target: Target,
     pub(super) filter: Option<Filter>,
     pub(super) validity: Validity,

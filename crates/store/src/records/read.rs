@@ -11,9 +11,9 @@ use crate::types::{
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{PageBounds, RecordAt, RecordView, Requester};
-use machine::command::{Command, Found, Outcome, Read as ReadCommand, Refusal, Select};
+use machine::command::{Command, Outcome, ReadCommand, ReadResult, RecordSelection, TransactionRefusal};
 use machine::draft::AuditDraft;
-use machine::reads::page::UNSORTABLE;
+use machine::reads::page::READ_TOO_LARGE;
 use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, Value, VersionVector};
 use replica::auth::authorize::Target;
@@ -50,7 +50,7 @@ impl ReadEntry {
 }
 
 /// Records, with the entry for [`replica::Node::audit_release`] unless a command in the log has written it.
-pub(super) type Fetched = (Found, Option<AuditDraft>);
+pub(super) type Fetched = (ReadResult, Option<AuditDraft>);
 
 impl Records {
     /// Reads one record, or returns [`Problem::NotFound`]. The read is journaled for the audit log before this returns.
@@ -152,7 +152,7 @@ impl Records {
     pub async fn durability(&self, who: &Requester, tenant: &str, token: &str) -> ApiResult<DurabilityView> {
         let tenant = self.node.own_tenant(who, tenant).await?;
         let seen = self.seen_by(tenant.id, token)?;
-        let progress = self.node.data_of(tenant.id).machine.progress();
+        let progress = self.node.data_of(tenant.id).machine.region_progress();
         let partition = self.node.partition_of(tenant.id);
         let (durable, pending) = self.node.other_regions(&tenant).into_iter().partition::<Vec<_>, _>(|region| {
             let vector = progress.get(region).and_then(|partitions| partitions.get(&partition));
@@ -165,7 +165,7 @@ impl Records {
 
     /// Refuses a request that names a restricted record, which would otherwise look as if it were missing.
     pub(super) async fn refuse_restricted(&self, who: &Requester, target: &Target, key: &str) -> ApiResult<()> {
-        if !target.restricted.has(key) {
+        if !target.restricted.contains(key) {
             return Ok(());
         }
         let problem = Problem::NotInstructed { detail: "a data subject has had this record restricted".into() };
@@ -194,7 +194,7 @@ impl Records {
         let entry = self.read_entry(who, target, draft);
         // A data subject gets all of their own records.
         let is_guarded = entry.is_guarded && (!options.is_for_subject || self.node.recipient(who).is_some());
-        let (found, draft) = self.read_at_level(target, Select::Key(key.to_owned()), options, entry).await?;
+        let (found, draft) = self.read_at_level(target, RecordSelection::Key(key.to_owned()), options, entry).await?;
         reading.require_schema(&found.records).await?;
         let mut view =
             found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
@@ -210,14 +210,14 @@ impl Records {
     pub(super) async fn read_at_level(
         &self,
         target: &Target,
-        select: Select,
+        select: RecordSelection,
         options: &ReadOptions,
         entry: ReadEntry,
     ) -> ApiResult<Fetched> {
         let tenant = target.tenant.id;
         let table = target.table.id;
         let command = || ReadCommand { tenant, table, select: select.clone(), draft: entry.for_command() };
-        let logged = |found: Found| {
+        let logged = |found: ReadResult| {
             let draft = entry.after_command().map(|draft| with_results(draft, target, &select, &found));
             (found, draft)
         };
@@ -251,7 +251,7 @@ impl Records {
         }
         let found = found.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
-            UNSORTABLE => unsortable(),
+            READ_TOO_LARGE => unsortable(),
             machine::partitions::MOVED => failed(replica::raft::batch::ProposeFailed::Moved),
             _ => internal("a local read failed", &error),
         })?;
@@ -259,36 +259,36 @@ impl Records {
         Ok((found, Some(draft)))
     }
 
-    async fn read_remote(&self, region: RegionId, read: ReadCommand, seen: VersionVector) -> ApiResult<Found> {
+    async fn read_remote(&self, region: RegionId, read: ReadCommand, seen: VersionVector) -> ApiResult<ReadResult> {
         match home::forward(&self.node, region, Command::Read(read), seen).await {
             Ok((_, Outcome::Records(found))) => Ok(found),
-            Ok((_, Outcome::Refused(Refusal::TooLarge))) => Err(unsortable()),
+            Ok((_, Outcome::Refused(TransactionRefusal::TooLarge))) => Err(unsortable()),
             Ok((_, Outcome::Refused(_))) => Err(Problem::conflict("the index is not ready in the other region")),
-            Ok((_, Outcome::Crowded)) => Err(Problem::TooManyRequests { retry_after: RETRY_AFTER }),
+            Ok((_, Outcome::ReadLimitReached)) => Err(Problem::TooManyRequests { retry_after: RETRY_AFTER }),
             Ok((_, other)) => Err(internal("a read in another region had an unexpected result", &format!("{other:?}"))),
             Err(error) => Err(remote_problem(error, &self.node.region_name(region))),
         }
     }
 
-    /// Reads through the log. Returns `None` if the result was too large for the entry (`Crowded`) or for the link to
+    /// Reads through the log. Returns `None` if the result was too large for the entry (`ReadLimitReached`) or for the link to
     /// the leader (empty). This node has then applied the entry, and its local state is recent enough to read.
-    async fn read_through_log(&self, read: ReadCommand) -> ApiResult<Option<Found>> {
+    async fn read_through_log(&self, read: ReadCommand) -> ApiResult<Option<ReadResult>> {
         let data = self.node.data_of(read.tenant);
         let tenant = read.tenant;
         let command = encode(&Command::Read(read));
         let done = data.proposer.propose(tenant, command.into()).await.map_err(failed)?;
         match decode(&done.result) {
             Ok(Outcome::Records(found)) => Ok(Some(found)),
-            Ok(Outcome::Refused(Refusal::TooLarge)) => Err(unsortable()),
+            Ok(Outcome::Refused(TransactionRefusal::TooLarge)) => Err(unsortable()),
             Ok(Outcome::Refused(_)) => Err(Problem::conflict("the required index has just been dropped")),
             Ok(Outcome::Moved) => Err(failed(ProposeFailed::Moved)),
-            Ok(Outcome::Crowded) | Err(CodecError::Empty) => reach(data, done.index).await.map(|()| None),
+            Ok(Outcome::ReadLimitReached) | Err(CodecError::Empty) => reach(data, done.index).await.map(|()| None),
             other => Err(internal("a read had an unexpected result", &format!("{other:?}"))),
         }
     }
 }
 
-/// Returns the error for [`UNSORTABLE`]. Sorts and lookups replace it with their own.
+/// Returns the error for [`READ_TOO_LARGE`]. Sorts and lookups replace it with their own.
 pub(super) fn unsortable() -> Problem {
     let message = "too many records are equal in the index for this list to sort them. If it has fields that the \
                    session may not see, add an index on just the fields of the filter and the order; if texts of the \
@@ -298,14 +298,14 @@ pub(super) fn unsortable() -> Problem {
 
 /// Returns the records that a reader gets as the audit log lists them: `KEY@VERSION`.
 pub(super) fn audited(target: &Target, records: &[(String, Record)]) -> Vec<String> {
-    let shown = records.iter().filter(|(key, _)| !target.restricted.has(key));
+    let shown = records.iter().filter(|(key, _)| !target.restricted.contains(key));
     shown.map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect()
 }
 
 /// Adds the records that a read saw to its audit draft.
-fn with_results(mut draft: AuditDraft, target: &Target, select: &Select, found: &Found) -> AuditDraft {
+fn with_results(mut draft: AuditDraft, target: &Target, select: &RecordSelection, found: &ReadResult) -> AuditDraft {
     let mut seen = audited(target, &found.records);
-    if let Select::Key(key) = select {
+    if let RecordSelection::Key(key) = select {
         draft.refused = seen.is_empty().then(|| "not found".to_owned());
         if target.details.as_ref().is_some_and(|details| details.combines_reads) {
             // Reads that differ only in their list of records share an audit entry, so everything else is made equal.

@@ -115,7 +115,7 @@ impl Records {
     /// serves. Regions that get only headers, or are being filled, are not the tenant's; a fenced one counts as lost.
     fn durable_elsewhere(&self, tenant: &Tenant) -> Option<u64> {
         let topology = self.node.topology();
-        let progress = self.node.data_of(tenant.id).machine.progress();
+        let progress = self.node.data_of(tenant.id).machine.region_progress();
         let partition = self.node.partition_of(tenant.id);
         let origin = self.node.region.origin();
         let durable = |region: RegionId| {

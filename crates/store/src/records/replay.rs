@@ -7,7 +7,9 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Requester, WriteOptions};
 use identity::Session;
-use machine::command::{Command, Idempotency, KnownTables, Outcome, Transact, Write, Written};
+use machine::command::{
+    Command, ConstraintsByTable, IdempotencyToken, Outcome, RecordTransaction, WriteCommand, WriteResult,
+};
 use machine::compat::since;
 use model::TenantId;
 use replica::Node;
@@ -22,11 +24,11 @@ impl Records {
         tenant: TenantId,
         write: &WriteOptions,
         operations: usize,
-    ) -> ApiResult<Written> {
+    ) -> ApiResult<WriteResult> {
         let Some(idempotency) = idempotency(&self.node, &who.session, write) else {
             return Err(problem);
         };
-        let transact = Transact {
+        let transact = RecordTransaction {
             tenant,
             schema_version: 0,
             operations: Vec::new(),
@@ -34,9 +36,16 @@ impl Records {
             draft: self.node.draft(who, audit::Action::RequestReplay),
             trace: None,
         };
-        let tables = KnownTables::new();
+        let tables = ConstraintsByTable::new();
         let home = self.node.region.id;
-        let command = Command::Write(Write { transact, tables, home, has_asked: false, view: None, residence: None });
+        let command = Command::Write(WriteCommand {
+            transaction: transact,
+            tables,
+            home,
+            has_requested_stock: false,
+            read_audit: None,
+            residence: None,
+        });
         let outcome = self.node.propose(self.node.group_of(tenant), &command).await.map_err(failed)?;
         let Outcome::Written(mut done) = outcome else { return Err(problem) };
         done.operations.truncate(operations);
@@ -45,9 +54,13 @@ impl Records {
 }
 
 /// Returns the idempotency key of a request, hashed with the user's id so that nobody can probe others' requests.
-pub(super) fn idempotency(node: &Node, session: &Session, write: &WriteOptions) -> Option<Idempotency> {
+pub(super) fn idempotency(node: &Node, session: &Session, write: &WriteOptions) -> Option<IdempotencyToken> {
     let owned = [session.user().get().to_be_bytes().as_slice(), write.idempotency_key.as_ref()?.as_bytes()].concat();
     let key = blake3::hash(&owned).to_hex().to_string();
-    let request = Idempotency { key, digest: write.fingerprint.unwrap_or_default() };
-    Some(if node.control().edition >= since::REPLICATED_DIGESTS { request.replicated() } else { request })
+    let request = IdempotencyToken { key, digest: write.fingerprint.unwrap_or_default() };
+    Some(if node.control().feature_version >= since::REPLICATED_DIGESTS {
+        request.with_digest_in_key()
+    } else {
+        request
+    })
 }

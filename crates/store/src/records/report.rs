@@ -3,7 +3,7 @@
 use super::Records;
 use api::ApiResult;
 use api::types::Requester;
-use machine::reads::reader::Reader;
+use machine::reads::reader::PartitionReader;
 use model::Tenant;
 use replica::auth::authorize::Target;
 use replica::problems::internal;
@@ -19,7 +19,7 @@ impl Records {
         tenant: &Tenant,
         token: Option<&str>,
         resource: String,
-    ) -> ApiResult<Reader> {
+    ) -> ApiResult<PartitionReader> {
         self.catch_up(tenant.id, token).await?;
         let data = self.node.data_of(tenant.id);
         match data.group.read_index().await {

@@ -1,7 +1,7 @@
 //! Detects that a snapshot may no longer be read, because records were erased or the tenant has moved.
 
 use api::relay::TenantLocation;
-use machine::control::erasure::Subject;
+use machine::control::erasure::ErasureScope;
 use model::{TableId, TenantId};
 use replica::Node;
 
@@ -17,9 +17,9 @@ pub(super) struct Validity {
 impl Validity {
     pub(super) fn of(node: &Node, tenant: TenantId, tables: &[TableId]) -> Self {
         let place = if let TenantLocation::Here { version, .. } = node.place(tenant) { Some(version) } else { None };
-        let concerns = |subject: &Subject| match subject {
-            Subject::Tenant => true,
-            Subject::Records(records) => tables.iter().any(|table| records.contains_key(table)),
+        let concerns = |subject: &ErasureScope| match subject {
+            ErasureScope::Tenant => true,
+            ErasureScope::Records(records) => tables.iter().any(|table| records.contains_key(table)),
         };
         let control = node.control();
         let erasures = control.erasures.iter().filter(|(_, one)| one.tenant == tenant && concerns(&one.subject));

@@ -1,7 +1,7 @@
 //! Selects the versions of a record that a session sees. A change of only hidden fields is no version for it.
 
-use machine::history::Version;
-use machine::reads::reader::Reader;
+use machine::history::RecordVersion;
+use machine::reads::reader::PartitionReader;
 use model::{FieldId, Hlc, Stamp, Value};
 use replica::auth::authorize::Target;
 use replica::release::mask::masked;
@@ -11,10 +11,16 @@ use std::io;
 const VERSIONS_MAX: usize = 5_000;
 
 /// Versions, newest first, and the time before which the next page continues, if there may be one.
-type Page = (Vec<Version>, Option<Hlc>);
+type Page = (Vec<RecordVersion>, Option<Hlc>);
 
 /// Returns a page of a record's versions up to `until`; without a `limit`, only the record's state at that time.
-pub(super) fn page(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: Option<usize>) -> io::Result<Page> {
+pub(super) fn page(
+    reader: &PartitionReader,
+    target: &Target,
+    key: &str,
+    until: Hlc,
+    limit: Option<usize>,
+) -> io::Result<Page> {
     let tenant = target.tenant.id;
     let table = target.table.id;
     let oldest = if are_held(target) { reader.oldest_version(tenant, table, key)? } else { None };
@@ -54,14 +60,14 @@ pub(super) fn are_held(target: &Target) -> bool {
 }
 
 /// Returns whether an unfinished erasure hides a version: it began before `until`, or has an older value.
-pub(super) fn is_erased(target: &Target, key: &str, until: Option<Hlc>, (began, record): &Version) -> bool {
+pub(super) fn is_erased(target: &Target, key: &str, until: Option<Hlc>, (began, record): &RecordVersion) -> bool {
     let has_older =
         |until: Hlc| masked(target, key, record).visible_fields().any(|(_, state)| state.stamp().hlc <= until);
     until.is_some_and(|until| *began <= until || has_older(until))
 }
 
 /// Returns a page of the versions that differ from their predecessors in the fields that the session may see.
-fn visible_changes(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<Page> {
+fn visible_changes(reader: &PartitionReader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<Page> {
     let tenant = target.tenant.id;
     let table = target.table.id;
     let (stored, more) = reader.versions(tenant, table, key, until, VERSIONS_MAX)?;
@@ -87,13 +93,13 @@ fn visible_changes(reader: &Reader, target: &Target, key: &str, until: Hlc, limi
 }
 
 /// Returns the fields of a version that the session sees; none if the record does not exist for it.
-fn state(target: &Target, key: &str, (_, record): &Version) -> Vec<(FieldId, Stamp, Value)> {
+fn state(target: &Target, key: &str, (_, record): &RecordVersion) -> Vec<(FieldId, Stamp, Value)> {
     let visible = masked(target, key, record);
     visible.visible_fields().map(|(id, state)| (id, state.stamp(), state.value())).collect()
 }
 
 /// Returns the time of the last visible change, if the oldest kept version began later, with a change of hidden fields.
-fn earlier_beginning(target: &Target, key: &str, (began, record): &Version) -> Option<Hlc> {
+fn earlier_beginning(target: &Target, key: &str, (began, record): &RecordVersion) -> Option<Hlc> {
     if target.mask.allows_all() {
         return None;
     }

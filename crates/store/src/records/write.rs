@@ -17,11 +17,11 @@ use api::problem::{Problem, UnavailableReason};
 use api::types::{Precondition, RecordAt, Requester, WriteOptions};
 use identity::Action;
 use machine::command::{
-    Command, Compare, Condition, Deferral, Difference, KnownTables, OperationChange, Outcome, RecordOperation, Refusal,
-    Transact, Write, Written as CommittedWrite,
+    Command, ConstraintsByTable, Deferral, DiffCommand, FieldDiff, OperationChange, Outcome, RecordOperation,
+    RecordTransaction, TransactionRefusal, WriteCommand, WriteCondition, WriteResult as CommittedWrite,
 };
 use machine::compat::since;
-use machine::control::table::names;
+use machine::control::table::column_names;
 use machine::draft::AuditDraft;
 use machine::records::generated;
 use model::{FieldId, Record, RegionId, Tenant, limit};
@@ -48,7 +48,7 @@ enum Report {
 }
 
 /// A durable transaction, with the records or the differences of its [`Report`].
-type Committed = (CommittedWrite, Vec<Option<Record>>, Vec<Vec<Difference>>);
+type Committed = (CommittedWrite, Vec<Option<Record>>, Vec<Vec<FieldDiff>>);
 
 impl Records {
     /// Changes one record. See [`Precondition`] for how each precondition applies to each [`Change`].
@@ -71,7 +71,7 @@ impl Records {
                 if matches!(precondition.split().0, Precondition::ExistsOtherwise(_)) {
                     let mut exists = self.convert(who, &target, &at.key, None, &Precondition::Exists, "").await?;
                     // As in every write, a record exists whichever fields it has.
-                    exists.operation.seen = None;
+                    exists.operation.visible_fields = None;
                     operations.push(exists);
                 }
                 match self.convert(who, &target, &at.key, Some(&change), &precondition, "").await {
@@ -148,7 +148,7 @@ impl Records {
             let (owner, (done, _, differences)) = 'attempts: loop {
                 let known = self.node.control().version;
                 let owner = self.node.own_tenant(who, tenant).await?;
-                if mode != Mode::Plain && self.node.control().edition < since::COMPARISONS {
+                if mode != Mode::Plain && self.node.control().feature_version < since::COMPARISONS {
                     return Err(Problem::conflict(OLD_NODES));
                 }
                 comparable.clear();
@@ -175,8 +175,8 @@ impl Records {
                             operations.push(operation);
                         }
                         Err(problem) => {
-                            let is_restricted =
-                                matches!(problem, Problem::NotInstructed { .. }) && target.restricted.has(&request.key);
+                            let is_restricted = matches!(problem, Problem::NotInstructed { .. })
+                                && target.restricted.contains(&request.key);
                             let problem = problem.in_operation(is_restricted.then_some(index));
                             let count = requested.len();
                             let done = Box::pin(self.replayed_or(problem, who, owner.id, write, count)).await?;
@@ -235,15 +235,15 @@ impl Records {
         self.check_durability(tenant, write.durability)?;
         let home = home::of(&self.node, tenant);
         let machine = &self.node.data_of(tenant.id).machine;
-        let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has(defects::HOME_IGNORED);
+        let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has_defect(defects::HOME_IGNORED);
         let Ok(residence) = home::known_residence(&self.node, tenant, is_strong) else { return Ok(None) };
-        let tables: KnownTables =
+        let tables: ConstraintsByTable =
             changes.iter_mut().map(|one| (one.operation.table, std::mem::take(&mut one.table))).collect();
         let (operations, references) = with_references(tenant, changes);
         let count = operations.len() - references.len();
         let is_dry = matches!(report, Report::Differences(Some(_)));
         let is_write = !is_dry && operations.iter().any(|one| !matches!(one.change, OperationChange::Check));
-        let transact = Transact {
+        let transact = RecordTransaction {
             tenant: tenant.id,
             schema_version: tenant.tables.iter().map(|table| table.version).max().unwrap_or(0),
             operations,
@@ -256,11 +256,18 @@ impl Records {
         // With one region, no other can supply stock, so a shortage is final.
         let has_asked = tenant.allowed_regions.len() == 1;
         // 1. Proposes the command here or in the home region.
-        let built = Write { transact, tables, home, has_asked, view: None, residence };
+        let built = WriteCommand {
+            transaction: transact,
+            tables,
+            home,
+            has_requested_stock: has_asked,
+            read_audit: None,
+            residence,
+        };
         let mut command = match report {
             Report::Nothing => Command::Write(built),
-            Report::Records(view) => Command::Write(Write { view: Some(*view), ..built }),
-            Report::Differences(dry_run) => Command::Compare(Compare { write: built, dry_run }),
+            Report::Records(view) => Command::Write(WriteCommand { read_audit: Some(*view), ..built }),
+            Report::Differences(dry_run) => Command::Diff(DiffCommand { write: built, dry_run }),
         };
         let mut outcome = if is_strong && home != self.node.region.id {
             Box::pin(self.commit_remote(tenant, home, &command, write)).await?
@@ -275,24 +282,26 @@ impl Records {
         // 2. Retries a command that was deferred here, and fetches stock for it. The home region does so by itself.
         if matches!(outcome, Outcome::Deferred(_)) && (!is_strong || home == self.node.region.id) {
             outcome = match Box::pin(home::retry_deferred(&self.node, &mut command, outcome)).await.map_err(failed)? {
-                (Outcome::Deferred(Deferral::Stock(_)), Some(silent)) => {
+                (Outcome::Deferred(Deferral::StockNeeded(_)), Some(silent)) => {
                     return Err(stock_unreachable(&self.node.region_name(silent)));
                 }
                 (outcome, _) => outcome,
             };
         }
-        if matches!(outcome, Outcome::Deferred(Deferral::Stock(_))) && machine.has(defects::TRANSACTION_MOVED) {
+        if matches!(outcome, Outcome::Deferred(Deferral::StockNeeded(_)))
+            && machine.has_defect(defects::TRANSACTION_MOVED)
+        {
             outcome = Box::pin(self.commit_at_stock(tenant, &command, outcome, write)).await?;
         }
-        let (Command::Write(Write { transact, .. }) | Command::Compare(Compare { write: Write { transact, .. }, .. })) =
-            command
+        let (Command::Write(WriteCommand { transaction: transact, .. })
+        | Command::Diff(DiffCommand { write: WriteCommand { transaction: transact, .. }, .. })) = command
         else {
             unreachable!("the command was built above as a write or a comparison")
         };
         let (mut done, mut records, differences) = match outcome {
             Outcome::Written(done) => (done, Vec::new(), Vec::new()),
-            Outcome::WrittenAs(done, records) => (done, records, Vec::new()),
-            Outcome::Compared(done, differences) => (done, Vec::new(), differences),
+            Outcome::WrittenWithRecords(done, records) => (done, records, Vec::new()),
+            Outcome::WrittenWithDiff(done, differences) => (done, Vec::new(), differences),
             Outcome::Refused(refusal) => return Err(self.refused(tenant, refusal, &transact.operations, &references)),
             Outcome::Deferred(Deferral::Outdated) => return Ok(None),
             Outcome::Deferred(deferral) => return Err(deferred(&deferral)),
@@ -306,7 +315,7 @@ impl Records {
 
     /// Waits until this node's copy of the control plane is newer than `control_version`.
     async fn wait_for_control(&self, known: u64) -> ApiResult<()> {
-        let mut changes = self.node.control.machine.changes();
+        let mut changes = self.node.control.machine.subscribe();
         let learned = tokio::time::timeout(SCHEMA_WAIT, changes.wait_for(|_| self.node.control().version > known));
         if matches!(learned.await, Ok(Ok(_))) { Ok(()) } else { Err(deferred(&Deferral::Outdated)) }
     }
@@ -321,7 +330,9 @@ impl Records {
         let seen = write.token.as_deref().map(|token| self.seen_by(tenant.id, token)).transpose()?.unwrap_or_default();
         let response = home::forward(&self.node, region, command.clone(), seen).await;
         let (_, outcome) = response.map_err(|error| remote_problem(error, &self.node.region_name(region)))?;
-        if let Outcome::Written(done) | Outcome::WrittenAs(done, _) | Outcome::Compared(done, _) = &outcome {
+        if let Outcome::Written(done) | Outcome::WrittenWithRecords(done, _) | Outcome::WrittenWithDiff(done, _) =
+            &outcome
+        {
             self.node.has_seen(tenant.id, &done.vector, REPLICATION_WAIT).await;
         }
         Ok(outcome)
@@ -354,26 +365,26 @@ impl Records {
     fn refused(
         &self,
         tenant: &Tenant,
-        refusal: Refusal,
+        refusal: TransactionRefusal,
         operations: &[RecordOperation],
         references: &[Reference],
     ) -> Problem {
         let count = operations.len() - references.len();
-        if let Refusal::NotFound(index) | Refusal::PreconditionFailed(index) = refusal
+        if let TransactionRefusal::NotFound(index) | TransactionRefusal::PreconditionFailed(index) = refusal
             && let Some(reference) = (index as usize).checked_sub(count).and_then(|index| references.get(index))
         {
             let message = format!("there is no record '{}' to refer to", reference.key);
             return Problem::invalid(reference.at.clone(), message);
         }
-        let Refusal::NotUnique(at, index) = refusal else { return refused(refusal, &operations[..count]) };
+        let TransactionRefusal::NotUnique(at, index) = refusal else { return refused(refusal, &operations[..count]) };
         let operation = &operations[at as usize];
         let details = self.node.control().details(tenant.id, operation.table);
         let index = details.as_ref().and_then(|details| details.indexes.iter().find(|known| known.id == index));
         let table = tenant.tables.iter().find(|table| table.id == operation.table);
-        let is_visible = |id: &FieldId| operation.seen.as_ref().is_none_or(|seen| seen.contains(id));
+        let is_visible = |id: &FieldId| operation.visible_fields.as_ref().is_none_or(|seen| seen.contains(id));
         let shared = match index.filter(|index| index.fields.iter().all(|column| is_visible(&column.field))).zip(table)
         {
-            Some((index, table)) => names(table, index),
+            Some((index, table)) => column_names(table, index),
             None => "values".to_owned(),
         };
         let message = format!("another record has the same {shared}, which must be unique");
@@ -407,9 +418,11 @@ fn stock_unreachable(region: &str) -> Problem {
 fn deferred(deferral: &Deferral) -> Problem {
     let why = match deferral {
         Deferral::Outdated => "this node has not learned of the last change of the table yet, or the tenant is moving",
-        Deferral::Index => "a unique index of the table is being built: retry when it is ready",
+        Deferral::IndexNotReady => "a unique index of the table is being built: retry when it is ready",
         Deferral::Expiring => "the record has expired, and is deleted once all regions of the tenant respond",
-        Deferral::Stock(_) => "this needs stock that another region holds or may hold, and it has not been handed over",
+        Deferral::StockNeeded(_) => {
+            "this needs stock that another region holds or may hold, and it has not been handed over"
+        }
     };
     Problem::unavailable(UnavailableReason::NoQuorum, format!("{why}; nothing was done"), RETRY_AFTER)
 }
@@ -427,7 +440,7 @@ fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOpera
         operations
             .iter()
             .find(is_target)
-            .filter(|one| one.condition != Condition::NewKey)
+            .filter(|one| one.condition != WriteCondition::NewKey)
             .is_some_and(|one| !matches!(one.change, OperationChange::Delete | OperationChange::Check))
     };
     references.retain(|reference| !is_written(reference));
@@ -436,11 +449,11 @@ fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOpera
         RecordOperation {
             table: reference.table,
             key: reference.key.clone(),
-            condition: Condition::Exist,
-            seen: reference.seen.clone(),
+            condition: WriteCondition::Exists,
+            visible_fields: reference.seen.clone(),
             change: OperationChange::Check,
             resource: format!("tenants/{}/tables/{table}/records/{}", tenant.name, reference.key),
-            names: BTreeMap::new(),
+            field_names: BTreeMap::new(),
         }
     }));
     (operations, references)
@@ -449,12 +462,12 @@ fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOpera
 /// Returns whether operations concern several records, so that an error has to name one of them.
 fn is_several(operations: &[RecordOperation]) -> bool {
     let is_other = |one: &RecordOperation| {
-        one.condition == Condition::NewKey || (one.table, &one.key) != (operations[0].table, &operations[0].key)
+        one.condition == WriteCondition::NewKey || (one.table, &one.key) != (operations[0].table, &operations[0].key)
     };
     operations.iter().skip(1).any(is_other)
 }
 
-fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
+fn refused(refusal: TransactionRefusal, operations: &[RecordOperation]) -> Problem {
     let several = is_several(operations);
     let of = |index: u32| several.then_some(index as usize);
     let path = |index: u32, field: FieldId| {
@@ -462,28 +475,30 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
         if several { format!("operations[{index}].{at}") } else { at }
     };
     match refusal {
-        Refusal::NotFound(index) => Problem::not_found("record").in_operation(of(index)),
-        Refusal::PreconditionRequired(index) => Problem::PreconditionRequired.in_operation(of(index)),
-        Refusal::PreconditionFailed(index) => Problem::PreconditionFailed { operation: of(index) },
-        Refusal::Unmatched(index) => Problem::FilterMismatch.in_operation(of(index)),
-        Refusal::Required(index, field) => Problem::invalid(path(index, field), "the record is new, and needs a value"),
-        Refusal::IdempotencyReuse => Problem::IdempotencyReuse,
-        Refusal::TooLarge => Problem::TooLarge { max_bytes: limit::TRANSACTION_BYTES_MAX as u64 },
-        Refusal::OutOfRange(index, field) => {
+        TransactionRefusal::NotFound(index) => Problem::not_found("record").in_operation(of(index)),
+        TransactionRefusal::PreconditionRequired(index) => Problem::PreconditionRequired.in_operation(of(index)),
+        TransactionRefusal::PreconditionFailed(index) => Problem::PreconditionFailed { operation: of(index) },
+        TransactionRefusal::FilterMismatch(index) => Problem::FilterMismatch.in_operation(of(index)),
+        TransactionRefusal::FieldRequired(index, field) => {
+            Problem::invalid(path(index, field), "the record is new, and needs a value")
+        }
+        TransactionRefusal::IdempotencyReuse => Problem::IdempotencyReuse,
+        TransactionRefusal::TooLarge => Problem::TooLarge { max_bytes: limit::TRANSACTION_BYTES_MAX as u64 },
+        TransactionRefusal::OutOfRange(index, field) => {
             let at = path(index, field);
             let least = i64::MIN;
             let most = i64::MAX;
             Problem::invalid(at, format!("the counter would leave its range, {least} to {most}; nothing was changed"))
         }
-        Refusal::BelowZero(index, field) => {
-            let name = operations.get(index as usize).and_then(|operation| operation.names.get(&field));
+        TransactionRefusal::BelowZero(index, field) => {
+            let name = operations.get(index as usize).and_then(|operation| operation.field_names.get(&field));
             let name = name.map_or("the counter", String::as_str);
             let message = format!("'{name}' would fall below zero");
             Problem::conflict(message).in_operation(of(index))
         }
-        Refusal::NotUnique(..) => Problem::conflict("another record has the same values"),
-        Refusal::Incomplete(index) => Problem::forbidden(INCOMPLETE).in_operation(of(index)),
-        Refusal::RecordsTooLarge => {
+        TransactionRefusal::NotUnique(..) => Problem::conflict("another record has the same values"),
+        TransactionRefusal::HiddenFieldRequired(index) => Problem::forbidden(INCOMPLETE).in_operation(of(index)),
+        TransactionRefusal::RecordsTooLarge => {
             let most = limit::TRANSACTION_RECORDS_BYTES_MAX / (1024 * 1024);
             let message = format!("the changed records exceed {most} MiB in total: change fewer at once");
             Problem::invalid("operations", message)
@@ -502,7 +517,7 @@ fn path_of(operation: &RecordOperation, field: FieldId) -> String {
         }
         _ => "set",
     };
-    format!("{member}.{}", operation.names.get(&field).map_or("", String::as_str))
+    format!("{member}.{}", operation.field_names.get(&field).map_or("", String::as_str))
 }
 
 const fn action_of(change: &Change) -> Action {

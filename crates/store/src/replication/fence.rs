@@ -97,7 +97,7 @@ async fn send_to_all(
                 true => raise_here(node, command.clone(), seen).await,
                 false => home::forward(node, region, command.clone(), seen.clone()).await.map(|(_, outcome)| outcome),
             };
-            if let Ok(Outcome::Reached(changes)) = outcome {
+            if let Ok(Outcome::FenceRaised(changes)) = outcome {
                 return (region, changes);
             }
             tokio::time::sleep(RETRY_AFTER).await;

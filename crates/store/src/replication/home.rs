@@ -9,11 +9,11 @@ use crate::defects;
 use api::problem::{Problem, UnavailableReason};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use machine::command::{Command, Compare, Deferral, Outcome, Write};
-use machine::control::Control;
+use machine::command::{Command, Deferral, DiffCommand, Outcome, WriteCommand};
+use machine::control::ControlState;
 use machine::draft::AuditDraft;
-use machine::records::stock::{Handover, Want};
-use machine::regions::residence::KnownResidence;
+use machine::records::stock::{StockHandover, StockShortfall};
+use machine::regions::residence::ResidenceInfo;
 use machine::retention::fence::Fence;
 use model::codec::{decode, encode};
 use model::{RegionId, Tenant, TenantId, VersionVector};
@@ -56,21 +56,21 @@ pub async fn retry_deferred(
     let mut pause = PAUSE_FIRST;
     let mut unresponsive = None;
     let group = node.group_of(command.tenant());
-    let is_moved = node.data[&group].machine.has(defects::TRANSACTION_MOVED);
+    let is_moved = node.data[&group].machine.has_defect(defects::TRANSACTION_MOVED);
     while Instant::now() < deadline {
         match (&outcome, &mut *command) {
             (
-                Outcome::Deferred(Deferral::Stock(wants)),
-                Command::Write(write) | Command::Compare(Compare { write, dry_run: None }),
+                Outcome::Deferred(Deferral::StockNeeded(wants)),
+                Command::Write(write) | Command::Diff(DiffCommand { write, dry_run: None }),
             ) if !is_moved => {
                 let fetched = fetch_stock(node, write, wants, deadline).await;
                 // Once every region has given what it can, a lack of stock is final: the write is refused.
-                write.has_asked = fetched == Fetched::Everything;
+                write.has_requested_stock = fetched == Fetched::Everything;
                 unresponsive = if let Fetched::Unanswered(region) = fetched { Some(region) } else { None };
                 // Backs off, except the first time: other writes may use the stock that arrives, or request it back.
                 tokio::time::sleep(pause - PAUSE_FIRST).await;
             }
-            (Outcome::Deferred(Deferral::Index | Deferral::Expiring), _) => tokio::time::sleep(pause).await,
+            (Outcome::Deferred(Deferral::IndexNotReady | Deferral::Expiring), _) => tokio::time::sleep(pause).await,
             _ => break,
         }
         pause *= 2;
@@ -80,23 +80,32 @@ pub async fn retry_deferred(
 }
 
 /// Asks all other regions of the tenant for stock, and waits until what they hand over is here.
-async fn fetch_stock(node: &Node, write: &Write, wants: &[Want], deadline: Instant) -> Fetched {
-    let tenant = write.transact.tenant;
+async fn fetch_stock(node: &Node, write: &WriteCommand, wants: &[StockShortfall], deadline: Instant) -> Fetched {
+    let tenant = write.transaction.tenant;
     let mut others = node.control().tenants.get(&tenant).map(|owner| node.other_regions(owner)).unwrap_or_default();
     let evolved = write.tables.iter().map(|(id, table)| (*id, table.evolved.clone())).collect();
     let draft = AuditDraft {
         action: audit::Action::StockMove,
         resource: Some(format!("regions/{}", node.region.name)),
-        ..write.transact.draft.clone()
+        ..write.transaction.draft.clone()
     };
     let regions = u16::try_from(others.len() + 1).unwrap_or(u16::MAX);
     let to = node.region.id;
     let home = write.home;
     let residence = write.residence.clone();
-    let handover = Handover { tenant, to, home, regions, wants: wants.to_vec(), evolved, draft, residence };
+    let handover = StockHandover {
+        tenant,
+        to,
+        home,
+        region_count: regions,
+        shortfalls: wants.to_vec(),
+        evolved,
+        draft,
+        residence,
+    };
     let request = async |region: RegionId| {
-        let result = forward(node, region, Command::Handover(handover.clone()), VersionVector::new()).await;
-        let Ok((_, Outcome::Handed(changes, is_all))) = result else { return None };
+        let result = forward(node, region, Command::StockHandover(handover.clone()), VersionVector::new()).await;
+        let Ok((_, Outcome::HandedOver(changes, is_all))) = result else { return None };
         node.has_seen(tenant, &changes, DEFERRED_WAIT).await.then_some((region, is_all))
     };
     let mut responses: FuturesUnordered<_> = others.iter().copied().map(request).collect();
@@ -164,9 +173,9 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
     let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant))?;
     let is_shared = owner.allows_region(node.region.id) && owner.allows_region(peer.region);
     let is_allowed = match &command {
-        Command::Transact(_) | Command::Exact(_) | Command::Write(_) | Command::Compare(_) => is_shared,
+        Command::Transact(_) | Command::WriteV2(_) | Command::Write(_) | Command::Diff(_) => is_shared,
         Command::Read(_) => is_shared && of(node, owner) == node.region.id,
-        Command::Handover(handover) => handover.to == peer.region && is_shared,
+        Command::StockHandover(handover) => handover.to == peer.region && is_shared,
         Command::Fence(_, Fence::Expiry(..)) => control.topology.replicates_to(owner, node.region.id),
         Command::Fence(..) => owner.allows_region(node.region.id),
         _ => false,
@@ -180,7 +189,7 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
     }
     let result = match command {
         Command::Fence(..) => execute(node, command, &seen).await,
-        _ if control.incomplete(owner, &[node.region.id]).next().is_some() => {
+        _ if control.incomplete_tables(owner, &[node.region.id]).next().is_some() => {
             Err(HomeFailed::Group(ProposeFailed::Moved))
         }
         Command::Read(_) => read_at_home(node, owner, command, &seen).await,
@@ -204,7 +213,7 @@ async fn read_at_home(node: &Node, owner: &Tenant, read: Command, seen: &Version
 pub(crate) fn is_still_home(node: &Node, tenant: &Tenant) -> bool {
     let Some(epoch) = residence_epoch(&node.control(), tenant) else { return false };
     let presence = node.data_of(tenant.id).machine.presence(tenant.id);
-    presence.is_ok_and(|presence| presence.is_none_or(|own| own.role.is_whole() && own.barrier <= epoch))
+    presence.is_ok_and(|presence| presence.is_none_or(|own| own.role.has_full_copy() && own.barrier_epoch <= epoch))
 }
 
 /// Checks [`is_still_home`] on the leader's state, after a read that went through the log.
@@ -216,7 +225,7 @@ pub(crate) async fn confirm_home(node: &Node, tenant: &Tenant) -> Result<(), Pro
 }
 
 /// Returns the epoch of a tenant's regions, or `None` if they are not those of `tenant` any more.
-fn residence_epoch(control: &Control, tenant: &Tenant) -> Option<u64> {
+fn residence_epoch(control: &ControlState, tenant: &Tenant) -> Option<u64> {
     let is_same = control.tenants.get(&tenant.id).is_none_or(|now| now.allowed_regions == tenant.allowed_regions);
     is_same.then(|| control.topology.residences.get(&tenant.id).map_or(0, |residence| residence.epoch))
 }
@@ -231,13 +240,13 @@ pub fn known_residence(
     node: &Node,
     tenant: &Tenant,
     is_strong: bool,
-) -> Result<Option<KnownResidence>, StaleTenantError> {
+) -> Result<Option<ResidenceInfo>, StaleTenantError> {
     let control = node.control();
     if !control.topology.is_adopted() {
         return Ok(None);
     }
     let epoch = residence_epoch(&control, tenant).ok_or(StaleTenantError)?;
-    Ok(Some(KnownResidence { epoch, regions: tenant.allowed_regions.clone(), is_strong }))
+    Ok(Some(ResidenceInfo { epoch, regions: tenant.allowed_regions.clone(), is_strong }))
 }
 
 /// Executes a command in this region, once it has the changes `seen`.

@@ -11,7 +11,7 @@ use super::links::Links;
 use bytes::Bytes;
 use machine::command::Command;
 use machine::draft::AuditDraft;
-use machine::snapshots::{Ends, Positions, end_for};
+use machine::snapshots::{FinalVectors, Positions, final_sequence};
 use model::codec::{decode, encode};
 use model::{Origin, PartitionId, RegionId, Tenant, VersionVector};
 use replica::Node;
@@ -36,7 +36,7 @@ pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, par
         return None;
     }
     // A no-op that is applied after everything that earlier streams have proposed.
-    let barrier = Command::Progress { region: requester.region, vectors: PartitionVersions::new() };
+    let barrier = Command::Acknowledge { region: requester.region, vectors: PartitionVersions::new() };
     node.propose_and_apply(group, &barrier).await.ok()?;
     let machine = &node.data[&group].machine;
     let end = machine.vector(partition);
@@ -50,7 +50,7 @@ pub(super) fn lacks(node: &Node, own: &VersionVector, other: &VersionVector) -> 
 }
 
 /// Requests the ends of the regions that are not in `ends` yet.
-pub(super) async fn ask_ends(node: &Node, partition: PartitionId, request: &Bytes, ends: &mut Ends) {
+pub(super) async fn ask_ends(node: &Node, partition: PartitionId, request: &Bytes, ends: &mut FinalVectors) {
     let topology = node.topology();
     let regions: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).collect();
     for region in regions {
@@ -69,9 +69,10 @@ pub(super) async fn ask_ends(node: &Node, partition: PartitionId, request: &Byte
 }
 
 /// Returns the positions that are past the ends of all other regions of some tenant: content may be lost there.
-pub(super) fn beyond(positions: &Positions, tenants: &[&Tenant], here: RegionId, ends: &Ends) -> Positions {
-    let is_beyond =
-        |origin, last| tenants.iter().any(|tenant| end_for(tenant, origin, here, ends).is_some_and(|end| end < last));
+pub(super) fn beyond(positions: &Positions, tenants: &[&Tenant], here: RegionId, ends: &FinalVectors) -> Positions {
+    let is_beyond = |origin, last| {
+        tenants.iter().any(|tenant| final_sequence(tenant, origin, here, ends).is_some_and(|end| end < last))
+    };
     positions
         .iter()
         .filter(|(origin, last)| is_beyond(**origin, last.sequence))

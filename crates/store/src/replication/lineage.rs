@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use machine::compat::since;
-use machine::reads::internal::Continuation;
+use machine::reads::internal::HistoryRelation;
 use model::{GroupId, NodeId, Origin, PartitionId, RegionId};
 use replica::call::{Call, Calls};
 use replica::past::Divergence;
@@ -58,7 +58,7 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
                 heads.positions.extend(theirs.map(|(origin, position)| (partition, origin, position)));
             }
             let origin = node.region.origin();
-            let progress = data.machine.progress().remove(&peer.region);
+            let progress = data.machine.region_progress().remove(&peer.region);
             let confirmed = progress.into_iter().flatten().filter(|(id, _)| wanted.contains(id));
             heads.confirmed.extend(confirmed.map(|(partition, vector)| (partition, origin, vector.get(origin))));
             if data.group.has_live_leader() && data.group.has_caught_up() {
@@ -151,22 +151,24 @@ async fn continues_all(node: &Node, group: GroupId, heard: &[(RegionId, Heads)])
 pub(super) async fn is_continued(node: &Node, group: GroupId, peer: &Peer, partitions: &BTreeSet<PartitionId>) -> bool {
     match node.call(peer.node, &ReadHeads(partitions.clone())).await {
         Ok(heads) => continues(node, group, peer.region, &heads).await,
-        Err(error) => matches!(error, LinkError::Refused(_)) && node.control().edition < since::COMPARED_HISTORIES,
+        Err(error) => {
+            matches!(error, LinkError::Refused(_)) && node.control().feature_version < since::COMPARED_HISTORIES
+        }
     }
 }
 
 /// Returns whether a group is known to extend the heads of another region. Stops this node's writes if it diverges.
 async fn continues(node: &Node, group: GroupId, region: RegionId, heads: &Heads) -> bool {
-    let compare = || node.read_held(group, |data| compare(node, data, heads)).unwrap_or(Continuation::Continues);
+    let compare = || node.read_held(group, |data| compare(node, data, heads)).unwrap_or(HistoryRelation::Consistent);
     let mut result = compare();
     // The heads were committed here before they were read, so a replica that has caught up since must have them.
-    if result == Continuation::Lacks {
+    if result == HistoryRelation::Behind {
         if !replica::wait::is_current(&node.data[&group].group).await {
             return false;
         }
         result = compare();
     }
-    let continues = result == Continuation::Continues;
+    let continues = result == HistoryRelation::Consistent;
     if !continues {
         node.past.diverge(Divergence::Region(node.region_name(region)));
     }
@@ -174,29 +176,29 @@ async fn continues(node: &Node, group: GroupId, region: RegionId, heads: &Heads)
 }
 
 /// Returns the worst result for the partitions of a replica.
-fn compare(node: &Node, data: &DataGroup, heads: &Heads) -> Continuation {
+fn compare(node: &Node, data: &DataGroup, heads: &Heads) -> HistoryRelation {
     let own = node.region.origin();
     let owned = heads.positions.iter().filter(|(partition, ..)| data.machine.owns(*partition));
     let results = owned.filter_map(|(partition, origin, position)| {
         // The region has got a new incarnation since this data was written.
         if origin.incarnation > own.incarnation {
-            return Some(Continuation::Forks);
+            return Some(HistoryRelation::Diverged);
         }
         // A partition that has just moved away cannot be read.
-        let result = data.machine.continuation(*partition, *origin, *position).ok()?;
+        let result = data.machine.compare_history(*partition, *origin, *position).ok()?;
         // Changes of earlier incarnations are pulled like those of another region.
-        (*origin == own || result == Continuation::Forks).then_some(result)
+        (*origin == own || result == HistoryRelation::Diverged).then_some(result)
     });
     // A rolled-back region that had no changes of its own may still have lost others' changes, and its fences with
     // them. One with a new incarnation is expected to miss what it had confirmed before.
     let lacks = |(partition, origin, sequence): &(PartitionId, Origin, u64)| {
         own.incarnation == 0
-            && !data.machine.has(machine::defects::CHAINS_UNCOMPARED)
+            && !data.machine.has_defect(machine::defects::CHAINS_UNCOMPARED)
             && data.machine.owns(*partition)
             && data.machine.vector(*partition).get(*origin) < *sequence
     };
     results
-        .chain(heads.confirmed.iter().any(lacks).then_some(Continuation::Lacks))
+        .chain(heads.confirmed.iter().any(lacks).then_some(HistoryRelation::Behind))
         .max()
-        .unwrap_or(Continuation::Continues)
+        .unwrap_or(HistoryRelation::Consistent)
 }

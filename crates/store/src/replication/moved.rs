@@ -6,11 +6,11 @@
 //! Invariant: a transfer is used only while the tenants have the regions with which it started. For an origin that a
 //! moved tenant has left, no position is adopted beyond a complete snapshot from one of the tenant's current regions.
 
-use machine::snapshots::{Positions, Transfer};
+use machine::snapshots::{Positions, SnapshotTransfer};
 use model::{Origin, RegionId, Tenant, Topology, VersionVector};
 use std::collections::BTreeMap;
 
-/// The pseudo-origin under which [`Transfer::known`] stores the transfer's [`residence_epoch`]. No region has this
+/// The pseudo-origin under which [`SnapshotTransfer::start_vector`] stores the transfer's [`residence_epoch`]. No region has this
 /// origin, and the stored format of a transfer has no other field for it.
 const MARK: Origin = Origin::new(RegionId::new(u16::MAX), u16::MAX);
 
@@ -20,14 +20,14 @@ fn mark(topology: &Topology, tenants: &[&Tenant]) -> u64 {
 }
 
 /// Starts a transfer in a region that has the changes `applied`.
-pub(super) fn begin(topology: &Topology, tenants: &[&Tenant], mut known: VersionVector) -> Transfer {
+pub(super) fn begin(topology: &Topology, tenants: &[&Tenant], mut known: VersionVector) -> SnapshotTransfer {
     known.raise(MARK, mark(topology, tenants));
-    Transfer::begin(known)
+    SnapshotTransfer::new(known)
 }
 
 /// Returns whether the tenants still have the regions with which a transfer began.
-pub(super) fn is_current(topology: &Topology, tenants: &[&Tenant], transfer: &Transfer) -> bool {
-    transfer.known.get(MARK) == mark(topology, tenants)
+pub(super) fn is_current(topology: &Topology, tenants: &[&Tenant], transfer: &SnapshotTransfer) -> bool {
+    transfer.start_vector.get(MARK) == mark(topology, tenants)
 }
 
 /// Returns the tenants that have moved, and whose changes `local_region` gets from other regions.
@@ -42,7 +42,7 @@ pub(super) fn limit(
     topology: &Topology,
     tenants: &[&Tenant],
     here: RegionId,
-    transfers: &BTreeMap<RegionId, Transfer>,
+    transfers: &BTreeMap<RegionId, SnapshotTransfer>,
     positions: &mut Positions,
 ) {
     for tenant in shared(topology, tenants, here) {
@@ -81,14 +81,15 @@ mod tests {
         let mut topology = Topology::default();
         let tenants = [&tenant];
         let earlier = begin(&topology, &tenants, VersionVector::new());
-        assert!(earlier.known.is_empty() && is_current(&topology, &tenants, &earlier));
+        assert!(earlier.start_vector.is_empty() && is_current(&topology, &tenants, &earlier));
         topology.residences.insert(id, Residence { epoch: 5, ..Residence::default() });
         assert!(!is_current(&topology, &tenants, &earlier));
 
         let at = |sequence| {
             Positions::from([(Origin::new(left, 0), AppliedPosition { sequence, ..AppliedPosition::default() })])
         };
-        let whole = |sequence| Transfer { positions: at(sequence), next: None, known: VersionVector::new() };
+        let whole =
+            |sequence| SnapshotTransfer { positions: at(sequence), next: None, start_vector: VersionVector::new() };
         let transfers = BTreeMap::from([(left, whole(9)), (other, whole(4))]);
         let mut positions = at(9);
         limit(&topology, &tenants, here, &transfers, &mut positions);

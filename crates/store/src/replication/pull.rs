@@ -24,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 pub fn run_all(node: Arc<Node>, links: Arc<Links>) -> impl Future<Output = ()> + Send {
     let mut tasks = JoinSet::new();
     let mut started = BTreeSet::new();
-    let mut epochs = node.known.changes();
+    let mut epochs = node.known.subscribe();
     async move {
         loop {
             let groups = node.data.count();
@@ -62,7 +62,7 @@ fn start_links(
 /// Runs a link until the node stops, or finds that the peer has left the cluster.
 async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) {
     let mut status = node.data[&group].group.watch_leadership();
-    let mut epochs = node.known.changes();
+    let mut epochs = node.known.subscribe();
     while node.cluster().region(peer).is_some() {
         let is_leader = node.data[&group].group.is_leader();
         let route = is_leader.then(|| Route::of(&node, group, peer)).flatten();
@@ -149,8 +149,8 @@ impl Route {
     }
 
     async fn outdated(&self, node: &Node, group: GroupId, peer: RegionId) {
-        let mut epochs = node.known.changes();
-        let mut applied = node.data[&group].machine.changes();
+        let mut epochs = node.known.subscribe();
+        let mut applied = node.data[&group].machine.subscribe();
         while Self::of(node, group, peer).as_ref() == Some(self) {
             tokio::select! {
                 biased;

@@ -132,7 +132,7 @@ impl Puller {
     pub(super) async fn lead(&mut self) {
         let data = &self.node.data[&self.group];
         let mut status = data.group.watch_leadership();
-        let mut applied = data.machine.changes();
+        let mut applied = data.machine.subscribe();
         let mut receiver = self.receiver.take().expect("the receiver is taken once");
         self.step(InboxInput::Tick);
         // The link's view must exist before any of its pullers proposes.
@@ -393,7 +393,7 @@ impl Puller {
                 let _ = events.send(Event::Settled { batch }).await;
                 return;
             };
-            let command = Command::Foreign { from, changes };
+            let command = Command::Replicate { from, changes };
             // While catching up, pauses after a batch if clients were served meanwhile: the audit log has grown.
             let served = || node.data[&group].machine.audit_head().0;
             let proposing = node.propose(group, &command);

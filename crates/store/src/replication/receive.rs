@@ -4,7 +4,7 @@
 //! copy of the control plane is current.
 
 use super::residency::{self, Intake};
-use machine::control::Control;
+use machine::control::ControlState;
 use replica::Node;
 use replication::Change;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// Pairs each change with whether this region needs its content. Returns `None` if that cannot be decided now.
 pub(super) async fn checked(
     node: &Node,
-    mut control: Arc<Control>,
+    mut control: Arc<ControlState>,
     changes: Vec<Change>,
 ) -> Option<Vec<(Change, bool)>> {
     // Skipped content is never sent again, so an outdated list of the tenant's regions must not decide that.
@@ -30,15 +30,16 @@ pub(super) async fn checked(
 
 /// Returns whether this region would drop content that was sent, or skip content that another region has written for
 /// it.
-fn passes_over(node: &Node, control: &Control, changes: &[Change]) -> bool {
+fn passes_over(node: &Node, control: &ControlState, changes: &[Change]) -> bool {
     let mut foreign = changes.iter().filter(|change| change.header.origin.region != node.region.id);
     foreign.any(|change| matches!(intake(node, control, change), Intake::Dropped | Intake::Skipped))
 }
 
-fn intake(node: &Node, control: &Control, change: &Change) -> Intake {
+fn intake(node: &Node, control: &ControlState, change: &Change) -> Intake {
     let topology = &*control.topology;
     let here = node.region.id;
-    if node.home().machine.has(machine::defects::LEAVER_SUPPLIED) && residency::has_left(topology, change, here) {
+    if node.home().machine.has_defect(machine::defects::LEAVER_SUPPLIED) && residency::has_left(topology, change, here)
+    {
         return Intake::Content;
     }
     residency::intake(topology, control.tenants.get(&change.header.tenant).map(Arc::as_ref), change, here)

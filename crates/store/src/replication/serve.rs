@@ -84,8 +84,8 @@ impl Sending<'_> {
     ) -> Option<()> {
         let node = self.node;
         let group = self.group;
-        let mut applied = node.data[&group].machine.changes();
-        let mut control = node.control.machine.changes();
+        let mut applied = node.data[&group].machine.subscribe();
+        let mut control = node.control.machine.subscribe();
         let mut sent_heads: Option<PartitionVersions> = None;
         // After `Truncated` the receiver fetches a snapshot. Nothing is sent until its next request.
         let mut is_truncated = false;
@@ -192,7 +192,8 @@ fn next(node: &Node, group: GroupId, serving: &mut PullSender, heads: &Partition
         },
         |change| match control.tenants.get(&change.header.tenant) {
             Some(_)
-                if machine.has(machine::defects::LEAVER_SUPPLIED) && residency::has_left(topology, change, peer) =>
+                if machine.has_defect(machine::defects::LEAVER_SUPPLIED)
+                    && residency::has_left(topology, change, peer) =>
             {
                 DeliveryForm::WithContent
             }
@@ -233,14 +234,14 @@ async fn store_acks(
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }
-            let known = node.data[&group].machine.progress();
+            let known = node.data[&group].machine.region_progress();
             if let Some(known) = known.get(&region) {
                 vectors.retain(|partition, vector| !known.get(partition).is_some_and(|known| known.covers(vector)));
             }
             if vectors.is_empty() {
                 break;
             }
-            let command = Command::Progress { region, vectors: vectors.clone() };
+            let command = Command::Acknowledge { region, vectors: vectors.clone() };
             let Err(error) = node.propose(group, &command).await else { break };
             // Must be retried: without further changes the receiver sends no other acknowledgement.
             tracing::debug!(%group, %error, "an acknowledgement of a region is not stored yet");

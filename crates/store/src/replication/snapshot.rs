@@ -3,7 +3,7 @@
 //!
 //! - The *receiver* is the leader of the partition's group in that region; the *source* is a node of another
 //!   region that has the partition.
-//! - A *piece* is a bounded part of the partition's state, with data of at most one tenant. A [`Cursor`] addresses it.
+//! - A *piece* is a bounded part of the partition's state, with data of at most one tenant. A [`SnapshotCursor`] addresses it.
 //! - *Positions* name the last change of each origin that the source had applied when it sent the first piece.
 //! - To *join* a piece is to merge it with the local state. The receiver may have writes that the source lacks, so a
 //!   snapshot cannot simply replace its state.
@@ -26,9 +26,10 @@ use super::links::Links;
 use super::{inherit, moved};
 use bytes::Bytes;
 use machine::command::Command;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::snapshots::{
-    Cursor, Ends, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable,
+    ChunkError, ChunkSummary, FinalVectors, Positions, SnapshotChunk, SnapshotCommand, SnapshotCursor, SnapshotScope,
+    SnapshotTransfer, adoptable_positions,
 };
 use model::codec::{decode, encode};
 use model::{FieldId, GroupId, MergeRule, Origin, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
@@ -63,7 +64,7 @@ pub enum SnapshotFailed {
     Silent,
     /// The nodes that responded sent pieces that failed verification.
     #[error("a piece failed verification: {0}")]
-    Unsound(#[from] Unsound),
+    Unsound(#[from] ChunkError),
     /// The snapshot lacks tenants whose data is in other regions only.
     #[error("some tenants are only in regions that have sent no snapshot yet")]
     Incomplete,
@@ -75,7 +76,7 @@ pub enum SnapshotFailed {
 #[derive(Serialize, Deserialize)]
 struct Request {
     partition: PartitionId,
-    at: Cursor,
+    at: SnapshotCursor,
     /// The changes that the source had when it sent the first piece. A node that lacks some refuses the request.
     seen: VersionVector,
 }
@@ -108,8 +109,9 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
     let data = node.data.get(&group)?;
     let scope = scope(node, &control, group, partition, peer.region)?;
     // A tenant may be copied or erased here before this node's control plane shows it.
-    let is_whole =
-        |tenant: &TenantId| data.machine.presence(*tenant).is_ok_and(|own| own.is_none_or(|own| own.role.is_whole()));
+    let is_whole = |tenant: &TenantId| {
+        data.machine.presence(*tenant).is_ok_and(|own| own.is_none_or(|own| own.role.has_full_copy()))
+    };
     // Compared before and after the read: the receiver takes records that a piece lacks for deleted.
     let ownership = || {
         let is_here = node.holds(group) && data.machine.owns(partition) && scope.tenants.iter().all(is_whole);
@@ -119,7 +121,7 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
     if epoch != control.topology.epoch || !data.machine.vector(partition).covers(&seen) {
         return None;
     }
-    let piece = data.machine.piece(partition, &scope, &at);
+    let piece = data.machine.snapshot_chunk(partition, &scope, &at);
     let (piece, next, summary) =
         piece.inspect_err(|error| tracing::error!(%error, %partition, "a snapshot cannot be read")).ok()?;
     if ownership() != Some(before) || node.topology().epoch != epoch {
@@ -129,7 +131,13 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
 }
 
 /// Returns the tenants of a partition that a region may receive, or `None` while a tenant with records is unknown here.
-fn scope(node: &Node, control: &Control, group: GroupId, partition: PartitionId, to: RegionId) -> Option<Scope> {
+fn scope(
+    node: &Node,
+    control: &ControlState,
+    group: GroupId,
+    partition: PartitionId,
+    to: RegionId,
+) -> Option<SnapshotScope> {
     let machine = &node.data[&group].machine;
     if !machine.tenants_with_records(partition).ok()?.iter().all(|tenant| control.tenants.contains_key(tenant)) {
         return None;
@@ -140,7 +148,7 @@ fn scope(node: &Node, control: &Control, group: GroupId, partition: PartitionId,
     if tenants.iter().any(is_incomplete) {
         return None;
     }
-    let mut scope = Scope::default();
+    let mut scope = SnapshotScope::default();
     for tenant in tenants.iter().filter(|tenant| tenant.allows_region(to) && tenant.allows_region(node.region.id)) {
         let fields = control.all_tables(tenant.id).flat_map(|table| {
             let details = control.details(tenant.id, table.id).unwrap_or_default();
@@ -154,13 +162,13 @@ fn scope(node: &Node, control: &Control, group: GroupId, partition: PartitionId,
             let minima = rules.filter(|(_, merge)| *merge == MergeRule::Min).map(|(field, _)| (table.id, field));
             minima.collect::<Vec<(TableId, FieldId)>>()
         });
-        scope.minima.insert(tenant.id, fields.collect());
+        scope.min_fields.insert(tenant.id, fields.collect());
         scope.tenants.insert(tenant.id);
     }
     Some(scope)
 }
 
-fn tenants_of<'a>(node: &Node, control: &'a Control, partition: PartitionId) -> Vec<&'a Tenant> {
+fn tenants_of<'a>(node: &Node, control: &'a ControlState, partition: PartitionId) -> Vec<&'a Tenant> {
     control
         .tenants
         .values()
@@ -172,10 +180,10 @@ fn tenants_of<'a>(node: &Node, control: &'a Control, partition: PartitionId) -> 
 /// Returns the stored transfers, without those that began before a tenant of the partition got its current regions.
 fn transfers(
     node: &Node,
-    control: &Control,
+    control: &ControlState,
     group: GroupId,
     partition: PartitionId,
-) -> io::Result<BTreeMap<RegionId, Transfer>> {
+) -> io::Result<BTreeMap<RegionId, SnapshotTransfer>> {
     let mut all = node.data[&group].machine.transfers(partition)?;
     let tenants = tenants_of(node, control, partition);
     all.retain(|_, transfer| moved::is_current(&control.topology, &tenants, transfer));
@@ -204,14 +212,14 @@ async fn transfer(node: &Node, group: GroupId, from: RegionId, partition: Partit
         if !moved::is_current(&control.topology, &tenants_of(node, &control, partition), &transfer) {
             return Err(SnapshotFailed::Outdated);
         }
-        let is_first = at == Cursor::default();
+        let is_first = at == SnapshotCursor::default();
         let request = Request { partition, at, seen: vector(&transfer.positions) };
         let (mut piece, next) = pull(node, &control, from, &request).await?;
         if is_first {
             transfer.positions.clone_from(&piece.positions);
         }
         // A piece whose key range has too many local records is joined in parts. Only the last advances the cursor.
-        while let Some(rest) = machine.split(&mut piece)? {
+        while let Some(rest) = machine.split_chunk(&mut piece)? {
             join(node, group, from, std::mem::replace(&mut piece, rest), &transfer).await?;
         }
         transfer.next = next;
@@ -222,7 +230,7 @@ async fn transfer(node: &Node, group: GroupId, from: RegionId, partition: Partit
 
 /// Returns whether this region has reached a transfer's positions, so that nothing is left to adopt. Its own current
 /// origin always counts as reached.
-fn has_reached(node: &Node, group: GroupId, partition: PartitionId, transfer: &Transfer) -> bool {
+fn has_reached(node: &Node, group: GroupId, partition: PartitionId, transfer: &SnapshotTransfer) -> bool {
     let known = node.data[&group].machine.vector(partition);
     let is_known = |(origin, sequence)| origin == node.region.origin() || known.get(origin) >= sequence;
     vector(&transfer.positions).iter().all(is_known)
@@ -234,10 +242,10 @@ async fn join(
     node: &Node,
     group: GroupId,
     from: RegionId,
-    piece: Piece,
-    transfer: &Transfer,
+    piece: SnapshotChunk,
+    transfer: &SnapshotTransfer,
 ) -> Result<(), SnapshotFailed> {
-    let command = SnapshotCommand::Join { from, piece, transfer: transfer.clone() };
+    let command = SnapshotCommand::Merge { from, chunk: piece, transfer: transfer.clone() };
     let served = || node.data[&group].machine.audit_head().0;
     replica::wait::run_throttled(served, node.propose_and_apply(group, &Command::Snapshot(command))).await?;
     Ok(())
@@ -250,7 +258,7 @@ async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: Partition
     let machine = &node.data[&group].machine;
     let until = Instant::now() + OTHERS_WAIT;
     // `last_state` has the transfers and the version vector as last seen, and `last_progress` the time they changed.
-    let mut ends = Ends::new();
+    let mut ends = FinalVectors::new();
     let mut before = (BTreeMap::new(), VersionVector::new());
     let mut changed = Instant::now();
     loop {
@@ -259,7 +267,7 @@ async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: Partition
         let transfers = transfers(node, &control, group, partition)?;
         let known = machine.vector(partition);
         // The positions up to which every tenant's data is here. Past all ends, content may be lost: that is audited.
-        let mut positions = adoptable(&transfers, &tenants, here, &known, &ends);
+        let mut positions = adoptable_positions(&transfers, &tenants, here, &known, &ends);
         moved::limit(&control.topology, &tenants, here, &transfers, &mut positions);
         positions.retain(|origin, position| position.sequence > known.get(*origin));
         if !positions.is_empty() {
@@ -278,7 +286,7 @@ async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: Partition
         }
         // Changes of this region's earlier incarnations are missing. The ends tell how many of them still exist.
         if inherit::lacks(node, &known, &vector(&joined.positions)) {
-            let request = Request { partition, at: Cursor::default(), seen: VersionVector::new() };
+            let request = Request { partition, at: SnapshotCursor::default(), seen: VersionVector::new() };
             let request = Bytes::from(encode(&(request, RequestOption::Ends(node.region.incarnation))));
             inherit::ask_ends(node, partition, &request, &mut ends).await;
         }
@@ -307,16 +315,16 @@ async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: Partition
 /// Asks the nodes of a region in turn for a piece, until one passes verification. Returns it with the next cursor.
 async fn pull(
     node: &Node,
-    control: &Control,
+    control: &ControlState,
     region: RegionId,
     request: &Request,
-) -> Result<(Piece, Option<Cursor>), SnapshotFailed> {
+) -> Result<(SnapshotChunk, Option<SnapshotCursor>), SnapshotFailed> {
     let option = match control.topology.epoch {
         0 => RequestOption::Summary,
         epoch => RequestOption::Epoch(epoch),
     };
     let bytes = Bytes::from(encode(&(request, option)));
-    let read = |response: &[u8]| decode::<(Piece, Option<Cursor>, Summary)>(response);
+    let read = |response: &[u8]| decode::<(SnapshotChunk, Option<SnapshotCursor>, ChunkSummary)>(response);
     let mut failure = SnapshotFailed::Silent;
     for to in node.candidates(region, control.topology.partition_group(request.partition)) {
         let response = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
@@ -324,7 +332,7 @@ async fn pull(
             Ok((piece, ..)) if !is_permitted(node, &piece, request.partition) => {
                 tracing::warn!(%to, "a node of another region sent a piece that was not requested");
             }
-            Ok((piece, next, _)) if node.home().machine.has(machine::defects::SNAPSHOT_SKIPS) => {
+            Ok((piece, next, _)) if node.home().machine.has_defect(machine::defects::SNAPSHOT_SKIPS) => {
                 return Ok((piece, next));
             }
             // The source's cursor is ignored: a wrong one would skip records.
@@ -339,7 +347,7 @@ async fn pull(
 }
 
 /// The receiver enforces data residency too: a piece must have data of at most one tenant, which is allowed here.
-fn is_permitted(node: &Node, piece: &Piece, partition: PartitionId) -> bool {
+fn is_permitted(node: &Node, piece: &SnapshotChunk, partition: PartitionId) -> bool {
     let control = node.control();
     let tenants: BTreeSet<TenantId> = piece.tenants().collect();
     let may_be_here =

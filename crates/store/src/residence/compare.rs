@@ -2,8 +2,8 @@
 //!
 //! Invariant: a range is compared only after this region has applied all changes that the peer's hashes reflect.
 
-use machine::control::destroy::Discarded;
-use machine::regions::residence::Hashes;
+use machine::control::destroy::DiscardedData;
+use machine::regions::residence::RecordHashes;
 use model::{RegionId, TenantId};
 use replica::Node;
 use replica::call::Call;
@@ -25,15 +25,15 @@ pub(super) struct Hash(TenantId, Vec<u8>);
 impl Call for Hash {
     const NAME: &'static str = "residence.hash";
     const CROSSES_REGIONS: bool = true;
-    type Response = Hashes;
+    type Response = RecordHashes;
 }
 
-pub(super) async fn serve(node: Arc<Node>, peer: Peer, Hash(tenant, after): Hash) -> Option<Hashes> {
+pub(super) async fn serve(node: Arc<Node>, peer: Peer, Hash(tenant, after): Hash) -> Option<RecordHashes> {
     let control = node.control();
     let place = node.place(tenant);
     let machine = Arc::clone(&node.data_of(tenant).machine);
     let owner = control.tenants.get(&tenant).filter(|owner| control.topology.replicates_to(owner, peer.region))?;
-    let hashes = aside(move || machine.hashes(tenant, &after)).await.ok()?.ok()?;
+    let hashes = aside(move || machine.record_hashes(tenant, &after)).await.ok()?.ok()?;
     (node.serves(tenant) && node.place(tenant) == place && node.resident(owner).is_ok()).then_some(hashes)
 }
 
@@ -59,18 +59,18 @@ pub async fn compare(node: &Node, tenant: TenantId, with: RegionId, count: &Atom
     }
 }
 
-async fn compare_range(node: &Node, with: RegionId, request: &Hash) -> Result<Hashes, String> {
+async fn compare_range(node: &Node, with: RegionId, request: &Hash) -> Result<RecordHashes, String> {
     let tenant = request.0;
     let other = node.region_name(with);
     let hashes = node.call_region(with, node.group_of(tenant), request).await;
     let hashes = hashes.ok_or_else(|| format!("gets no hashes from {other}"))?;
-    if !node.has_seen(tenant, &hashes.seen, SEEN_WAIT).await {
+    if !node.has_seen(tenant, &hashes.source_vector, SEEN_WAIT).await {
         return Err("catches up with the changes".into());
     }
     let control = node.control();
     let machine = Arc::clone(&node.data_of(tenant).machine);
-    let counts = move |table| !control.is_destroyed(Discarded::Table(tenant, table));
-    match aside(move || machine.differs(&hashes, counts).map(|table| (table, hashes))).await {
+    let counts = move |table| !control.is_destroyed(DiscardedData::Table(tenant, table));
+    match aside(move || machine.find_mismatch(&hashes, counts).map(|table| (table, hashes))).await {
         Ok(Ok((None, hashes))) => Ok(hashes),
         Ok(Ok((Some(table), _))) => {
             Err(format!("differs from {other} in the table with the id {table}: cancel the move"))

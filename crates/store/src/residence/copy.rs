@@ -3,7 +3,7 @@
 //! Invariant: the source checks before and after reading that it holds the tenant, and that the peer may receive it.
 
 use machine::data::DataMachine;
-use machine::regions::residence::{Cursor, Piece};
+use machine::regions::residence::{FillChunk, FillCursor};
 use model::{Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::call::Call;
@@ -18,7 +18,7 @@ use transport::Peer;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Fetch {
     tenant: TenantId,
-    at: Cursor,
+    at: FillCursor,
     floor: VersionVector,
 }
 
@@ -26,7 +26,7 @@ impl Call for Fetch {
     const NAME: &'static str = "residence.fetch";
     const TIMEOUT: Duration = Duration::from_secs(15);
     const CROSSES_REGIONS: bool = true;
-    type Response = Piece;
+    type Response = FillChunk;
 }
 
 /// Like [`Fetch`], for one or more consecutive pieces. The previous release refuses it.
@@ -37,24 +37,24 @@ impl Call for FetchMany {
     const NAME: &'static str = "residence.fetch-many";
     const TIMEOUT: Duration = Fetch::TIMEOUT;
     const CROSSES_REGIONS: bool = true;
-    type Response = Vec<Piece>;
+    type Response = Vec<FillChunk>;
 }
 
-pub(super) async fn serve(node: Arc<Node>, peer: Peer, request: Fetch) -> Option<Piece> {
-    let read_one = |machine: &DataMachine, tenant, at| machine.tenant_piece(tenant, &at).map(Vec::from_iter);
+pub(super) async fn serve(node: Arc<Node>, peer: Peer, request: Fetch) -> Option<FillChunk> {
+    let read_one = |machine: &DataMachine, tenant, at| machine.tenant_chunk(tenant, &at).map(Vec::from_iter);
     read(&node, &peer, request, read_one).await?.pop()
 }
 
-pub(super) async fn serve_many(node: Arc<Node>, peer: Peer, FetchMany(request): FetchMany) -> Option<Vec<Piece>> {
-    read(&node, &peer, request, DataMachine::tenant_pieces).await
+pub(super) async fn serve_many(node: Arc<Node>, peer: Peer, FetchMany(request): FetchMany) -> Option<Vec<FillChunk>> {
+    read(&node, &peer, request, DataMachine::tenant_chunks).await
 }
 
 async fn read(
     node: &Node,
     peer: &Peer,
     Fetch { tenant, at, floor }: Fetch,
-    read_pieces: fn(&DataMachine, TenantId, Cursor) -> io::Result<Vec<Piece>>,
-) -> Option<Vec<Piece>> {
+    read_pieces: fn(&DataMachine, TenantId, FillCursor) -> io::Result<Vec<FillChunk>>,
+) -> Option<Vec<FillChunk>> {
     if !node.serves(tenant) || !node.has_seen(tenant, &floor, SEEN_WAIT).await {
         return None;
     }
@@ -70,17 +70,22 @@ async fn read(
     let machine = Arc::clone(&node.data_of(tenant).machine);
     let pieces = aside(move || read_pieces(&machine, tenant, at)).await.ok()?;
     let pieces = pieces.inspect_err(|error| tracing::error!(%error, %tenant, "cannot read tenant data")).ok()?;
-    let are_recent = !pieces.is_empty() && pieces.iter().all(|piece| piece.seen.covers(&floor));
+    let are_recent = !pieces.is_empty() && pieces.iter().all(|piece| piece.source_vector.covers(&floor));
     (are_recent && node.place(tenant) == place && may_send()).then_some(pieces)
 }
 
 /// Returns the piece at a cursor, from the first of the tenant's regions that sends it.
-pub(super) async fn fetch_one(node: &Node, owner: &Tenant, at: Cursor, floor: &VersionVector) -> Option<Piece> {
+pub(super) async fn fetch_one(node: &Node, owner: &Tenant, at: FillCursor, floor: &VersionVector) -> Option<FillChunk> {
     ask(node, owner, &Fetch { tenant: owner.id, at, floor: floor.clone() }).await
 }
 
 /// Like [`fetch_one`], with the pieces after it.
-pub(super) async fn fetch_many(node: &Node, owner: &Tenant, at: Cursor, floor: &VersionVector) -> Option<Vec<Piece>> {
+pub(super) async fn fetch_many(
+    node: &Node,
+    owner: &Tenant,
+    at: FillCursor,
+    floor: &VersionVector,
+) -> Option<Vec<FillChunk>> {
     ask(node, owner, &FetchMany(Fetch { tenant: owner.id, at, floor: floor.clone() })).await
 }
 

@@ -1,6 +1,6 @@
 //! A region's part in a change of a tenant's regions: it copies the tenant, serves it, or erases it.
 //!
-//! The leader of the tenant's group compares the topology with the region's [`Presence`], and takes the next step
+//! The leader of the tenant's group compares the topology with the region's [`TenantPresence`], and takes the next step
 //! ([`run`]). The coordinator of the change only raises barriers and polls the progress ([`InspectTenant`]).
 
 mod compare;
@@ -12,7 +12,7 @@ pub use compare::compare;
 pub use report::{Inspect, Measure, Order, Report, State};
 pub use task::run;
 
-use machine::regions::residence::{Presence, Role};
+use machine::regions::residence::{RegionRole, TenantPresence};
 use model::TenantId;
 use replica::Node;
 use replica::call::Calls;
@@ -34,6 +34,6 @@ pub(crate) fn is_filling(node: &Node, tenant: TenantId) -> bool {
     is_moved
         && matches!(
             node.data_of(tenant).machine.presence(tenant),
-            Ok(Some(Presence { role: Role::Filling(_), .. })) | Err(_)
+            Ok(Some(TenantPresence { role: RegionRole::Filling(_), .. })) | Err(_)
         )
 }

@@ -3,8 +3,8 @@
 //! Invariant: a report contains none of the tenant's data, not even a key, so it may go to any region.
 
 use machine::command::{Command, Outcome};
-use machine::records::index::Phase;
-use machine::regions::residence::{Action, Presence, ResidenceCommand, ResidenceOutcome, Role};
+use machine::records::index::IndexPhase;
+use machine::regions::residence::{RegionRole, ResidenceAction, ResidenceCommand, ResidenceOutcome, TenantPresence};
 use model::{TenantId, VersionVector};
 use replica::Node;
 use replica::call::Call;
@@ -27,7 +27,7 @@ pub struct Inspect {
     pub order: Option<(u64, Order)>,
 }
 
-/// See [`Action`]. New variants go last.
+/// See [`ResidenceAction`]. New variants go last.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Order {
     Bar { leaves: bool },
@@ -77,8 +77,8 @@ pub(super) async fn serve(node: Arc<Node>, _: Peer, Inspect { tenant, wanted, or
     let mut ordered = None;
     if let Some((epoch, order)) = order {
         let action = match order {
-            Order::Bar { leaves } => Action::Bar { leaves },
-            Order::Confirm => Action::Confirm(wanted),
+            Order::Bar { leaves } => ResidenceAction::RaiseBarrier { is_leaving: leaves },
+            Order::Confirm => ResidenceAction::Confirm(wanted),
         };
         let command = Command::Residence(ResidenceCommand { tenant, epoch, action });
         if let Ok(Outcome::Residence(ResidenceOutcome::Done(done))) =
@@ -92,7 +92,7 @@ pub(super) async fn serve(node: Arc<Node>, _: Peer, Inspect { tenant, wanted, or
     report.filter(|_| node.serves(tenant))
 }
 
-fn report(node: &Node, tenant: TenantId, ordered: Option<Presence>) -> io::Result<Report> {
+fn report(node: &Node, tenant: TenantId, ordered: Option<TenantPresence>) -> io::Result<Report> {
     let machine = &node.data_of(tenant).machine;
     // Read first, so that the role is not older than the changes: a snapshot raises them and restarts a copy.
     let applied = machine.vector(node.partition_of(tenant));
@@ -101,15 +101,15 @@ fn report(node: &Node, tenant: TenantId, ordered: Option<Presence>) -> io::Resul
         None => machine.presence(tenant)?.unwrap_or_default(),
     };
     let state = match presence.role {
-        Role::Assumed => State::Unmoved,
-        Role::Filling(fill) if fill.next.is_some() => State::Filling { copied_bytes: fill.copied_bytes },
-        Role::Filling(_) => State::Filled,
-        Role::Serving | Role::Closed => State::Serving,
-        Role::Erasing(_) | Role::Withholding(_) => State::Erasing,
-        Role::Left => State::Left,
+        RegionRole::Assumed => State::Unmoved,
+        RegionRole::Filling(fill) if fill.next.is_some() => State::Filling { copied_bytes: fill.copied_bytes },
+        RegionRole::Filling(_) => State::Filled,
+        RegionRole::Serving | RegionRole::Closed => State::Serving,
+        RegionRole::Erasing(_) | RegionRole::Withholding(_) => State::Erasing,
+        RegionRole::Left => State::Left,
     };
     let epoch = presence.epoch;
-    let barrier = (presence.barrier, presence.cut);
+    let barrier = (presence.barrier_epoch, presence.barrier_vector);
     Ok(Report { state, epoch, barrier, applied, has_indexes: has_indexes(node, tenant)? })
 }
 
@@ -120,9 +120,9 @@ pub(super) fn has_indexes(node: &Node, tenant: TenantId) -> io::Result<bool> {
     let Some(owner) = control.tenants.get(&tenant).filter(|_| !control.is_deleted(tenant)) else { return Ok(true) };
     for table in &owner.tables {
         let Some(details) = control.details(tenant, table.id) else { continue };
-        let derived = machine.derived(tenant, table.id)?;
+        let derived = machine.table_state(tenant, table.id)?;
         let is_ready =
-            |id: u16| derived.indexes.iter().any(|state| state.index.id == id && state.phase == Phase::Ready);
+            |id: u16| derived.indexes.iter().any(|state| state.index.id == id && state.phase == IndexPhase::Ready);
         if derived.history_days != control.version_days(tenant, table.id)
             || !details.indexes.iter().all(|index| is_ready(index.id))
         {
@@ -143,5 +143,5 @@ impl Call for Measure {
 }
 
 pub(super) async fn measure(node: Arc<Node>, _: Peer, Measure(tenant): Measure) -> Option<u64> {
-    node.data_of(tenant).machine.copy_bytes(tenant).ok().filter(|_| node.serves(tenant))
+    node.data_of(tenant).machine.estimate_copy_bytes(tenant).ok().filter(|_| node.serves(tenant))
 }

@@ -9,8 +9,10 @@ use super::copy;
 use super::report::{Inspect, State, has_indexes};
 use futures::future::try_join;
 use machine::command::{Command, Outcome};
-use machine::control::gaps::Gap;
-use machine::regions::residence::{Action, Fill, Presence, ResidenceCommand, ResidenceOutcome, Role};
+use machine::control::gaps::TableGap;
+use machine::regions::residence::{
+    FillProgress, RegionRole, ResidenceAction, ResidenceCommand, ResidenceOutcome, TenantPresence,
+};
 use model::topology::Residence;
 use model::{RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
@@ -30,9 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const COPY_TURN: Duration = Duration::from_secs(2);
 
 enum Step {
-    Commit(Action),
+    Commit(ResidenceAction),
     /// Continues a copy.
-    Copy(Fill),
+    Copy(FillProgress),
 }
 
 /// A step with the epoch that requires it.
@@ -40,7 +42,7 @@ type Next = Option<(u64, Step)>;
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     loop {
         let control = node.control();
         let mut has_progressed = false;
@@ -66,7 +68,7 @@ fn leads(node: &Node, tenant: TenantId) -> bool {
 }
 
 /// Commits an action, in at most a quarter of the group's time while clients use it. Returns whether it took effect.
-async fn take(node: &Node, tenant: TenantId, epoch: u64, action: Action) -> bool {
+async fn take(node: &Node, tenant: TenantId, epoch: u64, action: ResidenceAction) -> bool {
     let data = node.data_of(tenant);
     let command = Command::Residence(ResidenceCommand { tenant, epoch, action });
     let outcome =
@@ -89,23 +91,27 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     if let Some(moving) = residence.moving.as_ref().filter(|_| residence.filling.contains(&here)) {
         let epoch = moving.id.max(residence.epoch);
         return match presence {
-            Some(Presence { epoch, role: Role::Filling(fill), .. }) => copy_step(node, owner.id, epoch, fill),
+            Some(TenantPresence { epoch, role: RegionRole::Filling(fill), .. }) => {
+                copy_step(node, owner.id, epoch, fill)
+            }
             // The coordinator has confirmed the copy. That holds for one barrier only.
             Some(own) if own.epoch >= epoch => Ok(None),
-            _ => Ok(Some((epoch, Step::Commit(Action::Begin)))),
+            _ => Ok(Some((epoch, Step::Commit(ResidenceAction::StartFill)))),
         };
     }
     // A region becomes a former one only by a commit, which follows the proof that others have all its changes.
     if !residence.former.contains(&here) {
         return Ok(None);
     }
-    if presence.as_ref().is_some_and(|own| own.role == Role::Closed) && is_backing_up(node, owner.id, residence).await {
+    if presence.as_ref().is_some_and(|own| own.role == RegionRole::Closed)
+        && is_backing_up(node, owner.id, residence).await
+    {
         return Ok(None);
     }
     let is_done = presence.is_some_and(|own| {
-        own.role == Role::Left && (own.epoch >= residence.epoch || !residence.leaving.contains(&here))
+        own.role == RegionRole::Left && (own.epoch >= residence.epoch || !residence.leaving.contains(&here))
     });
-    Ok((!is_done).then_some((residence.epoch, Step::Commit(Action::Erase))))
+    Ok((!is_done).then_some((residence.epoch, Step::Commit(ResidenceAction::Erase))))
 }
 
 /// Returns whether the backup after a hand-over is still pending. It needs the tenant's last changes, or else no point
@@ -122,7 +128,12 @@ async fn is_confirmed(node: &Node, tenant: TenantId, residence: &Residence) -> b
 }
 
 /// Returns the next action of one of the tenant's current regions.
-async fn next_of_member(node: &Node, owner: &Tenant, residence: &Residence, own: Option<Presence>) -> io::Result<Next> {
+async fn next_of_member(
+    node: &Node,
+    owner: &Tenant,
+    residence: &Residence,
+    own: Option<TenantPresence>,
+) -> io::Result<Next> {
     let Some(own) = own else {
         // Every region of a move has got a row, so this one was restored or has lost its disks.
         let is_lost = !residence.cut.is_empty() || residence.added.contains(&node.region.id);
@@ -131,13 +142,15 @@ async fn next_of_member(node: &Node, owner: &Tenant, residence: &Residence, own:
     };
     Ok(match &own.role {
         // A copy in a region that is a member already has no barrier to wait for.
-        Role::Filling(Fill { next: None, .. }) => {
-            Some((residence.epoch, Step::Commit(Action::Confirm(VersionVector::new()))))
+        RegionRole::Filling(FillProgress { next: None, .. }) => {
+            Some((residence.epoch, Step::Commit(ResidenceAction::Confirm(VersionVector::new()))))
         }
-        Role::Filling(fill) => copy_step(node, owner.id, own.epoch, fill.clone())?,
-        Role::Closed if residence.epoch > own.epoch => Some((residence.epoch, Step::Commit(Action::Open))),
-        Role::Left if residence.epoch > own.epoch => recover(node, owner, residence.epoch).await,
-        Role::Erasing(_) | Role::Withholding(_) => Some((own.epoch, Step::Commit(Action::Erase))),
+        RegionRole::Filling(fill) => copy_step(node, owner.id, own.epoch, fill.clone())?,
+        RegionRole::Closed if residence.epoch > own.epoch => {
+            Some((residence.epoch, Step::Commit(ResidenceAction::Open)))
+        }
+        RegionRole::Left if residence.epoch > own.epoch => recover(node, owner, residence.epoch).await,
+        RegionRole::Erasing(_) | RegionRole::Withholding(_) => Some((own.epoch, Step::Commit(ResidenceAction::Erase))),
         _ => None,
     })
 }
@@ -147,12 +160,13 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
     let lacks = |region: RegionId| -> BTreeSet<TableId> {
         let control = node.control();
         let tables = control.all_tables(owner.id).map(|table| table.id);
-        tables.filter(|table| control.gap(region, owner.id, *table) == Some(Gap::All)).collect()
+        tables.filter(|table| control.gap(region, owner.id, *table) == Some(TableGap::All)).collect()
     };
     // A copy would refuse the tenant meanwhile, and for good if its source were lost too.
-    let is_restored = epoch == 0 && node.control().knows_gaps(node.region.id) && lacks(node.region.id).is_empty();
+    let is_restored =
+        epoch == 0 && node.control().has_recorded_gaps(node.region.id) && lacks(node.region.id).is_empty();
     if is_restored {
-        return Some((epoch, Step::Commit(Action::Open)));
+        return Some((epoch, Step::Commit(ResidenceAction::Open)));
     }
     let topology = node.topology();
     let request = Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None };
@@ -163,26 +177,33 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
             continue;
         }
         match node.call_region(region, group, &request).await {
-            Some(report) if report.state == State::Serving => return Some((epoch, Step::Commit(Action::Begin))),
+            Some(report) if report.state == State::Serving => {
+                return Some((epoch, Step::Commit(ResidenceAction::StartFill)));
+            }
             // A region that was restored too has no role, and its gaps tell whether it has more than this one.
             Some(report) if report.state == State::Unmoved => {
                 node.confirmed_now().await?;
                 let there = lacks(region);
                 let here = lacks(node.region.id);
                 if there.len() < here.len() && there.is_subset(&here) {
-                    return Some((epoch, Step::Commit(Action::Begin)));
+                    return Some((epoch, Step::Commit(ResidenceAction::StartFill)));
                 }
             }
             Some(_) => {}
             None => have_all_responded = false,
         }
     }
-    have_all_responded.then_some((epoch, Step::Commit(Action::Open)))
+    have_all_responded.then_some((epoch, Step::Commit(ResidenceAction::Open)))
 }
 
 /// Copies for one time slice, and fetches the next pieces while the previous ones are committed. Returns whether any
 /// piece took effect.
-async fn copy_pieces(node: &Node, owner: &Tenant, epoch: u64, Fill { next, floor, .. }: Fill) -> bool {
+async fn copy_pieces(
+    node: &Node,
+    owner: &Tenant,
+    epoch: u64,
+    FillProgress { next, min_vector: floor, .. }: FillProgress,
+) -> bool {
     let Some(at) = next else { return false };
     // Pieces are dropped if anything is decided meanwhile, such as an erasure or the end of the move.
     let version = node.control().version;
@@ -203,8 +224,8 @@ async fn copy_pieces(node: &Node, owner: &Tenant, epoch: u64, Fill { next, floor
                 let is_outdated = has_progressed && (node.control().version != version || !leads(node, owner.id));
                 // A piece is ignored if the one before was cut short, or was too old to be brought up to date.
                 if is_outdated
-                    || !catch_up(node, owner.id, &piece.seen).await
-                    || !take(node, owner.id, epoch, Action::Copy(piece)).await
+                    || !catch_up(node, owner.id, &piece.source_vector).await
+                    || !take(node, owner.id, epoch, ResidenceAction::Copy(piece)).await
                 {
                     return Err(());
                 }
@@ -232,7 +253,7 @@ async fn catch_up(node: &Node, tenant: TenantId, seen: &VersionVector) -> bool {
     }
 }
 
-fn copy_step(node: &Node, tenant: TenantId, epoch: u64, fill: Fill) -> io::Result<Next> {
+fn copy_step(node: &Node, tenant: TenantId, epoch: u64, fill: FillProgress) -> io::Result<Next> {
     // Changes that arrive during the copy must leave versions, so the tables' settings come first.
     Ok((fill.next.is_some() && has_indexes(node, tenant)?).then_some((epoch, Step::Copy(fill))))
 }

@@ -3,8 +3,8 @@
 
 use super::search::Described;
 use api::ApiResult;
-use machine::control::Control;
-use machine::control::destroy::Discarded;
+use machine::control::ControlState;
+use machine::control::destroy::DiscardedData;
 use machine::draft::AuditDraft;
 use model::{RegionId, Table, TableId, Tenant};
 use serde::{Deserialize, Serialize};
@@ -79,22 +79,23 @@ pub trait Buckets: Send + Sync {
 }
 
 /// Returns the buckets of a tenant that may have versions: dropped ones too, until they are destroyed.
-pub(super) fn of_tenant<'a>(control: &'a Control, tenant: &Tenant) -> Vec<&'a Table> {
-    let is_kept = |table: &&Table| table.is_bucket() && !control.is_destroyed(Discarded::Table(tenant.id, table.id));
+pub(super) fn of_tenant<'a>(control: &'a ControlState, tenant: &Tenant) -> Vec<&'a Table> {
+    let is_kept =
+        |table: &&Table| table.is_bucket() && !control.is_destroyed(DiscardedData::Table(tenant.id, table.id));
     control.all_tables(tenant.id).filter(is_kept).collect()
 }
 
 /// Returns the name of a bucket whose locks forbid the destruction of a tenant or a table.
 pub(super) async fn find_locked(
     buckets: &dyn Buckets,
-    control: &Control,
-    data: Discarded,
+    control: &ControlState,
+    data: DiscardedData,
 ) -> ApiResult<Option<String>> {
     // A tenant whose regions were all forgotten has no rows.
     let owner = control.tenants.get(&data.tenant()).filter(|owner| !owner.allowed_regions.is_empty());
     let Some(owner) = owner else { return Ok(None) };
     for bucket in of_tenant(control, owner) {
-        let is_meant = [Discarded::Tenant(owner.id), Discarded::Table(owner.id, bucket.id)].contains(&data);
+        let is_meant = [DiscardedData::Tenant(owner.id), DiscardedData::Table(owner.id, bucket.id)].contains(&data);
         let settings = control.details(owner.id, bucket.id).and_then(|details| details.bucket);
         if is_meant && settings.is_some_and(|one| one.has_lock) && buckets.is_locked(owner, bucket.id).await? {
             return Ok(Some(bucket.name.clone()));

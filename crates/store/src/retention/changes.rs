@@ -1,5 +1,5 @@
-//! Truncates the change log. Changes are purged after `Kept::Changes` (the period for change-feed consumers) if all
-//! regions have them, else after `Kept::MissingChanges`. A region that lacks them then gets a snapshot.
+//! Truncates the change log. Changes are purged after `RetentionKind::Changes` (the period for change-feed consumers) if all
+//! regions have them, else after `RetentionKind::MissingChanges`. A region that lacks them then gets a snapshot.
 //!
 //! Invariant: a change that another region is missing is purged only after the longer period, and only if that region
 //! has stopped making progress.
@@ -8,9 +8,9 @@ use super::Consumers;
 use super::lagging::Lagging;
 use super::round::{RetentionError, cutoff, held};
 use super::settled::Settled;
-use machine::control::retention::Kept;
-use machine::retention::forget::PurgeCommand;
-use machine::state::values::ProgressOfRegions;
+use machine::control::retention::RetentionKind;
+use machine::retention::cleanup::PurgeCommand;
+use machine::state::values::RegionProgress;
 use model::{Origin, PartitionId, TenantId};
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 /// The age of changes by this node's monotonic clock. Their own stamps may come from a clock that was years ahead, and
 /// would keep the log, and with it erased data, for as long.
 #[derive(Default)]
-pub(super) struct Ages(BTreeMap<(PartitionId, Origin, Kept), Age>);
+pub(super) struct Ages(BTreeMap<(PartitionId, Origin, RetentionKind), Age>);
 
 /// Two samples of an origin's last sequence number, each with the time at which it was taken.
 struct Age {
@@ -33,7 +33,7 @@ struct Age {
 
 impl Ages {
     /// Returns a sequence number that has been here for longer than `period`, or 0. It lags by at most `period`.
-    fn last_expired(&mut self, key: (PartitionId, Origin, Kept), head: u64, time: Duration) -> u64 {
+    fn last_expired(&mut self, key: (PartitionId, Origin, RetentionKind), head: u64, time: Duration) -> u64 {
         let now = Instant::now();
         let age = self.0.entry(key).or_insert(Age { cutoff: (0, now), next: (head, now) });
         if now - age.next.1 > time {
@@ -52,10 +52,10 @@ pub(super) async fn purge(
     lagging: &mut Lagging,
 ) -> Result<(), RetentionError> {
     let held = held(node);
-    let progress = data.machine.progress();
+    let progress = data.machine.region_progress();
     let mut upto = Vec::new();
     let settled = Settled::of(node, data);
-    let period = Duration::from_millis(node.control().retention.time_ms(Kept::MissingChanges));
+    let period = Duration::from_millis(node.control().retention.period_ms(RetentionKind::MissingChanges));
     lagging.asked.clear();
     for (partition, positions) in data.machine.positions() {
         if held.contains(&partition) || !settled.has(partition) {
@@ -64,12 +64,12 @@ pub(super) async fn purge(
         for (origin, position) in positions {
             // The last sequence number that is older than a period, by its stamp or by its time on this node.
             let mut last_expired = |kept| -> io::Result<u64> {
-                let time = Duration::from_millis(node.control().retention.time_ms(kept));
-                let stamped = data.machine.last_before(partition, origin, position, cutoff(node, kept))?;
+                let time = Duration::from_millis(node.control().retention.period_ms(kept));
+                let stamped = data.machine.last_change_before(partition, origin, position, cutoff(node, kept))?;
                 Ok(ages.last_expired((partition, origin, kept), position.sequence, time).max(stamped.unwrap_or(0)))
             };
-            let past_feed = last_expired(Kept::Changes)?;
-            let past_limit = last_expired(Kept::MissingChanges)?;
+            let past_feed = last_expired(RetentionKind::Changes)?;
+            let past_limit = last_expired(RetentionKind::MissingChanges)?;
             if past_feed == 0 {
                 continue;
             }
@@ -82,7 +82,7 @@ pub(super) async fn purge(
                 last = last.min(if is_away { past_limit } else { has });
             }
             if partition == node.partition_of(TenantId::PLATFORM) {
-                last = last.min(consumers.unneeded_changes(origin, last_expired(Kept::Events)?)?);
+                last = last.min(consumers.unneeded_changes(origin, last_expired(RetentionKind::Events)?)?);
             }
             // Proposes nothing if the oldest stored change is later than that.
             if data.machine.changes_after(partition, origin, 0, 1)?.iter().any(|first| first.header.sequence <= last) {
@@ -99,7 +99,7 @@ pub(super) async fn purge(
 /// Returns the last change of an origin that each other region has on disk, also one that joins or is fenced.
 fn replicated(
     node: &Node,
-    progress: &ProgressOfRegions,
+    progress: &RegionProgress,
     partition: PartitionId,
     origin: Origin,
 ) -> Vec<(model::RegionId, u64)> {
@@ -119,7 +119,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn changes_are_over_after_their_time_here_whatever_their_stamps() {
         let mut ages = Ages::default();
-        let key = (PartitionId::new(1), Origin::new(RegionId::new(1), 0), Kept::Changes);
+        let key = (PartitionId::new(1), Origin::new(RegionId::new(1), 0), RetentionKind::Changes);
         for (passed, head, time, expected) in
             [(0, 5, 10, 0), (10, 7, 10, 0), (1, 9, 10, 5), (1, 9, 60, 0), (10, 9, 10, 9)]
         {

@@ -7,7 +7,7 @@ use super::round::RetentionError;
 use super::{Retention, buckets};
 use crate::defects;
 use machine::control::ControlCommand;
-use machine::control::destroy::Discarded;
+use machine::control::destroy::DiscardedData;
 use machine::draft::AuditDraft;
 use model::duration::{HOUR_MS, MINUTE_MS};
 use replica::Node;
@@ -19,14 +19,15 @@ const LOCKED_PAUSE_MS: u64 = HOUR_MS;
 const FAILED_PAUSE_MS: u64 = MINUTE_MS;
 
 /// The data that waits for its recordings' locks, each with the time of the next search, in Unix milliseconds.
-pub(super) type Postponed = BTreeMap<Discarded, u64>;
+pub(super) type Postponed = BTreeMap<DiscardedData, u64>;
 
 pub(super) async fn destroy(topic: &Retention, postponed: &mut Postponed, now_ms: u64) -> Result<(), RetentionError> {
     let node = &*topic.node;
     let control = topic.node.control();
     postponed.retain(|_, until_ms| *until_ms > now_ms);
     // Due: past the grace period, not under a legal hold, not being copied, and not marked yet.
-    let due: Vec<Discarded> = control.discarded().filter(|data| control.is_due(*data, now_ms)).collect();
+    let due: Vec<DiscardedData> =
+        control.discarded_data().filter(|data| control.is_due_for_destruction(*data, now_ms)).collect();
     for data in due {
         if postponed.contains_key(&data) {
             continue;
@@ -45,7 +46,7 @@ pub(super) async fn destroy(topic: &Retention, postponed: &mut Postponed, now_ms
                 continue;
             }
         }
-        let is_table = |id| data == Discarded::Table(data.tenant(), id);
+        let is_table = |id| data == DiscardedData::Table(data.tenant(), id);
         let table = control.dropped_tables(data.tenant()).find(|(table, _)| is_table(table.id));
         let table = table.map(|(table, _)| format!("/tables/{}", table.name)).unwrap_or_default();
         let draft = AuditDraft {
@@ -54,16 +55,16 @@ pub(super) async fn destroy(topic: &Retention, postponed: &mut Postponed, now_ms
             node: node.local.id,
             ..AuditDraft::new(audit::Action::DataDestroy)
         };
-        node.propose_control(&ControlCommand::Destroy { data, draft }).await?;
+        node.propose_control(&ControlCommand::Destroy { target: data, draft }).await?;
     }
     Ok(())
 }
 
 /// Returns whether this node may destroy a deleted tenant or a dropped table.
-pub(crate) fn is_destroyed(node: &Node, data: Discarded) -> bool {
+pub(crate) fn is_destroyed(node: &Node, data: DiscardedData) -> bool {
     let control = node.control();
     // The product has only the control plane's decision.
-    let is_planted_bug =
-        node.home().machine.has(defects::UNDECIDED) && control.is_due(data, node.world.clock.wall_ms());
+    let is_planted_bug = node.home().machine.has_defect(defects::UNDECIDED)
+        && control.is_due_for_destruction(data, node.world.clock.wall_ms());
     control.is_destroyed(data) || is_planted_bug
 }

@@ -13,10 +13,10 @@ use super::settled::Settled;
 use crate::defects;
 use crate::replication::{fence, home};
 use futures::future::join_all;
-use machine::command::{IndexRange, Select};
-use machine::control::Control;
+use machine::command::{IndexRange, RecordSelection};
+use machine::control::ControlState;
+use machine::retention::cleanup::{FieldExpiry, PurgeCommand};
 use machine::retention::fence::Fence;
-use machine::retention::forget::{Due, PurgeCommand};
 use model::index::{append_type_tag, append_value};
 use model::{FieldHistories, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
 use replica::Node;
@@ -32,7 +32,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const TABLES_AT_ONCE: usize = 64;
 
 /// Returns whether any table has records that expire at a time of their own.
-pub(super) fn is_needed(control: &Control) -> bool {
+pub(super) fn is_needed(control: &ControlState) -> bool {
     control.table_details.values().any(|details| details.expires_at.is_some() && details.dropped.is_none())
 }
 
@@ -111,8 +111,8 @@ impl Expiring {
                 }
                 let is_same = Self::of(node, tenant, self.table).as_ref() == Some(self);
                 let Some(known) = fenced.clone().filter(|_| is_same) else { return Ok(()) };
-                let due = Due { field: self.field, evolved: self.evolved.clone(), known };
-                let command = PurgeCommand::Due(expired(node, tenant, self.table, before, &keys), due);
+                let due = FieldExpiry { field: self.field, evolved: self.evolved.clone(), fenced_vector: known };
+                let command = PurgeCommand::ExpireByField(expired(node, tenant, self.table, before, &keys), due);
                 purge(node, node.data_of(tenant), command).await?;
             }
             if more.is_none() || Instant::now() >= until {
@@ -132,9 +132,13 @@ impl Expiring {
         append_value(&mut to, &time);
         let limit = limit::TRANSACTION_OPERATIONS_MAX as u32;
         let range = IndexRange { index: self.index, from, to: Some(to), after, limit, ..IndexRange::default() };
-        let found = node.data_of(self.owner.id).machine.read_local(self.owner.id, self.table, &Select::Index(range))?;
+        let found = node.data_of(self.owner.id).machine.read_local(
+            self.owner.id,
+            self.table,
+            &RecordSelection::Index(range),
+        )?;
         let keys = deletable(node, self.owner.id, self.table, found.records.iter().map(|(key, _)| key));
-        Ok((keys, found.more.and_then(|more| hex::decode(more).ok())))
+        Ok((keys, found.next_cursor.and_then(|more| hex::decode(more).ok())))
     }
 
     /// Raises the fence in all regions. Returns the changes that each had before it did, or `None` if one is away.
@@ -143,12 +147,12 @@ impl Expiring {
         node.confirmed_now().await.filter(|now_ms| *now_ms >= before.wall_ms())?;
         let known = node.data_of(self.owner.id).machine.vector(node.partition_of(self.owner.id));
         // Planted bug: deletes without a fence.
-        if node.home().machine.has(defects::EXTENSION_IGNORED) {
+        if node.home().machine.has_defect(defects::EXTENSION_IGNORED) {
             return Some(known);
         }
         // The first fence stops no write. It brings `applied` to every region, and records stay writable if one is
         // away.
-        let due = Fence::Due { table: self.table, version: self.version, field: self.field, before };
+        let due = Fence::FieldExpiry { table: self.table, version: self.version, field: self.field, before };
         for step in [Fence::Expiry(self.table, Hlc::ZERO), due] {
             if !fence::raise(node, &self.owner, step).await.is_empty() {
                 return None;

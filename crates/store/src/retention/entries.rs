@@ -7,11 +7,11 @@ use super::round::{RetentionError, cutoff_at};
 use audit::AuditEvent;
 use audit::tile::TILE_WIDTH;
 use machine::control::ControlCommand;
-use machine::control::retention::Kept;
+use machine::control::retention::RetentionKind;
 use machine::draft::AuditDraft;
 use machine::keys;
-use machine::retention::forget::PurgeCommand;
-use machine::state::log_writer::first_entry;
+use machine::retention::cleanup::PurgeCommand;
+use machine::state::log_writer::first_audit_entry;
 use model::PartitionId;
 use replica::{DataGroup, Node};
 use std::io;
@@ -24,8 +24,8 @@ pub(super) async fn purge(node: &Node, data: &DataGroup, now_ms: u64) -> Result<
         return Ok(());
     }
     let size = data.machine.audit_head().0;
-    if let Some(before) = first_kept(node, &*data.machine.read_space(), size, now_ms)? {
-        crate::retention::round::purge(node, data, PurgeCommand::Entries(before, draft(node))).await?;
+    if let Some(before) = first_kept(node, &*data.machine.read_store(), size, now_ms)? {
+        crate::retention::round::purge(node, data, PurgeCommand::AuditEntries(before, draft(node))).await?;
     }
     Ok(())
 }
@@ -43,8 +43,8 @@ pub(super) async fn purge_of_control(node: &Node, now_ms: u64) -> Result<(), Ret
     if !node.control().retention.holds.is_empty() {
         return Ok(());
     }
-    if let Some(before) = first_kept(node, &*machine.read_space(), machine.audit_head().0, now_ms)? {
-        node.propose_control(&ControlCommand::Truncate { before, draft: draft(node) }).await?;
+    if let Some(before) = first_kept(node, &*machine.read_store(), machine.audit_head().0, now_ms)? {
+        node.propose_control(&ControlCommand::TruncateAuditLog { before, draft: draft(node) }).await?;
     }
     Ok(())
 }
@@ -52,8 +52,8 @@ pub(super) async fn purge_of_control(node: &Node, now_ms: u64) -> Result<(), Ret
 /// Returns the first unexpired entry, if at least a whole tile precedes it. A binary search is good enough, because
 /// entries are nearly in time order.
 fn first_kept(node: &Node, space: &dyn StateStore, size: u64, now_ms: u64) -> io::Result<Option<u64>> {
-    let since_ms = cutoff_at(node, Kept::AuditLog, now_ms).wall_ms();
-    let first = first_entry(space)?;
+    let since_ms = cutoff_at(node, RetentionKind::AuditLog, now_ms).wall_ms();
+    let first = first_audit_entry(space)?;
     let mut low = first;
     let mut high = size.saturating_sub(1);
     while low < high {

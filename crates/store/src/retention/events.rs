@@ -2,8 +2,8 @@
 
 use super::Consumers;
 use super::round::{RetentionError, cutoff};
-use machine::control::retention::Kept;
-use machine::retention::forget::PurgeCommand;
+use machine::control::retention::RetentionKind;
+use machine::retention::cleanup::PurgeCommand;
 use replica::{DataGroup, Node};
 use std::io;
 
@@ -11,15 +11,15 @@ use std::io;
 pub(super) async fn report_position(node: &Node, consumers: &dyn Consumers) -> Result<(), RetentionError> {
     let event = consumers.first_event_for_node();
     let home = node.home();
-    if home.machine.needs()?.get(&node.local.id) == Some(&event) {
+    if home.machine.needed_events()?.get(&node.local.id) == Some(&event) {
         return Ok(());
     }
-    crate::retention::round::purge(node, home, PurgeCommand::Needs { node: node.local.id, event }).await
+    crate::retention::round::purge(node, home, PurgeCommand::RetainEvents { node: node.local.id, event }).await
 }
 
 pub(super) async fn purge(node: &Node, consumers: &dyn Consumers, data: &DataGroup) -> Result<(), RetentionError> {
     // An event stays if a node has yet to archive it (`needs`), a leased task has yet to read it, or it is unexpired.
-    let needs = data.machine.needs()?;
+    let needs = data.machine.needed_events()?;
     // A dead node would fill the others' disks. If it returns, its searches report the gap.
     let topology = node.topology();
     let nodes = node.region_nodes();
@@ -38,9 +38,9 @@ pub(super) async fn purge(node: &Node, consumers: &dyn Consumers, data: &DataGro
 
 /// Returns the first unexpired event. A binary search is good enough: events are nearly in order of receipt.
 fn first_unexpired(node: &Node, consumers: &dyn Consumers, data: &DataGroup) -> io::Result<u64> {
-    let since_ms = cutoff(node, Kept::Events).wall_ms();
+    let since_ms = cutoff(node, RetentionKind::Events).wall_ms();
     let mut low = data.machine.events(0, 1)?.first().map_or(0, |(first, _)| *first);
-    let mut high = data.machine.event_next();
+    let mut high = data.machine.next_event();
     while low < high {
         let middle = low + (high - low) / 2;
         let received_ms = data.machine.events(middle, 1)?.pop().and_then(|(_, row)| consumers.received_ms(&row));

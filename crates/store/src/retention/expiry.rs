@@ -9,10 +9,10 @@ use super::decide::is_destroyed;
 use super::round::{RetentionError, purge};
 use crate::defects;
 use crate::replication::{fence, home};
-use machine::control::destroy::Discarded;
+use machine::control::destroy::DiscardedData;
 use machine::draft::AuditDraft;
+use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use machine::retention::fence::Fence;
-use machine::retention::forget::{Expired, PurgeCommand};
 use model::{Hlc, TableId, TenantId, limit};
 use replica::{DataGroup, Node};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,10 +43,10 @@ impl<'a> Expiry<'a> {
         if !is_home || control.retention.holds.contains_key(&tenant) {
             return None;
         }
-        if is_destroyed(self.node, Discarded::Table(tenant, table)) {
+        if is_destroyed(self.node, DiscardedData::Table(tenant, table)) {
             return Some(END_OF_TIME);
         }
-        if self.data.machine.has(defects::EXPIRY_SKIPPED) {
+        if self.data.machine.has_defect(defects::EXPIRY_SKIPPED) {
             return None;
         }
         // Recordings have locks, so their own collector applies the period of a bucket.
@@ -56,7 +56,7 @@ impl<'a> Expiry<'a> {
 
     /// Deletes the records in `keys` that have expired, unless a region does not confirm the fence.
     pub async fn delete(&mut self, tenant: TenantId, table: TableId, keys: &[String]) -> Result<(), RetentionError> {
-        let is_early = self.data.machine.has(defects::EXPIRY_EARLY);
+        let is_early = self.data.machine.has_defect(defects::EXPIRY_EARLY);
         for keys in deletable(self.node, tenant, table, keys).chunks(limit::TRANSACTION_OPERATIONS_MAX) {
             let Some(before) = self.cutoff(tenant, table) else { break };
             // A destroyed table takes no writes, so it needs no fence. A hold or a new period may arrive during one.
@@ -96,12 +96,12 @@ pub(super) fn deletable<'a>(
     keys: impl IntoIterator<Item = &'a String>,
 ) -> Vec<String> {
     let restricted = node.control().restrictions(tenant, table);
-    let is_gone = is_destroyed(node, Discarded::Table(tenant, table));
-    keys.into_iter().filter(|key| is_gone || !restricted.has(key)).cloned().collect()
+    let is_gone = is_destroyed(node, DiscardedData::Table(tenant, table));
+    keys.into_iter().filter(|key| is_gone || !restricted.contains(key)).cloned().collect()
 }
 
 /// Returns the records to delete, with the audit draft of their expiry. A restriction may have arrived during the fence.
-pub(super) fn expired(node: &Node, tenant: TenantId, table: TableId, before: Hlc, keys: &[String]) -> Expired {
+pub(super) fn expired(node: &Node, tenant: TenantId, table: TableId, before: Hlc, keys: &[String]) -> ExpiredRecords {
     let control = node.control();
     let owner = control.tenants.get(&tenant);
     let known = control.all_tables(tenant).find(|known| known.id == table);
@@ -114,5 +114,5 @@ pub(super) fn expired(node: &Node, tenant: TenantId, table: TableId, before: Hlc
         ..AuditDraft::new(audit::Action::RecordExpire)
     };
     let schema_version = known.map_or(1, |table| table.version);
-    Expired { tenant, table, schema_version, keys: deletable(node, tenant, table, keys), before, draft }
+    ExpiredRecords { tenant, table, schema_version, keys: deletable(node, tenant, table, keys), before, draft }
 }

@@ -25,7 +25,7 @@ mod versions;
 pub use buckets::{Buckets, Located, Wanted, Withdrawn};
 
 use api::ApiResult;
-use machine::control::follow_up::{Fingerprints, Remains};
+use machine::control::follow_up::{Fingerprints, ResidualData};
 use machine::draft::AuditDraft;
 use model::Origin;
 use model::Tenant;
@@ -81,7 +81,7 @@ pub trait Consumers: Send + Sync {
     ) -> Option<(search::Found, Option<u64>)>;
 
     /// Counts the tenant's alerts, incidents, blocks and saved searches that name a person.
-    fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<Remains>>;
+    fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<ResidualData>>;
 
     /// Deletes the tenant's searches that name a person, and were saved before a time.
     async fn erase_searches(

@@ -3,11 +3,11 @@
 
 use api::ApiResult;
 use identity::service_account::ServiceAccountSecret;
-use machine::command::{Command, Select};
+use machine::command::{Command, RecordSelection};
 use machine::compat::since;
-use machine::control::{Control, ControlCommand, ControlOutcome, platform};
+use machine::control::{ControlCommand, ControlOutcome, ControlState, platform};
 use machine::draft::AuditDraft;
-use machine::retention::forget::{Expired, PurgeCommand};
+use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use model::duration::{DAY_MS, HOUR_MS};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{FieldState, Hlc, Record, TableId, TenantId, UserId, Value};
@@ -26,11 +26,11 @@ const SENT_KEPT_MS: u64 = 30 * DAY_MS;
 const TABLES: [(TableId, &str); 7] = [
     (platform::REVOCATIONS, "revocations"),
     (platform::SESSIONS, "sessions"),
-    (platform::FACTORS, "factors"),
+    (platform::TOTP_STEPS, "factors"),
     (platform::PASSKEYS, "passkeys"),
-    (platform::USES, "uses"),
-    (platform::NOTICES, "notices"),
-    (platform::TUPLES, "match_records"),
+    (platform::GRANT_USES, "uses"),
+    (platform::NOTIFICATIONS, "notices"),
+    (platform::MATCH_RECORDS, "match_records"),
 ];
 
 /// Runs until the node stops. The leader of the control group purges grants, and that of each home group purges
@@ -41,7 +41,7 @@ pub async fn run(node: Arc<Node>) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let leads = [node.control.group.is_leader(), node.home().group.is_leader()];
         let turn = Some((node.world.clock.wall_ms() / HOUR_MS, leads));
-        if passed == turn || node.control().edition < since::PURGED_ACCESSES {
+        if passed == turn || node.control().feature_version < since::PURGED_GRANTS {
             continue;
         }
         if !leads[1] {
@@ -72,11 +72,11 @@ async fn pass(node: &Node, [leads_control, leads_home]: [bool; 2], now_ms: u64) 
 }
 
 async fn purge_accesses(node: &Node, now_ms: u64) -> ApiResult<()> {
-    let next = || node.control().purgeable_accesses(now_ms).next().map(|access| access.tenant);
+    let next = || node.control().purgeable_grants(now_ms).next().map(|access| access.tenant);
     while let Some(tenant) = next() {
         let draft = draft(node, audit::Action::AccessPurge, tenant, "access".into());
-        let outcome = node.propose_control(&ControlCommand::PurgeAccesses { tenant, draft }).await;
-        if outcome.map_err(failed_in_control)? != ControlOutcome::Noted {
+        let outcome = node.propose_control(&ControlCommand::PurgeGrants { tenant, draft }).await;
+        if outcome.map_err(failed_in_control)? != ControlOutcome::Done {
             break;
         }
     }
@@ -88,7 +88,8 @@ async fn purge_records(node: &Node, table: TableId, now_ms: u64) -> ApiResult<us
     let mut after = None;
     let mut kept = 0;
     loop {
-        let select = Select::Range { from: String::new(), to: None, after, limit: TRANSACTION_OPERATIONS_MAX as u32 };
+        let select =
+            RecordSelection::Range { from: String::new(), to: None, after, limit: TRANSACTION_OPERATIONS_MAX as u32 };
         let page = node.platform_records(table, &select)?;
         let control = node.control();
         let judge = Judge::new(&control, table, now_ms);
@@ -99,10 +100,10 @@ async fn purge_records(node: &Node, table: TableId, now_ms: u64) -> ApiResult<us
             let tenant = TenantId::PLATFORM;
             let before = Hlc::new(now_ms.saturating_sub(DAY_MS), 0);
             let draft = draft(node, audit::Action::RecordExpire, tenant, format!("platform/{}", table.get()));
-            let expired = Expired { tenant, table, schema_version: 1, keys, before, draft };
+            let expired = ExpiredRecords { tenant, table, schema_version: 1, keys, before, draft };
             node.propose(node.home_id(), &Command::Purge(PurgeCommand::Expire(expired))).await.map_err(failed)?;
         }
-        after = page.more;
+        after = page.next_cursor;
         if after.is_none() {
             return Ok(kept);
         }
@@ -118,7 +119,7 @@ fn draft(node: &Node, action: audit::Action, tenant: TenantId, resource: String)
 
 /// Decides which records of one of the platform's tables have expired.
 struct Judge<'a> {
-    control: &'a Control,
+    control: &'a ControlState,
     table: TableId,
     now_ms: u64,
     /// The revocation keys of the current secrets of service accounts. They stay, because a secret's expiry can be
@@ -127,7 +128,7 @@ struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    fn new(control: &'a Control, table: TableId, now_ms: u64) -> Self {
+    fn new(control: &'a ControlState, table: TableId, now_ms: u64) -> Self {
         let profiles = (table == platform::REVOCATIONS).then(|| control.profiles.values()).into_iter().flatten();
         let secrets = profiles.flat_map(|profile| &profile.service_account).flat_map(|program| &program.secrets);
         let secrets = secrets.map(ServiceAccountSecret::session_id).map(|session| session.to_string()).collect();
@@ -144,25 +145,25 @@ impl<'a> Judge<'a> {
         age_ms > DAY_MS
             && match (table, &key.split('/').collect::<Vec<_>>()[..]) {
                 (platform::REVOCATIONS, _) => {
-                    let until = record.fields.get(&platform::ONLY).map(FieldState::value);
+                    let until = record.fields.get(&platform::JSON_FIELD).map(FieldState::value);
                     matches!(until, Some(Value::Int(ms)) if ms.cast_unsigned().saturating_add(DAY_MS) < now_ms)
                         && !self.secrets.contains(key)
                 }
-                (platform::FACTORS, [user]) => profile(user).is_some_and(|profile| profile.has_left),
+                (platform::TOTP_STEPS, [user]) => profile(user).is_some_and(|profile| profile.has_left),
                 (platform::PASSKEYS, [user, id]) => {
                     profile(user).is_some_and(|profile| profile.passkeys.iter().all(|passkey| passkey.id() != *id))
                 }
-                (platform::USES, [id]) => number(id).is_some_and(|id| !control.access.accesses.contains_key(&id)),
+                (platform::GRANT_USES, [id]) => number(id).is_some_and(|id| !control.access.grants.contains_key(&id)),
                 // Without its record, a notification that is still due would be sent again.
-                (platform::NOTICES, ["access", id, ..]) => {
-                    let access = number(id).and_then(|id| control.access.accesses.get(&id));
+                (platform::NOTIFICATIONS, ["access", id, ..]) => {
+                    let access = number(id).and_then(|id| control.access.grants.get(&id));
                     let is_due = access.is_some_and(|access| {
                         access.is_waiting() || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms)
                     });
                     is_sent && !is_due
                 }
                 // A deadline that is still open after so long is worth another reminder.
-                (platform::NOTICES, ["proposals" | "deadlines", ..]) | (platform::TUPLES, _) => is_sent,
+                (platform::NOTIFICATIONS, ["proposals" | "deadlines", ..]) | (platform::MATCH_RECORDS, _) => is_sent,
                 _ => false,
             }
     }
@@ -178,15 +179,15 @@ mod tests {
     use replica::world::SystemEntropy;
 
     /// Returns the first day on which a record written on day 0 has expired. Its value is the timestamp of day 5.
-    fn last_day(control: &Control, table: TableId, key: &str) -> Option<u64> {
+    fn last_day(control: &ControlState, table: TableId, key: &str) -> Option<u64> {
         let state = FieldState::Register { value: Value::Int(5 * DAY_MS as i64), stamp: Stamp::default() };
-        let record = Record { fields: [(platform::ONLY, state)].into(), tombstone: None };
+        let record = Record { fields: [(platform::JSON_FIELD, state)].into(), tombstone: None };
         (0..999).find(|day| Judge::new(control, table, day * DAY_MS + 1).is_over(key, &record))
     }
 
     #[test]
     fn a_record_goes_once_nothing_needs_it() {
-        let mut control = Control::default();
+        let mut control = ControlState::default();
         let owner = UserId::new(1);
         let mut program = ServiceAccount { owner, expires_ms: 9, networks: Vec::new(), secrets: Vec::new() };
         program.rotate(&Login::parse("billing").unwrap(), 0, &SystemEntropy);
@@ -196,26 +197,26 @@ mod tests {
             .insert(UserId::new(2), Arc::new(Profile { service_account: Some(program), ..Profile::default() }));
         control.profiles.insert(UserId::new(3), Arc::new(Profile { has_left: true, ..Profile::default() }));
         let request = AccessRequest { group: "g".into(), purpose: "p".into(), why: "w".into(), until_ms: 9 };
-        control.access.accesses.insert(1, Arc::new(AccessGrant::new(1, TenantId::PLATFORM, owner, request)));
+        control.access.grants.insert(1, Arc::new(AccessGrant::new(1, TenantId::PLATFORM, owner, request)));
         for (table, key, day) in [
             (platform::REVOCATIONS, "session", Some(6)),
             (platform::REVOCATIONS, &secret, None),
             (platform::SESSIONS, "1/session", None),
-            (platform::FACTORS, "1", None),
-            (platform::FACTORS, "3", Some(1)),
+            (platform::TOTP_STEPS, "1", None),
+            (platform::TOTP_STEPS, "3", Some(1)),
             (platform::PASSKEYS, "3/key", Some(1)),
-            (platform::USES, "1", None),
-            (platform::USES, "2", Some(1)),
-            (platform::NOTICES, "access/1/sign-0/sue", None),
-            (platform::NOTICES, "access/2/sign-0/sue", Some(30)),
-            (platform::NOTICES, "proposals/1/approve-0/sue", Some(30)),
-            (platform::NOTICES, "deadlines/acme/secret/2027-01-01-7/sue", Some(30)),
-            (platform::NOTICES, "page/1", None),
-            (platform::TUPLES, "event-rule", Some(30)),
+            (platform::GRANT_USES, "1", None),
+            (platform::GRANT_USES, "2", Some(1)),
+            (platform::NOTIFICATIONS, "access/1/sign-0/sue", None),
+            (platform::NOTIFICATIONS, "access/2/sign-0/sue", Some(30)),
+            (platform::NOTIFICATIONS, "proposals/1/approve-0/sue", Some(30)),
+            (platform::NOTIFICATIONS, "deadlines/acme/secret/2027-01-01-7/sue", Some(30)),
+            (platform::NOTIFICATIONS, "page/1", None),
+            (platform::MATCH_RECORDS, "event-rule", Some(30)),
         ] {
             assert_eq!(last_day(&control, table, key), day, "{key} of {table}");
         }
         control.retention.holds.insert(TenantId::new(1), "a file".into());
-        assert_eq!(last_day(&control, platform::TUPLES, "event-rule"), None);
+        assert_eq!(last_day(&control, platform::MATCH_RECORDS, "event-rule"), None);
     }
 }

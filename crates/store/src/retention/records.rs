@@ -10,12 +10,12 @@ use super::scan::{Rows, TIME_BUDGET, decode_record, is_end, rows};
 use super::settled::Settled;
 use super::versions;
 use crate::defects;
-use machine::control::destroy::Discarded;
-use machine::control::erasure::Subject;
-use machine::control::retention::Kept;
+use machine::control::destroy::DiscardedData;
+use machine::control::erasure::ErasureScope;
+use machine::control::retention::RetentionKind;
 use machine::keys;
+use machine::retention::cleanup::{PurgeCommand, is_deleted_everywhere, is_tombstone_purgeable};
 use machine::retention::erase::EraseCommand;
-use machine::retention::forget::{PurgeCommand, is_deleted_everywhere, is_forgettable};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{FieldState, Hlc, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use replica::backlog::ORPHAN_MS;
@@ -92,9 +92,9 @@ impl Sweep {
     /// concurrent with them are here. The latter is known a round later.
     fn advance_stable(&mut self, node: &Node, data: &DataGroup) {
         let mut here = Vectors::clone(&data.machine.vectors());
-        let progress = data.machine.progress();
+        let progress = data.machine.region_progress();
         here.retain(|partition, _| data.machine.owns(*partition));
-        if data.machine.has(defects::DELETION_FORGOTTEN) {
+        if data.machine.has_defect(defects::DELETION_FORGOTTEN) {
             self.stable = here;
             return;
         }
@@ -133,15 +133,15 @@ impl Sweep {
         now_ms: u64,
     ) -> io::Result<(Vec<PurgeCommand>, Keys)> {
         let control = node.control();
-        let before = cutoff_at(node, Kept::Deletions, now_ms);
+        let before = cutoff_at(node, RetentionKind::Tombstones, now_ms);
         let nothing = VersionVector::new();
         let before_in_buckets = Hlc::new(now_ms.saturating_sub(ORPHAN_MS), 0);
         let open: Vec<_> = control.erasures.values().filter(|erasure| erasure.ended_ms.is_none()).collect();
         // An open erasure keeps its tombstones: each has its record's last stamp, and older changes may arrive.
         let is_erased = |tenant, table, key: &str| {
             open.iter().filter(|erasure| erasure.tenant == tenant).any(|erasure| match &erasure.subject {
-                Subject::Records(records) => records.get(&table).is_some_and(|keys| keys.contains(key)),
-                Subject::Tenant => false,
+                ErasureScope::Records(records) => records.get(&table).is_some_and(|keys| keys.contains(key)),
+                ErasureScope::Tenant => false,
             })
         };
         let mut deletions = BTreeMap::<PartitionId, Vec<Vec<u8>>>::new();
@@ -160,10 +160,10 @@ impl Sweep {
             let before = if !record.exists() && is_bucket() { before.min(before_in_buckets) } else { before };
             let is_leftover = || {
                 record.fields.values().all(|state| matches!(state, FieldState::Counter { .. }))
-                    && is_destroyed(node, Discarded::Table(tenant, table))
+                    && is_destroyed(node, DiscardedData::Table(tenant, table))
             };
             // Forgettable: only a tombstone is left, which `stable` covers and which is older than `cutoff`.
-            if is_forgettable(&record, stable, before) && !is_erased(tenant, table, key) {
+            if is_tombstone_purgeable(&record, stable, before) && !is_erased(tenant, table, key) {
                 deletions.entry(partition).or_default().push(row.clone());
             } else if record.exists() && expiry.cutoff(tenant, table).is_some_and(|cutoff| record.written_at() < cutoff)
             {
@@ -179,9 +179,9 @@ impl Sweep {
         }
         let deletions = deletions.into_iter().map(|(partition, records)| {
             let stable = self.stable.get(&partition).cloned().unwrap_or_default();
-            PurgeCommand::Deletions { partition, stable, before, records }
+            PurgeCommand::Tombstones { partition, stable, before, records }
         });
-        let totals = totals.into_values().map(|rows| PurgeCommand::Erase(EraseCommand::Remains(rows)));
+        let totals = totals.into_values().map(|rows| PurgeCommand::Erase(EraseCommand::DeletedRecords(rows)));
         let strays = strays.iter().flat_map(|((tenant, table), keys)| {
             let delete = |keys| PurgeCommand::Records(expiry::expired(node, *tenant, *table, END_OF_TIME, keys));
             keys.chunks(TRANSACTION_OPERATIONS_MAX).map(delete)

@@ -2,8 +2,8 @@
 
 use machine::command::Command;
 use machine::compat::since;
-use machine::control::retention::Kept;
-use machine::retention::forget::PurgeCommand;
+use machine::control::retention::RetentionKind;
+use machine::retention::cleanup::PurgeCommand;
 use model::{Hlc, PartitionId};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
@@ -25,18 +25,18 @@ pub(super) async fn purge(node: &Node, data: &DataGroup, command: PurgeCommand) 
 }
 
 /// Returns the time before which data of a kind has expired.
-pub(super) fn cutoff(node: &Node, kept: Kept) -> Hlc {
+pub(super) fn cutoff(node: &Node, kept: RetentionKind) -> Hlc {
     cutoff_at(node, kept, node.world.clock.wall_ms())
 }
 
 /// Like [`cutoff`], as of `now_ms`.
-pub(super) fn cutoff_at(node: &Node, kept: Kept, now_ms: u64) -> Hlc {
-    Hlc::new(now_ms.saturating_sub(node.control().retention.time_ms(kept)), 0)
+pub(super) fn cutoff_at(node: &Node, kept: RetentionKind, now_ms: u64) -> Hlc {
+    Hlc::new(now_ms.saturating_sub(node.control().retention.period_ms(kept)), 0)
 }
 
 /// Returns the partitions whose change logs a legal hold keeps, because nodes of the previous release keep no versions.
 pub(super) fn held(node: &Node) -> BTreeSet<PartitionId> {
     let control = node.control();
-    let tenants = control.retention.holds.keys().filter(|_| control.edition < since::HELD_VERSIONS);
+    let tenants = control.retention.holds.keys().filter(|_| control.feature_version < since::HELD_VERSIONS);
     tenants.map(|tenant| node.partition_of(*tenant)).collect()
 }

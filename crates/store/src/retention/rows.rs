@@ -3,8 +3,8 @@
 use super::records::Sweep;
 use super::round::{RetentionError, cutoff_at, purge};
 use super::settled::Settled;
-use machine::control::retention::Kept;
-use machine::retention::forget::PurgeCommand;
+use machine::control::retention::RetentionKind;
+use machine::retention::cleanup::PurgeCommand;
 use model::TenantId;
 use replica::{DataGroup, Node};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
     let until = Instant::now() + TIME_BUDGET;
     let mut has_purged = false;
     loop {
-        let (mut requests, next) = data.machine.outdated_requests(&sweep.request, now_ms, ROWS)?;
+        let (mut requests, next) = data.machine.expired_idempotency_keys(&sweep.request, now_ms, ROWS)?;
         let settled = Settled::of(node, data);
         // A key begins with the id of its tenant.
         requests.retain(|key| {
@@ -28,7 +28,7 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
         });
         if !requests.is_empty() {
             has_purged = true;
-            purge(node, data, PurgeCommand::Requests(requests)).await?;
+            purge(node, data, PurgeCommand::IdempotencyRows(requests)).await?;
         }
         let is_end = next.is_none();
         sweep.request = next.unwrap_or_default();
@@ -41,7 +41,7 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
 
 pub(super) async fn purge_conflicts(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let control = node.control();
-    let before = cutoff_at(node, Kept::Conflicts, now_ms);
+    let before = cutoff_at(node, RetentionKind::Conflicts, now_ms);
     let settled = Settled::of(node, data);
     let may_purge = |tenant| settled.has_tenant(tenant) && !control.retention.holds.contains_key(&tenant);
     for tenant in control.tenants.keys().copied().filter(|tenant| may_purge(*tenant)) {

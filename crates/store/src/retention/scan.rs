@@ -24,7 +24,7 @@ pub(super) fn rows(
     (after, to): (&[u8], Option<&[u8]>),
 ) -> io::Result<Rows> {
     let to = to.map_or(Bound::Unbounded, Bound::Excluded);
-    data.machine.read_space().scan_bounded(keyspace, Bound::Excluded(after), to, false, ROWS, ROWS_BYTES)
+    data.machine.read_store().scan_bounded(keyspace, Bound::Excluded(after), to, false, ROWS, ROWS_BYTES)
 }
 
 /// Returns whether a scan has reached the end of its range, rather than one of its limits.

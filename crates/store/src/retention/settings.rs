@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::Requester;
 use identity::Action;
-use machine::control::retention::{Kept, RetentionChange};
+use machine::control::retention::{RetentionChange, RetentionKind};
 use machine::control::{ControlCommand, ControlOutcome};
 use model::cluster::Environment;
 use model::duration::DAY_MS;
@@ -36,28 +36,28 @@ impl Retention {
         let changes = self.retention_changes(changes)?;
         let draft = self.node.draft(who, audit::Action::RetentionUpdate);
         let draft = described(draft, RESOURCE.into(), &values);
-        match self.node.command(&ControlCommand::Retain { changes, draft }, "retention").await? {
-            ControlOutcome::Noted => Ok(self.retention_view()),
+        match self.node.command(&ControlCommand::ChangeRetention { changes, draft }, "retention").await? {
+            ControlOutcome::Done => Ok(self.retention_view()),
             other => Err(internal("a change of retention had an unexpected result", &format!("{other:?}"))),
         }
     }
 
     /// Returns the shortest time that can be set. Clusters for development may try out short ones.
-    fn least_ms(&self, kept: Kept) -> u64 {
-        if self.node.cluster().environment == Environment::Development { 1_000 } else { kept.least_ms() }
+    fn least_ms(&self, kept: RetentionKind) -> u64 {
+        if self.node.cluster().environment == Environment::Development { 1_000 } else { kept.min_ms() }
     }
 
     fn retention_view(&self) -> RetentionView {
         let control = self.node.control();
         let retention = &control.retention;
-        let logs = Kept::ALL.into_iter().map(|kept| LogRetention {
+        let logs = RetentionKind::ALL.into_iter().map(|kept| LogRetention {
             name: kept.name().into(),
-            seconds: retention.time_ms(kept) / 1_000,
+            seconds: retention.period_ms(kept) / 1_000,
             default_seconds: kept.default_ms() / 1_000,
             least_seconds: self.least_ms(kept) / 1_000,
         });
         let table = |tenant: &model::Tenant, table: &Table| {
-            let ms = control.imposed_ms(tenant.id, table.id)?;
+            let ms = control.imposed_retention_ms(tenant.id, table.id)?;
             let days = Some(ms.div_ceil(DAY_MS));
             let seconds = (ms % DAY_MS > 0).then_some(ms / 1_000);
             Some(TableRetention {
@@ -93,14 +93,14 @@ impl Retention {
             Err(message) => violations.push(Violation { at, message }),
         };
         for (name, seconds) in request.logs {
-            let kept = Kept::ALL.into_iter().find(|kept| kept.name() == name);
-            let names = || Kept::ALL.map(Kept::name).join(", ");
+            let kept = RetentionKind::ALL.into_iter().find(|kept| kept.name() == name);
+            let names = || RetentionKind::ALL.map(RetentionKind::name).join(", ");
             let change = kept.ok_or_else(|| format!("unknown; there are {}", names())).and_then(|kept| {
                 let least = self.least_ms(kept) / 1_000;
                 let most = DAYS_MAX * DAY_MS / 1_000;
                 let is_in_range = (least..=most).contains(&seconds);
                 is_in_range
-                    .then(|| RetentionChange::Time(kept, seconds * 1_000))
+                    .then(|| RetentionChange::Period(kept, seconds * 1_000))
                     .ok_or(format!("{least} to {most} seconds"))
             });
             add(format!("logs.{name}"), change);
@@ -109,11 +109,13 @@ impl Retention {
             let owner = control.tenant(&tenant).filter(|owner| owner.id != TenantId::PLATFORM);
             let found: Option<(TenantId, &Table)> =
                 owner.and_then(|owner| Some((owner.id, owner.table_or_bucket(&table)?)));
-            let least_ms = self.least_ms(Kept::DroppedTables);
+            let least_ms = self.least_ms(RetentionKind::DroppedTables);
             let ms =
                 seconds.map(|seconds| seconds.saturating_mul(1_000)).or(days.map(|days| days.saturating_mul(DAY_MS)));
-            let bound = found.filter(|(tenant, _)| control.binds(*tenant, model::register::safeguard::RETENTION));
-            let agreed_ms = bound.and_then(|(tenant, table)| control.agreed_ms(tenant, table.id)).unwrap_or(u64::MAX);
+            let bound = found
+                .filter(|(tenant, _)| control.is_bound_by_safeguard(*tenant, model::register::safeguard::RETENTION));
+            let agreed_ms =
+                bound.and_then(|(tenant, table)| control.agreed_retention_ms(tenant, table.id)).unwrap_or(u64::MAX);
             let change = match (found, ms) {
                 _ if ms.unwrap_or(u64::MAX) > agreed_ms => {
                     Err(format!("the tenant's agreement allows {} days at most", agreed_ms / DAY_MS))

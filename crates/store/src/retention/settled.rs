@@ -20,7 +20,7 @@ impl Settled {
         let topology = node.topology();
         let partitions = node.shape.partitions;
         let filling = topology.residences.iter().filter(|(_, residence)| !residence.filling.is_empty());
-        let mut copied = data.machine.moving();
+        let mut copied = data.machine.moving_partitions();
         copied.extend(filling.map(|(tenant, _)| node.partition_of(*tenant)));
         let is_settled = |partition: &PartitionId| data.machine.owns(*partition) && !copied.contains(partition);
         Self { partitions, members: (0..partitions).map(PartitionId::new).filter(is_settled).collect() }

@@ -11,8 +11,8 @@ use super::records::{self, Sweep};
 use super::round::RetentionError;
 use super::{Consumers, Retention, changes, decide, due, entries, events, rows, values, versions};
 use crate::defects;
-use machine::control::Control;
-use machine::control::retention::Kept;
+use machine::control::ControlState;
+use machine::control::retention::RetentionKind;
 use model::GroupId;
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
@@ -53,7 +53,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
     let consumers = &*topic.consumers;
     let mut sweeps: BTreeMap<GroupId, Sweep> = BTreeMap::new();
     let mut postponed = decide::Postponed::new();
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     let mut pause_max = ROUND_MAX;
     loop {
         let ended = Instant::now();
@@ -68,7 +68,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
             };
         }
         // A node without the control plane knows no periods and no holds.
-        if node.control().keys.is_empty() {
+        if node.control().session_keys.is_empty() {
             continue;
         }
         if let Err(error) = events::report_position(node, consumers).await {
@@ -100,7 +100,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
 }
 
 async fn confirmed_now(node: &Node) -> Option<u64> {
-    match node.home().machine.has(defects::UNDECIDED) {
+    match node.home().machine.has_defect(defects::UNDECIDED) {
         true => Some(node.world.clock.wall_ms()),
         false => node.confirmed_now().await,
     }
@@ -139,8 +139,8 @@ async fn round(
     Ok(records::sweep(node, data, sweep, now_ms).await? || is_behind)
 }
 
-fn pause(control: &Control) -> Duration {
-    let times = Kept::ALL.into_iter().map(|kept| control.retention.time_ms(kept));
+fn pause(control: &ControlState) -> Duration {
+    let times = RetentionKind::ALL.into_iter().map(|kept| control.retention.period_ms(kept));
     let shortest = times.chain(control.retention.tables.values().copied()).min().unwrap_or(u64::MAX);
     (Duration::from_millis(shortest) / ROUNDS).clamp(ROUND_MIN, ROUND_MAX)
 }

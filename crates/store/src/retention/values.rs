@@ -4,11 +4,11 @@
 use super::round::{RetentionError, purge};
 use super::scan::TIME_BUDGET;
 use audit::AuditEvent;
-use machine::control::Control;
-use machine::control::retention::Kept;
+use machine::control::ControlState;
+use machine::control::retention::RetentionKind;
 use machine::keys;
+use machine::retention::cleanup::PurgeCommand;
 use machine::retention::erase::EraseCommand;
-use machine::retention::forget::PurgeCommand;
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
 use replica::{DataGroup, Node};
@@ -45,7 +45,7 @@ pub(super) async fn sweep(
     let mut due = BTreeMap::<u64, BTreeSet<TenantId>>::new();
     for tenant in control.tenants.keys().filter(|id| **id != TenantId::PLATFORM && !holds.contains_key(id)) {
         let period_ms = control.audit_values_ms(*tenant);
-        if period_ms < control.retention.time_ms(Kept::AuditLog) || !holds.is_empty() {
+        if period_ms < control.retention.period_ms(RetentionKind::AuditLog) || !holds.is_empty() {
             due.entry(period_ms).or_default().insert(*tenant);
         }
     }
@@ -76,8 +76,14 @@ type Rows = Vec<(u8, Vec<u8>)>;
 
 impl Pass {
     /// Returns the next rows of values from before a time, and the entry to continue with.
-    fn expired(&mut self, control: &Control, data: &DataGroup, before_ms: u64, now_ms: u64) -> io::Result<(Rows, u64)> {
-        let space = data.machine.read_space();
+    fn expired(
+        &mut self,
+        control: &ControlState,
+        data: &DataGroup,
+        before_ms: u64,
+        now_ms: u64,
+    ) -> io::Result<(Rows, u64)> {
+        let space = data.machine.read_store();
         let from = keys::number(self.next);
         let rows =
             space.scan_bounded(keys::AUDIT_DETAIL, Bound::Included(&from), Bound::Unbounded, false, ROWS, BYTES)?;
@@ -114,8 +120,8 @@ fn record_of(event: &AuditEvent) -> Option<(&str, &str)> {
     rest.strip_prefix("tables/")?.split_once("/records/")
 }
 
-fn is_restricted(control: &Control, owner: &Tenant, (name, key): (&str, &str)) -> bool {
+fn is_restricted(control: &ControlState, owner: &Tenant, (name, key): (&str, &str)) -> bool {
     let had_name = |id| control.former_names.get(&(owner.id, id)).is_some_and(|names| names.contains(name));
     let mut tables = control.all_tables(owner.id).filter(|table| table.name == name || had_name(table.id));
-    tables.any(|table| control.restrictions(owner.id, table.id).has(key))
+    tables.any(|table| control.restrictions(owner.id, table.id).contains(key))
 }

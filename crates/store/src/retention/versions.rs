@@ -4,9 +4,9 @@ use super::decide::is_destroyed;
 use super::round::{RetentionError, purge};
 use super::scan::{Rows, TIME_BUDGET, decode_record, is_end, rows};
 use super::settled::Settled;
-use machine::control::destroy::Discarded;
+use machine::control::destroy::DiscardedData;
 use machine::keys;
-use machine::retention::forget::PurgeCommand;
+use machine::retention::cleanup::PurgeCommand;
 use model::duration::DAY_MS;
 use model::{Hlc, TableId, TenantId};
 use replica::{DataGroup, Node};
@@ -31,10 +31,10 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms
         let settled = Settled::of(node, data);
         // A table that the control plane has decided to destroy keeps versions for 0 days.
         let days = |tenant, table, key: &str| {
-            let is_kept = !is_destroyed(node, Discarded::Table(tenant, table));
+            let is_kept = !is_destroyed(node, DiscardedData::Table(tenant, table));
             let details = control.details(tenant, table).filter(|_| is_kept);
             let is_held = control.retention.holds.contains_key(&tenant)
-                || is_kept && control.restrictions(tenant, table).has(key);
+                || is_kept && control.restrictions(tenant, table).contains(key);
             (!is_held && settled.has_tenant(tenant)).then(|| details.map_or(0, |details| details.history_days))
         };
         let rows = rows(data, keys::HISTORY, (pass.after.as_deref().unwrap_or(b"v"), Some(b"w")))?;
@@ -66,7 +66,7 @@ impl Pass {
             let (tenant, table, _) = keys::parse_record(&row[1..13]);
             let key = String::from_utf8_lossy(prefix.get(15..).unwrap_or_default());
             let Some(days) = days(tenant, table, &key) else { continue };
-            if keys::began(row) >= Hlc::new(now_ms.saturating_sub(u64::from(days) * DAY_MS), 0) {
+            if keys::version_start(row) >= Hlc::new(now_ms.saturating_sub(u64::from(days) * DAY_MS), 0) {
                 continue;
             }
             let is_first = self.kept_for.as_deref() != Some(prefix);

@@ -1,6 +1,6 @@
 //! Erasures: the permanent removal of data from all regions.
 
-use machine::control::follow_up::Remains;
+use machine::control::follow_up::ResidualData;
 use machine::inventory::Place;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -99,8 +99,8 @@ pub struct RemainsView {
     pub until_ms: Option<u64>,
 }
 
-impl From<Remains> for RemainsView {
-    fn from(Remains { what, count, why, until_ms }: Remains) -> Self {
+impl From<ResidualData> for RemainsView {
+    fn from(ResidualData { what, count, why, until_ms }: ResidualData) -> Self {
         Self { what, count, why, until_ms }
     }
 }

@@ -23,7 +23,7 @@ impl Inquiry<'_> {
     /// has all events, so a second one is enough.
     async fn archive(&mut self, node: NodeId, region: RegionId) {
         let name = format!("the archive of events of {}", self.facts.topology.node_name(node));
-        if self.facts.control.edition >= since::SHARED_ARCHIVE {
+        if self.facts.control.feature_version >= since::SHARED_ARCHIVE {
             return self.answer.awaits(name, "its region has not taken it over yet".into());
         }
         let all = self.ask_all(region, &ListHoldings(false)).await;

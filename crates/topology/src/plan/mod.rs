@@ -9,8 +9,8 @@ pub(crate) use wait::{group_waits, partition_waits, region_waits};
 
 use crate::survey::Survey;
 use crate::types::OnlyCopy;
-use machine::control::Control;
-use machine::control::topology::Update;
+use machine::control::ControlState;
+use machine::control::topology::TopologyUpdate;
 use model::topology::{ChangeKind, FinishedChange, HEALING_AUTHOR, RunningChange};
 use model::{NodeId, RegionId, Topology};
 
@@ -31,7 +31,7 @@ pub(crate) fn require(waiting: Vec<String>) -> Awaited<()> {
 /// The inputs of a plan or a step.
 #[derive(Clone, Copy)]
 pub(crate) struct Facts<'a> {
-    pub control: &'a Control,
+    pub control: &'a ControlState,
     /// The topology of `control`, unless the plan is for one that is not committed yet.
     pub topology: &'a Topology,
     pub survey: &'a Survey,
@@ -50,7 +50,7 @@ pub(crate) struct Plan {
     /// approve.
     pub title: String,
     /// The topology with which the change begins; `running` is set when it does.
-    pub update: Update,
+    pub update: TopologyUpdate,
     /// The steps besides the moves of replicas and partitions, which [`review`] adds.
     pub steps: Vec<String>,
     pub warnings: Vec<String>,
@@ -80,9 +80,9 @@ pub(crate) enum Step {
     /// Nothing, for these reasons. They change whenever there is progress.
     Wait(Vec<String>),
     /// Commits a topology in which the change goes on. The text is for the audit log.
-    Advance(Box<Update>, String),
+    Advance(Box<TopologyUpdate>, String),
     /// Commits a topology, and ends the change with it.
-    Finish(Box<Update>),
+    Finish(Box<TopologyUpdate>),
 }
 
 impl Step {
@@ -100,15 +100,15 @@ impl Step {
     }
 
     /// Goes on to the next stage with this topology.
-    pub fn next_stage(update: impl Into<Update>, text: impl Into<String>) -> Self {
-        let mut update: Update = update.into();
+    pub fn next_stage(update: impl Into<TopologyUpdate>, text: impl Into<String>) -> Self {
+        let mut update: TopologyUpdate = update.into();
         if let Some(running) = &mut update.topology.running {
             running.stage += 1;
         }
         Self::Advance(Box::new(update), text.into())
     }
 
-    pub fn finish(update: impl Into<Update>) -> Self {
+    pub fn finish(update: impl Into<TopologyUpdate>) -> Self {
         Self::Finish(Box::new(update.into()))
     }
 }

@@ -9,7 +9,7 @@ use super::roster;
 use crate::manager::Manager;
 use crate::plan::{Awaited, Facts, require};
 use futures::future::join_all;
-use machine::control::retention::Kept;
+use machine::control::retention::RetentionKind;
 use machine::data::DataMachine;
 use model::topology::{Cuts, MissingChanges, RegionLosses, is_beyond_cuts};
 use model::{Origin, PartitionId, RegionId, TenantId, Topology};
@@ -195,7 +195,7 @@ impl Cut {
         }
         // A purged change may be later than an old one that is kept longer, as the platform's are.
         if self.tails.iter().any(|(_, headers)| headers.is_empty()) {
-            let purged_ms = facts.now_ms.saturating_sub(facts.control.retention.time_ms(Kept::Changes));
+            let purged_ms = facts.now_ms.saturating_sub(facts.control.retention.period_ms(RetentionKind::Changes));
             losses.last_replicated_ms = losses.last_replicated_ms.filter(|last_ms| *last_ms >= purged_ms);
         }
         losses

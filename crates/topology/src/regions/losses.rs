@@ -12,7 +12,7 @@ use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use identity::Action;
-use machine::control::Control;
+use machine::control::ControlState;
 use model::topology::{Cuts, MissingChanges, RegionLosses};
 use model::{RegionId, TenantId};
 use replica::Node;
@@ -73,7 +73,7 @@ async fn add_recordings(node: &Node, losses: &mut LossList) {
     }
 }
 
-pub(super) fn list(control: &Control) -> LossList {
+pub(super) fn list(control: &ControlState) -> LossList {
     let topology = &control.topology;
     let fenced = topology.regions.keys().filter(|region| !topology.is_replication_source(**region));
     let forgotten = topology.former_regions.iter().filter(|(_, former)| former.cuts.is_some()).map(|(id, _)| id);
@@ -81,7 +81,7 @@ pub(super) fn list(control: &Control) -> LossList {
     LossList { regions: regions.into_iter().map(|region| of_region(control, region)).collect(), notice: NOTICE.into() }
 }
 
-fn of_region(control: &Control, region: RegionId) -> RegionLoss {
+fn of_region(control: &ControlState, region: RegionId) -> RegionLoss {
     let topology = &control.topology;
     let fence = fence_of(topology, region);
     let former = topology.former_regions.get(&region);

@@ -14,7 +14,7 @@ pub(crate) use losses::router;
 
 use crate::manager::Manager;
 use crate::plan::{Facts, Plan, Refusal, Step, size};
-use machine::control::topology::Update;
+use machine::control::topology::TopologyUpdate;
 use model::topology::{ChangeKind, RunningChange};
 use model::{PartitionId, RegionId};
 use replica::call::Calls;
@@ -49,7 +49,7 @@ pub(crate) async fn step(manager: &Manager, facts: Facts<'_>, running: &RunningC
     step.unwrap_or_else(Step::Wait)
 }
 
-pub(crate) fn cancel(facts: Facts<'_>, running: &RunningChange) -> Result<Update, Refusal> {
+pub(crate) fn cancel(facts: Facts<'_>, running: &RunningChange) -> Result<TopologyUpdate, Refusal> {
     match running.change {
         ChangeKind::FenceRegion(region) => Ok(fence::cancel(facts, running, region).into()),
         ChangeKind::UnfenceRegion(region) => Ok(fence::cancel_return(facts, running, region).into()),

@@ -54,7 +54,7 @@ async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Posi
             return None;
         }
         // This changes nothing, and is applied after all that the link has proposed.
-        let barrier = Command::Progress { region, vectors: Vectors::new() };
+        let barrier = Command::Acknowledge { region, vectors: Vectors::new() };
         node.propose(group, &barrier).await.ok()?;
     }
     let index = data.group.read_index().await?;

@@ -12,7 +12,7 @@ use crate::only_copies::Inquiry;
 use crate::place::refill_control;
 use crate::plan::{Awaited, Facts, Plan, Refusal, Step, group_waits, require};
 use futures::future::join_all;
-use machine::control::topology::Update;
+use machine::control::topology::TopologyUpdate;
 use model::topology::{ChangeKind, NodeState, RegionState, RunningChange};
 use model::{GroupId, NodeId, RegionId, Topology};
 use replica::Node;
@@ -178,7 +178,7 @@ async fn hand_over(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Awa
     require(waiting)
 }
 
-pub(super) fn cancel(facts: Facts<'_>, running: &RunningChange, region: RegionId) -> Result<Update, Refusal> {
+pub(super) fn cancel(facts: Facts<'_>, running: &RunningChange, region: RegionId) -> Result<TopologyUpdate, Refusal> {
     if let Some(nodes) = unreported(facts.topology, region) {
         if nodes.is_empty() || nodes.iter().any(|node| facts.survey.is_reachable(*node)) {
             return Err(format!("the nodes of {} were told to destroy their keys", facts.topology.region_name(region)));

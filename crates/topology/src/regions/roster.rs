@@ -4,9 +4,9 @@
 
 use crate::nodes::strike_off;
 use crate::plan::{Facts, Refusal};
-use machine::control::Control;
-use machine::control::erasure::Subject;
-use machine::control::topology::Update;
+use machine::control::ControlState;
+use machine::control::erasure::ErasureScope;
+use machine::control::topology::TopologyUpdate;
 use model::topology::{Cuts, FormerRegion, RegionState};
 use model::{NodeId, RegionId, Tenant, TenantId, Topology};
 use std::collections::BTreeMap;
@@ -68,10 +68,10 @@ pub(super) fn unaware(facts: Facts<'_>, region: RegionId) -> Vec<String> {
 }
 
 /// Returns the tenants with data in a region, except those of the platform, its probes and its drills.
-pub(super) fn residents(control: &Control, region: RegionId) -> Vec<&Tenant> {
+pub(super) fn residents(control: &ControlState, region: RegionId) -> Vec<&Tenant> {
     let is_erased = |id: TenantId| {
         let mut erasures = control.erasures.values();
-        erasures.any(|one| one.tenant == id && one.subject == Subject::Tenant && one.ended_ms.is_some())
+        erasures.any(|one| one.tenant == id && one.subject == ErasureScope::Tenant && one.ended_ms.is_some())
     };
     let own = [Some(TenantId::PLATFORM), control.probe_tenant, control.drill_tenant];
     let is_real = |id: TenantId| !own.contains(&Some(id)) && !is_erased(id);
@@ -80,7 +80,7 @@ pub(super) fn residents(control: &Control, region: RegionId) -> Vec<&Tenant> {
 }
 
 /// Returns the tenants whose only copy is in a region, and the others that have their home there.
-pub(super) fn dependants(control: &Control, region: RegionId) -> (Vec<&Tenant>, Vec<&Tenant>) {
+pub(super) fn dependants(control: &ControlState, region: RegionId) -> (Vec<&Tenant>, Vec<&Tenant>) {
     let homed = residents(control, region).into_iter().filter(|tenant| tenant.allowed_regions.first() == Some(&region));
     homed.partition(|tenant| tenant.allowed_regions.len() == 1)
 }
@@ -109,7 +109,7 @@ pub(super) fn names(tenants: &[&Tenant]) -> Option<String> {
 }
 
 /// Takes a region out of the cluster and of all tenants, and keeps its record. It has cuts if it is forgotten.
-pub(super) fn strike_region(facts: Facts<'_>, region: RegionId, cuts: Option<Cuts>) -> Update {
+pub(super) fn strike_region(facts: Facts<'_>, region: RegionId, cuts: Option<Cuts>) -> TopologyUpdate {
     let mut next = facts.topology.next();
     let name = facts.topology.region_name(region);
     for node in facts.topology.nodes_in(region) {
@@ -135,5 +135,5 @@ pub(super) fn strike_region(facts: Facts<'_>, region: RegionId, cuts: Option<Cut
         residence.leaving.remove(&region);
         residence.added.remove(&region);
     }
-    Update { tenants, ..Update::from(next) }
+    TopologyUpdate { tenants, ..TopologyUpdate::from(next) }
 }

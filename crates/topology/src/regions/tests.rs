@@ -5,7 +5,7 @@ use super::positions::Vectors;
 use super::{cancel, losses, plan, roster};
 use crate::plan::{Facts, Plan, Refusal, review};
 use crate::survey::{Report, Survey};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::address::Address;
 use model::cluster::{Node, Region};
 use model::topology::{ChangeKind, Cuts, NodeState, RegionState, RunningChange};
@@ -19,14 +19,14 @@ const PARTITION: PartitionId = PartitionId::new(0);
 
 /// Regions of one node each, which has its region's number. Tenants are numbered from 1.
 struct Setting {
-    control: Control,
+    control: ControlState,
     survey: Survey,
 }
 
 impl Setting {
     fn new(regions: &[&str], tenants: &[(&str, &[RegionId])]) -> Self {
         let mut cluster = Topology::default().cluster;
-        let mut control = Control::default();
+        let mut control = ControlState::default();
         let mut survey = Survey::default();
         for (number, name) in (1_u16..).zip(regions) {
             let address = |port: u16| Address::try_from(format!("{name}.example:{port}")).unwrap();

@@ -4,7 +4,7 @@
 //! agreement does not name.
 
 use crate::plan::{FILL_PERCENT, Facts, Plan, Refusal, size};
-use machine::control::erasure::Subject;
+use machine::control::erasure::ErasureScope;
 use model::{RegionId, Tenant, TenantId, Topology};
 use std::collections::BTreeSet;
 
@@ -79,7 +79,7 @@ fn check(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Result<(), Refusa
     }
     // Regions that come or leave take part in an open erasure of records.
     for (id, erasure) in facts.control.erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id) {
-        if erasure.ended_ms.is_none() && erasure.subject == Subject::Tenant {
+        if erasure.ended_ms.is_none() && erasure.subject == ErasureScope::Tenant {
             return Err(format!("the tenant is deleted, and its erasure {id} has not ended: restore it first"));
         }
     }
@@ -100,10 +100,13 @@ pub(super) fn obstacle(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Opt
     if let Some(reason) = control.retention.holds.get(&owner.id).filter(|_| is_left) {
         return Some(format!("the tenant is under a legal hold ({reason}), so no region may erase it"));
     }
-    if let Some(table) = control.incomplete(owner, &owner.allowed_regions).next() {
+    if let Some(table) = control.incomplete_tables(owner, &owner.allowed_regions).next() {
         return Some(format!("a region lacks the data of {}: see `holdfast cluster status`", table.name));
     }
-    control.copies(owner.id).next().map(|(table, _)| format!("the copy into table {} has not ended", table.name))
+    control
+        .running_copies(owner.id)
+        .next()
+        .map(|(table, _)| format!("the copy into table {} has not ended", table.name))
 }
 
 /// Returns the size of the tenant's partition, which other tenants may share.

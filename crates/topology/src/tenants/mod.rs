@@ -11,7 +11,7 @@ pub(crate) use check::plan;
 
 use crate::manager::Manager;
 use crate::plan::{Facts, Refusal, Step};
-use machine::control::topology::Update;
+use machine::control::topology::TopologyUpdate;
 use model::topology::{ChangeKind, RunningChange};
 use model::{RegionId, TenantId, Topology};
 
@@ -50,7 +50,7 @@ pub(crate) async fn leave_step(
 
 /// Returns the update that cancels a move. After the commit the tenant keeps its new regions, and the others go on
 /// erasing it. That must be possible too: a region that is lost by then can be fenced only when no change runs.
-pub(crate) fn cancel(facts: Facts<'_>, _: &RunningChange) -> Result<Update, Refusal> {
+pub(crate) fn cancel(facts: Facts<'_>, _: &RunningChange) -> Result<TopologyUpdate, Refusal> {
     let mut next = facts.topology.next();
     abandon(&mut next);
     Ok(next.into())

@@ -9,8 +9,8 @@ use crate::only_copies::Inquiry;
 use crate::plan::{Awaited, Facts, Step, require, size};
 use crate::recordings;
 use futures::future::join_all;
-use machine::control::erasure::Subject;
-use machine::control::topology::Update;
+use machine::control::erasure::ErasureScope;
+use machine::control::topology::TopologyUpdate;
 use model::topology::{Barrier, RegionState, Residence, TenantMove};
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::call::Call;
@@ -276,7 +276,7 @@ impl Mover<'_> {
 
         match report.state {
             State::Filling { copied_bytes } => Some(format!("region {name} has copied {}", size(copied_bytes))),
-            _ if self.facts.control.incomplete(self.owner, &[region]).next().is_some() => {
+            _ if self.facts.control.incomplete_tables(self.owner, &[region]).next().is_some() => {
                 Some(format!("region {name} has not got the tenant back since it lost its disks"))
             }
             State::Unmoved | State::Serving if is_old => None,
@@ -293,7 +293,7 @@ impl Mover<'_> {
         let began_ms = self.facts.topology.running.as_ref().map(|running| running.started_ms);
         let open = self.facts.control.erasures.iter().filter(|(_, erasure)| {
             let is_open = erasure.ended_ms.is_none() && erasure.deleted.is_none() && Some(erasure.at_ms) <= began_ms;
-            erasure.tenant == self.owner.id && erasure.subject != Subject::Tenant && is_open
+            erasure.tenant == self.owner.id && erasure.subject != ErasureScope::Tenant && is_open
         });
         open.map(|(id, _)| format!("erasure {id} deletes its records")).collect()
     }
@@ -329,13 +329,13 @@ impl Mover<'_> {
     }
 
     /// Returns the next topology with a changed residence. The edit gets its epoch.
-    fn edit(&self, edit: impl FnOnce(&mut Residence, u64)) -> Update {
+    fn edit(&self, edit: impl FnOnce(&mut Residence, u64)) -> TopologyUpdate {
         let mut next = self.facts.topology.next();
         edit(next.residences.entry(self.owner.id).or_default(), next.epoch);
         next.into()
     }
 
-    fn advance(&self, update: Update, predicate: &str) -> Step {
+    fn advance(&self, update: TopologyUpdate, predicate: &str) -> Step {
         Step::Advance(Box::new(update), format!("tenant {} {predicate}", self.owner.name))
     }
 

@@ -9,8 +9,8 @@ use crate::manager::Manager;
 use crate::types::NewAuthority;
 use api::types::Requester;
 use api::{ApiResult, Problem};
-use machine::control::Control;
-use machine::control::secrets::{Hidden, SecretChange};
+use machine::control::ControlState;
+use machine::control::secrets::{RedactedString, SecretChange};
 use model::Topology;
 use model::duration::HOUR_MS;
 use model::topology::{ActiveCertificates, AuthorityRotation, CertificateUse, Fingerprint, RootCertificate, Trust};
@@ -23,13 +23,13 @@ const ONLINE_MAX: usize = 8;
 const API_AFTER_HOURS_MAX: u32 = 365 * 24;
 
 /// Returns the authority that issues these certificates now, if this node has its key.
-pub fn issuer(trust: &Trust, control: &Control, of: CertificateUse) -> Option<CertificateAuthority> {
+pub fn issuer(trust: &Trust, control: &ControlState, of: CertificateUse) -> Option<CertificateAuthority> {
     let root = trust.online.iter().find(|root| root.key == trust.issuer(of))?;
     CertificateAuthority::load(&root.certificate, &control.secrets.authorities.get(&root.key)?.0).ok()
 }
 
 /// Returns the cross-certificate that API servers send after a certificate of their current issuer, if there is one.
-pub fn cross_certificate<'a>(trust: &Trust, control: &'a Control) -> Option<&'a str> {
+pub fn cross_certificate<'a>(trust: &Trust, control: &'a ControlState) -> Option<&'a str> {
     control.signatures.get(&trust.api_issuer).map(String::as_str).filter(|_| !trust.offline.is_empty())
 }
 
@@ -39,7 +39,7 @@ pub(super) fn id(key: &Fingerprint) -> String {
 }
 
 /// Creates an authority, lists it in the topology, and returns its keys. The first one issues at once.
-fn add(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiResult<(Fingerprint, Hidden)> {
+fn add(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiResult<(Fingerprint, RedactedString)> {
     let world = &manager.node.world;
     let created = match manager.first_authority.get().filter(|_| next.trust.online.is_empty()) {
         Some(first) => CertificateAuthority::load(&first.certificate_pem, &first.key_pem),
@@ -56,7 +56,7 @@ fn add(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiR
         trust.api_issuer = key;
     }
     trust.online.push(root);
-    Ok((key, Hidden(created.key_pem())))
+    Ok((key, RedactedString(created.key_pem())))
 }
 
 /// Stores the key of the first authority, before the adoption commits the topology that lists it.

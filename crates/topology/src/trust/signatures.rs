@@ -9,7 +9,7 @@ use crate::manager::Manager;
 use crate::types::{SigningRequest, SigningRequests};
 use api::{ApiResult, Problem};
 use machine::compat::since;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::control::secrets::SecretChange;
 use machine::draft::AuditDraft;
 use model::topology::{CertificateIssuer, RootCertificate};
@@ -45,10 +45,10 @@ pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 }
 
 /// Returns the control plane, if it can store signatures.
-async fn current(node: &Node) -> ApiResult<Arc<Control>> {
+async fn current(node: &Node) -> ApiResult<Arc<ControlState>> {
     node.confirmed_now().await.ok_or_else(starting)?;
     let control = node.control();
-    if control.edition < since::SIGNATURES {
+    if control.feature_version < since::SIGNATURES {
         return Err(Problem::conflict(replica::control::OLD_NODES));
     }
     if control.topology.trust.online.is_empty() {
@@ -58,7 +58,7 @@ async fn current(node: &Node) -> ApiResult<Arc<Control>> {
 }
 
 /// Returns the offline authorities that `holdfast init` has created.
-fn signers(control: &Control) -> impl Iterator<Item = &RootCertificate> {
+fn signers(control: &ControlState) -> impl Iterator<Item = &RootCertificate> {
     control.topology.trust.offline.iter().filter(|root| authority_cluster(&root.certificate).is_some())
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn requests(node: &Node) -> ApiResult<SigningRequests> {
 }
 
 /// Returns whether clients of an offline authority would accept what a node sends with this certificate.
-fn is_sound(node: &Node, control: &Control, signed: &RootCertificate) -> bool {
+fn is_sound(node: &Node, control: &ControlState, signed: &RootCertificate) -> bool {
     if !is_cross_certificate(&signed.certificate) {
         return signers(control).any(|root| is_issued_by(&signed.certificate, &root.certificate));
     }

@@ -8,7 +8,7 @@ use api::{ApiResult, Problem, UnavailableReason};
 use audit::checkpoint::CosignerKey;
 use identity::SessionKey;
 use keyring::{Secret, SigningKey};
-use machine::control::secrets::{Hidden, SecretChange};
+use machine::control::secrets::{RedactedString, SecretChange};
 use model::duration::HOUR_MS;
 use replica::Node;
 use replica::audit_log::record::described;
@@ -26,7 +26,7 @@ const OVERLAP_MS: u64 = 25 * HOUR_MS;
 
 /// Asks a node for the public keys of its region's configured audit key, and of the one derived with this salt.
 #[derive(Serialize, Deserialize)]
-struct Verifiers(Hidden);
+struct Verifiers(RedactedString);
 
 impl Call for Verifiers {
     const NAME: &'static str = "trust.verifiers";
@@ -46,7 +46,7 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 pub(super) async fn rotate_session_key(manager: &Manager, who: &Requester, request: &NewSessionKey) -> ApiResult<()> {
     let node = &manager.node;
-    let key = SessionKey::generate(node.control().next_session_key(), &*node.world.entropy);
+    let key = SessionKey::generate(node.control().next_session_key_id(), &*node.world.entropy);
     let id = key.id.get();
     let (change, effect) = match request.end_sessions {
         true => (SecretChange::ReplaceSessionKeys(key), "replace the session key, and end all sessions"),
@@ -61,7 +61,7 @@ pub(super) async fn rotate_session_key(manager: &Manager, who: &Requester, reque
 pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
     let control = manager.node.control();
     let now_ms = manager.node.world.clock.wall_ms();
-    let (change, text) = match (&control.secrets.announced, control.keys.as_slice()) {
+    let (change, text) = match (&control.secrets.announced_key, control.session_keys.as_slice()) {
         (Some((key, at_ms)), _) if now_ms >= at_ms + ANNOUNCED_MS => {
             (SecretChange::UseSessionKey(key.id), format!("key {} signs", key.id.get()))
         }
@@ -78,7 +78,7 @@ pub(super) async fn rotate_audit_key(manager: &Manager, who: &Requester, request
     let node = &manager.node;
     let name = &request.region;
     let region = node.cluster().region_by_name(name).map(|region| region.id).ok_or(Problem::not_found("region"))?;
-    let salt = Hidden(hex::encode(Secret::generate(&*node.world.entropy).as_bytes()));
+    let salt = RedactedString(hex::encode(Secret::generate(&*node.world.entropy).as_bytes()));
     let silent =
         || Problem::unavailable(UnavailableReason::Timeout, format!("no node of {name} responds"), RETRY_AFTER);
     let verifiers = node.call_region(region, node.home_id(), &Verifiers(salt.clone())).await.ok_or_else(silent)?;

@@ -2,7 +2,7 @@
 
 use crate::manager::Manager;
 use api::{ApiResult, Problem};
-use machine::control::secrets::{Order, SecretChange};
+use machine::control::secrets::{SecretChange, SecretCommand};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 
@@ -14,9 +14,9 @@ pub(super) async fn submit(
     effects: Vec<String>,
     draft: AuditDraft,
 ) -> ApiResult<()> {
-    let command = ControlCommand::Secrets { order: Box::new(Order { change, effects }), draft };
+    let command = ControlCommand::Secrets { secret_command: Box::new(SecretCommand { change, effects }), draft };
     match manager.node.submit(&command).await? {
-        ControlOutcome::Noted => Ok(()),
+        ControlOutcome::Done => Ok(()),
         ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
         _ => Err(Problem::conflict("another change came first: try again")),
     }

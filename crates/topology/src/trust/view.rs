@@ -40,7 +40,7 @@ pub(super) async fn view(manager: &Manager) -> TrustView {
         link: reports.get(id).map(|report| certificate(report.held.link)),
         api: reports.get(id).map(|report| certificate(report.held.api)),
     };
-    let audit = control.secrets.audit.iter();
+    let audit = control.secrets.audit_keys.iter();
     TrustView {
         authorities: trust.offline.iter().chain(&trust.online).map(root).collect(),
         rotation: trust.rotation.map(|rotation| AuthorityRotationView {
@@ -49,8 +49,8 @@ pub(super) async fn view(manager: &Manager) -> TrustView {
             waiting: authority::waiting(&topology, &reports, now_ms),
         }),
         nodes: topology.members.keys().map(node).collect(),
-        session_keys: control.keys.iter().map(|key| key.id.get()).collect(),
-        next_session_key: control.secrets.announced.as_ref().map(|(key, _)| key.id.get()),
+        session_keys: control.session_keys.iter().map(|key| key.id.get()).collect(),
+        next_session_key: control.secrets.announced_key.as_ref().map(|(key, _)| key.id.get()),
         audit_keys: audit
             .map(|(region, keys)| RegionAuditKeys {
                 region: topology.region_name(*region),

@@ -29,7 +29,7 @@ pub struct JoinRequest {
 
 impl JoinRequest {
     /// The feature version of this program.
-    pub const FEATURE_VERSION: u8 = machine::compat::Edition::NEWEST.number();
+    pub const FEATURE_VERSION: u8 = machine::compat::FeatureVersion::NEWEST.number();
 }
 
 /// All that a new node needs to start.

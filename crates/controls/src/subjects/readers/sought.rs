@@ -4,8 +4,8 @@ use crate::subjects::entry::Keys;
 use crate::types::{ReaderDoubt, SubjectReader};
 use api::ApiResult;
 use audit::{Action, AuditEvent, Detail, Outcome};
-use machine::control::Control;
-use machine::control::erasure::Subject;
+use machine::control::ControlState;
+use machine::control::erasure::ErasureScope;
 use model::{Table, TableId, Tenant};
 use recordings::Id;
 use recordings::row::Row;
@@ -60,7 +60,7 @@ impl Sought {
                 sought.versions.keys.extend(with_sources(&Rows::new(node, Arc::clone(tenant), id), keys).await?);
                 continue;
             }
-            let relatives = control.relatives(tenant.id, id);
+            let relatives = control.related_tables(tenant.id, id);
             let (own, others): (Vec<_>, Vec<_>) =
                 control.all_tables(tenant.id).partition(|one| relatives.contains(&one.id));
             let others: BTreeSet<String> = others.into_iter().flat_map(names).collect();
@@ -101,7 +101,7 @@ impl Sought {
         &self,
         event: &AuditEvent,
         start: &str,
-        control: &Control,
+        control: &ControlState,
     ) -> Option<(Id, SubjectReader)> {
         (event.action == Action::RecordingListen && event.outcome == Outcome::Success).then_some(())?;
         let (table, id) = event.resource.as_ref()?.strip_prefix(start)?.split_once("/records/")?;
@@ -131,14 +131,14 @@ impl Sought {
 
 impl Read<'_> {
     /// Returns the reader, unless the entry's values show that only other records were read.
-    pub(super) fn reader(self, values: Option<Detail>, control: &Control) -> Option<SubjectReader> {
+    pub(super) fn reader(self, values: Option<Detail>, control: &ControlState) -> Option<SubjectReader> {
         let Self { event, table, route, named, is_list } = self;
         // Lists have `KEY@VERSION`, and only the key can have an `@`.
         let is_sought = |one: &Value| {
             one.as_str().and_then(|text| text.rsplit_once('@')).is_some_and(|(key, _)| named.keys.contains(key))
         };
         let has_sought = |id: u64| match control.erasures.get(&id).map(|erasure| &erasure.subject) {
-            Some(Subject::Records(keys)) => keys.values().any(|keys| !keys.is_disjoint(&named.keys)),
+            Some(ErasureScope::Records(keys)) => keys.values().any(|keys| !keys.is_disjoint(&named.keys)),
             _ => true,
         };
         let may_be_erased = values.as_ref().is_some_and(|values| values.erasures().any(has_sought));

@@ -7,9 +7,9 @@ use model::FieldId;
 
 const CARD: FieldId = FieldId::new(2);
 
-impl Acme {
-    fn classified(edition: Edition) -> Self {
-        let mut acme = Self::new(edition);
+impl AcmeFixture {
+    fn with_categories(feature_version: FeatureVersion) -> Self {
+        let mut acme = Self::new(feature_version);
         acme.classify(&[("*", "traffic"), ("card", "payment")]);
         acme
     }
@@ -18,17 +18,23 @@ impl Acme {
         self.store(vec![put(kind::CATEGORIES, "calls", fields)]);
     }
 
-    fn alter(&mut self, change: TableChange) {
-        let table = self.calls();
+    fn alter_table(&mut self, change: TableChange) {
+        let table = self.calls_table();
         let version = self.control().tenants[&ACME].tables[0].version;
-        self.run(ControlCommand::ChangeTable { tenant: ACME, table, version, changes: vec![change], draft: system() });
+        self.run(ControlCommand::ChangeTable {
+            tenant: ACME,
+            table,
+            version,
+            changes: vec![change],
+            draft: system_draft(),
+        });
     }
 
     /// Drops `calls`, and creates another table of that name.
-    fn replace(&mut self, fields: &[&str]) {
-        self.run(ControlCommand::DropTable { tenant: ACME, table: self.calls(), draft: system() });
+    fn recreate_table(&mut self, fields: &[&str]) {
+        self.run(ControlCommand::DropTable { tenant: ACME, table: self.calls_table(), draft: system_draft() });
         let fields = fields.iter().map(|name| ((*name).to_owned(), FieldKind::Text, MergeRule::Lww)).collect();
-        self.run(ControlCommand::CreateTable { tenant: ACME, name: "calls".into(), fields, draft: system() });
+        self.run(ControlCommand::CreateTable { tenant: ACME, name: "calls".into(), fields, draft: system_draft() });
     }
 }
 
@@ -37,55 +43,55 @@ fn rename_card() -> TableChange {
 }
 
 #[test]
-fn a_retired_field_keeps_its_category_until_it_is_given_another() {
-    let mut acme = Acme::classified(Edition::NEWEST);
-    acme.alter(TableChange::RetireField("card".into()));
+fn retired_field_keeps_category_until_reclassified() {
+    let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
+    acme.alter_table(TableChange::RetireField("card".into()));
     acme.classify(&[("*", "traffic")]);
     acme.plane.machine.reload().unwrap();
-    assert_eq!(acme.control().category(ACME, acme.calls(), CARD), "payment");
+    assert_eq!(acme.control().category(ACME, acme.calls_table(), CARD), "payment");
     acme.classify(&[("card", "contact")]);
-    assert_eq!(acme.control().category(ACME, acme.calls(), CARD), "contact");
+    assert_eq!(acme.control().category(ACME, acme.calls_table(), CARD), "contact");
 }
 
 #[test]
-fn an_entry_that_a_rename_has_overtaken_is_refused() {
-    let mut acme = Acme::classified(Edition::NEWEST);
-    acme.alter(rename_card());
-    let late = put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")]);
-    assert_invalid(acme.change(vec![late]), "'card' is not a field");
+fn entry_with_old_field_name_is_rejected() {
+    let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
+    acme.alter_table(rename_card());
+    let stale = put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")]);
+    assert_invalid(acme.try_change(vec![stale]), "'card' is not a field");
 }
 
 #[test]
-fn a_new_table_has_categories_only_for_the_fields_of_the_dropped_one_of_its_name() {
-    let mut acme = Acme::classified(Edition::NEWEST);
+fn recreated_table_leaves_new_fields_unclassified() {
+    let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
     let fields = ["number", "card", "pan"];
-    acme.replace(&fields);
+    acme.recreate_table(&fields);
     assert_eq!(fields.map(|field| category(&acme.control(), "calls", field)), ["traffic", "payment", "unclassified"]);
 }
 
 #[test]
-fn the_names_that_the_third_release_has_lost_fail_closed() {
-    let mut acme = Acme::classified(Edition::NEWEST);
-    let calls = acme.calls();
-    acme.alter(TableChange::RetireField("card".into()));
+fn missing_category_history_fails_closed() {
+    let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
+    let calls = acme.calls_table();
+    acme.alter_table(TableChange::RetireField("card".into()));
     // The third release stored no category history.
-    let mut control = Control::clone(&acme.control());
-    control.pasts.clear();
+    let mut control = ControlState::clone(&acme.control());
+    control.category_histories.clear();
     assert_eq!(control.category(ACME, calls, CARD), "payment");
     acme.classify(&[("*", "traffic")]);
-    let mut control = Control::clone(&acme.control());
-    control.pasts.clear();
+    let mut control = ControlState::clone(&acme.control());
+    control.category_histories.clear();
     assert_eq!(control.category(ACME, calls, CARD), "unclassified");
 }
 
 #[test]
-fn a_restored_cluster_has_the_latest_categories_under_its_own_names() {
-    let mut acme = Acme::new(Edition::NEWEST);
+fn restore_applies_latest_categories_to_old_names() {
+    let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     acme.classify(&[("*", "traffic")]);
-    let mut restored = Control::clone(&acme.control());
-    acme.alter(rename_card());
+    let mut restored = ControlState::clone(&acme.control());
+    acme.alter_table(rename_card());
     acme.classify(&[("*", "traffic"), ("pan", "payment")]);
-    acme.replace(&["card"]);
-    relabel::carry(&mut restored, &mut View::new(acme.plane.machine.read_space()), &acme.control(), NOW_MS);
+    acme.recreate_table(&["card"]);
+    relabel::carry_over(&mut restored, &mut StateView::new(acme.plane.machine.read_store()), &acme.control(), NOW_MS);
     assert_eq!(["number", "card"].map(|field| category(&restored, "calls", field)), ["traffic", "payment"]);
 }

@@ -33,7 +33,7 @@ pub(crate) fn bind_link(
     let (certificate_pem, key_pem, roots_pem) = link_files(config, &topology)?;
     let link = QuicLink::bind(QuicOptions {
         address,
-        feature_version: machine::compat::Edition::NEWEST.number(),
+        feature_version: machine::compat::FeatureVersion::NEWEST.number(),
         certificate_pem,
         key_pem,
         roots_pem,
@@ -54,7 +54,7 @@ pub(crate) fn bind_link(
 /// Applies each new topology to the link, until the node stops.
 pub(crate) async fn follow(link: Arc<QuicLink>, known: KnownTopology, config: Config) {
     let configured = Files::of(&config).configured_roots();
-    let mut changes = known.changes();
+    let mut changes = known.subscribe();
     if config.is_trial() {
         return;
     }

@@ -8,7 +8,7 @@ use super::files::{Files, admission, name, signed_by};
 use super::pair::Pair;
 use super::server::{ApiCertificate, names};
 use anyhow::{Context, ensure};
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::draft::AuditDraft;
 use model::address::Host;
 use model::duration::DAY_MS;
@@ -219,7 +219,7 @@ impl Renewal {
     fn signed_offline<'a>(
         &self,
         trust: &Trust,
-        control: &'a Control,
+        control: &'a ControlState,
         (in_use, signer): (CertificateInfo, CertificateIssuer),
         host: &Host,
         now_ms: u64,

@@ -97,7 +97,7 @@ async fn lifecycle_rules_purge_by_prefix_and_successor_and_spare_locks() {
     assert!(pbx.topic(0).configure(&admin, AUDIO, |_, limits| limits.lifecycle.clone_from(&lifecycle)).await.is_err());
     let changes = vec![
         TableChange::SetBucket(lockable()),
-        TableChange::LimitBucket(BucketLimits { lifecycle, longest_lock_days: Some(1), move_out_days: None }),
+        TableChange::SetBucketLimits(BucketLimits { lifecycle, longest_lock_days: Some(1), move_out_days: None }),
     ];
     pbx.control(ControlCommand::ChangeTable {
         tenant: pbx.tenant,
@@ -197,7 +197,7 @@ async fn the_search_for_locks_resumes_and_a_bucket_that_they_keep_can_be_restore
     assert!(refusal.contains("searched for locks"), "{refusal}");
     assert!(search().await.unwrap());
 
-    pbx.retain(RetentionChange::Time(Kept::DroppedTables, 1_000)).await;
+    pbx.retain(RetentionChange::Period(RetentionKind::DroppedTables, 1_000)).await;
     pbx.control(ControlCommand::DropTable { tenant: pbx.tenant, table: pbx.bucket, draft: draft() }).await;
     sleep(3 * MINUTE).await;
     let restore = ControlCommand::RestoreTable { tenant: pbx.tenant, name: AUDIO.into(), draft: draft() };

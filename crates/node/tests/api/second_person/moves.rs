@@ -5,7 +5,7 @@
 
 use super::accounts::OWN_NAME;
 use crate::globex::{GIVEN, NETWORK, new_user};
-use machine::control::Control;
+use machine::control::ControlState;
 use model::TenantId;
 use model::duration::DAY_MS;
 use replica::Node;
@@ -55,7 +55,7 @@ pub const MOVES: &[(&str, usize, fn(&mut Draw) -> Arguments)] = &[
 pub struct Draw {
     seed: String,
     count: u64,
-    control: Arc<Control>,
+    control: Arc<ControlState>,
     now_ms: u64,
     is_of_platform: bool,
     /// The accounts whose credentials the search knows.
@@ -217,7 +217,7 @@ impl Draw {
 
     /// Draws the current access policy with one change.
     fn policy(&mut self) -> Arguments {
-        let current = self.control.access.concept(self.control.tenant_ids["globex"]);
+        let current = self.control.access.policy(self.control.tenant_ids["globex"]);
         let mut policy: Value = serde_json::from_str(&current.document).unwrap();
         policy["version"] = json!(current.version);
         let group = self.one(&GROUPS);
@@ -242,13 +242,13 @@ impl Draw {
         let draft = self.percent(5);
         let body = json!({"group": group, "purpose": "work", "why": "I join", "until_ms": until_ms,
             "emergency": emergency, "draft": draft});
-        (self.number(self.control.access.accesses.len()).to_string(), body)
+        (self.number(self.control.access.grants.len()).to_string(), body)
     }
 
     fn decision(&mut self) -> Arguments {
-        let id = self.number(self.control.access.accesses.len());
-        let access = &self.control.access.accesses[&id];
-        let hash = hex::encode(access.hash(&self.control.access.policy_of(access)));
+        let id = self.number(self.control.access.grants.len());
+        let access = &self.control.access.grants[&id];
+        let hash = hex::encode(access.hash(&self.control.access.signed_policy(access)));
         let act = match self.percent(65) {
             true => self.one(&["approve", "approve", "grant"]),
             false => self.one(&["refuse", "revoke", "keep", "submit", "suspend", "resume"]),

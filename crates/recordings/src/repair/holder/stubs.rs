@@ -63,7 +63,7 @@ impl Holder {
         storage: &ObjectStorage,
         names: &[BlobName],
     ) -> io::Result<()> {
-        if names.is_empty() || self.node.home().machine.has(defects::OBJECT_KEPT) {
+        if names.is_empty() || self.node.home().machine.has_defect(defects::OBJECT_KEPT) {
             return Ok(());
         }
         let result = storage.remove(names).await;

@@ -159,7 +159,7 @@ impl Offload {
         let bytes = sealed_size(blob.size);
         let amount = Amount { records: 1, bytes, ..Amount::default() };
         self.node.count_delivery(name.tenant, &way, storage.policy.recipient.as_deref(), amount);
-        if self.node.home().machine.has(defects::OBJECT_UNREAD) || storage.verify(*name, blob).await? {
+        if self.node.home().machine.has_defect(defects::OBJECT_UNREAD) || storage.verify(*name, blob).await? {
             return Ok(());
         }
         Err(io::Error::other(format!("{} does not return what it was given", storage.location())))

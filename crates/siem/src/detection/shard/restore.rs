@@ -18,7 +18,7 @@ use crate::ingest::streams;
 use crate::rules::snapshot::RuleSnapshot;
 use detection::engine::{Detector, DetectorOptions, coverage_degraded_alert};
 use detection::rules::RuleSet;
-use machine::command::{Command, Row};
+use machine::command::{Command, RowUpdate};
 use machine::draft::AuditDraft;
 use model::codec::decode;
 use replica::audit_log::record::draft;
@@ -116,7 +116,7 @@ impl Runner {
 async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detector, Segments, Cursor), LeaseLost> {
     let (mut segments, rows) = Segments::restore(lease.stored(LOOSE).await, lease.stored(SEGMENT).await);
     let cursor = lease.stored(CURSOR).await.pop().map(|(_, row)| decode::<Cursor>(&row)).transpose();
-    let deletions: Vec<Row> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
+    let deletions: Vec<RowUpdate> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
     let (why, cursor) = match (Detector::restore(Arc::clone(rules), DetectorOptions::default(), rows), cursor) {
         (Ok((detector, restored)), Ok(cursor)) => {
             tracing::info!(
@@ -141,7 +141,7 @@ async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detec
 }
 
 /// Deletes a state that cannot be read, and reports the loss. Detecting without it is better than not at all.
-async fn discard_state(lease: &mut LeaseHandle, deletions: Vec<Row>, why: String) -> Result<(), LeaseLost> {
+async fn discard_state(lease: &mut LeaseHandle, deletions: Vec<RowUpdate>, why: String) -> Result<(), LeaseLost> {
     tracing::error!(task = lease.task(), why, "the state of a shard was lost");
     let task = lease.task().to_owned();
     let draft = AuditDraft {

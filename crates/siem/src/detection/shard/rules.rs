@@ -7,7 +7,7 @@ use crate::detection::rollout::part::Promotion;
 use crate::rules::snapshot::RuleSnapshot;
 use detection::engine::Effect;
 use detection::rules::{OTHER_TENANTS, RuleAssignments, RuleSet};
-use machine::command::{Command, Row};
+use machine::command::{Command, RowUpdate};
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::codec::encode;
@@ -28,7 +28,7 @@ impl Runner {
     }
 
     /// Returns the row with the state of the rollouts, if that has changed.
-    pub(super) fn take_memo(&mut self) -> Option<Row> {
+    pub(super) fn take_memo(&mut self) -> Option<RowUpdate> {
         let version = self.rollouts.version;
         let held = self.rollouts.held_back();
         let known = self.known;

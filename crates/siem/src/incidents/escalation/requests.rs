@@ -9,7 +9,7 @@ use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::{Etag, Precondition, Requester};
 use incidents::escalation::{EscalationConfig, EscalationRun, RunStatus, StopReason};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 
@@ -125,7 +125,7 @@ impl Incidents {
         let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::EscalationPolicy) };
         let key = PolicyDocument::key(document.revision);
         // A concurrent change uses the same key, so that only one of them succeeds.
-        match self.node.keep_json(platform::POLICIES, key, Condition::BeAbsent, &document, draft).await {
+        match self.node.keep_json(platform::POLICIES, key, WriteCondition::Absent, &document, draft).await {
             Err(Problem::Conflict { .. }) => Err(Problem::PreconditionFailed { operation: None }),
             other => other.and_then(|()| document.view(self)),
         }

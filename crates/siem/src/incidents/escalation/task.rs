@@ -26,7 +26,7 @@ use incidents::escalation::{
 use incidents::mute::{Mute, muted_until_ms};
 use incidents::risk::RiskWeights;
 use incidents::{Incident, IncidentCommand, IncidentEngine, IncidentInput};
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform;
 use model::duration::format as span;
 use model::{RegionId, TenantId, VersionVector};
@@ -214,7 +214,7 @@ impl Planner {
         let (candidates, mut reminders, mut next) = candidates.await?;
         // Drop the reminders that are stored already.
         let is_new = |reminder: &Notification| {
-            !matches!(node.json_record::<Notification>(platform::NOTICES, &reminder.key), Ok(Some(_)))
+            !matches!(node.json_record::<Notification>(platform::NOTIFICATIONS, &reminder.key), Ok(Some(_)))
         };
         reminders.iter_mut().for_each(|due| due.retain(is_new));
         let mut steps: Vec<(Step, Candidate)> = Vec::new();
@@ -272,16 +272,16 @@ impl Planner {
 
 /// Returns whether the outcome of a notification is known: accepted, permanently rejected or withdrawn.
 fn has_outcome(node: &Node, id: NotificationId) -> bool {
-    matches!(node.json_record::<PageRecord>(platform::CALLS, &format!("{PAGE}{id}")), Ok(Some(_)))
+    matches!(node.json_record::<PageRecord>(platform::PAGES, &format!("{PAGE}{id}")), Ok(Some(_)))
 }
 
 pub(crate) fn outcome(node: &Node, id: NotificationId) -> &'static str {
-    let record = node.json_record::<PageRecord>(platform::CALLS, &format!("{PAGE}{id}"));
+    let record = node.json_record::<PageRecord>(platform::PAGES, &format!("{PAGE}{id}"));
     record.ok().flatten().map_or("waits", |(_, record)| record.outcome())
 }
 
 fn target_of(node: &Node, id: NotificationId) -> String {
-    let found = node.json_record::<Notification>(platform::NOTICES, &format!("{PAGE}{id}"));
+    let found = node.json_record::<Notification>(platform::NOTIFICATIONS, &format!("{PAGE}{id}"));
     found.ok().flatten().map(|(_, notification)| page::target(&notification)).unwrap_or_default()
 }
 
@@ -322,10 +322,11 @@ async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedSte
     let node = Arc::clone(&lease.node);
     let id = step.run.incident;
     let draft = draft(&node, audit::Action::EscalationStep, format!("escalations/{id}"));
-    let run = put(platform::ESCALATIONS, id.to_string(), Condition::Nothing, &step.run, format!("escalations/{id}"));
+    let run =
+        put(platform::ESCALATIONS, id.to_string(), WriteCondition::Always, &step.run, format!("escalations/{id}"));
     let pages = pages.iter().map(|page| {
         // Another region may have stored the notification already. It is then left unchanged.
-        put(platform::NOTICES, page.key.clone(), Condition::BeAbsent, page, page.key.clone())
+        put(platform::NOTIFICATIONS, page.key.clone(), WriteCondition::Absent, page, page.key.clone())
     });
     let operations: ApiResult<Vec<_>> = std::iter::once(run).chain(pages).collect();
     let Ok(operations) = operations else { return Ok(true) };
@@ -381,7 +382,9 @@ async fn notify_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), Le
     }
     let notifications = unsent_tickets(cache).await.unwrap_or_default();
     for one in notifications {
-        let Ok(operation) = put(platform::NOTICES, one.key.clone(), Condition::BeAbsent, &one, one.key.clone()) else {
+        let Ok(operation) =
+            put(platform::NOTIFICATIONS, one.key.clone(), WriteCondition::Absent, &one, one.key.clone())
+        else {
             continue;
         };
         let draft = draft(&node, audit::Action::TicketUpdate, one.key.clone());
@@ -395,8 +398,9 @@ async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notification>) 
     let node = Arc::clone(&lease.node);
     // A transaction has a size limit, and the reminders of one incident must not block those of others.
     for some in reminders.chunks(REMINDERS_AT_ONCE) {
-        let put =
-            |one: &Notification| put(platform::NOTICES, one.key.clone(), Condition::BeAbsent, one, one.key.clone());
+        let put = |one: &Notification| {
+            put(platform::NOTIFICATIONS, one.key.clone(), WriteCondition::Absent, one, one.key.clone())
+        };
         let operations: Vec<_> = some.iter().filter_map(|one| put(one).ok()).collect();
         let count = operations.len() as u64;
         let draft = draft(&node, audit::Action::EscalationStep, "escalations/reminders".to_owned());

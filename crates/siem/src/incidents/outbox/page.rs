@@ -9,7 +9,7 @@ use detection::IncidentId;
 use incidents::breach::DeadlineKind;
 use incidents::escalation::{EscalationState, StopReason};
 use incidents::{IncidentCommand, IncidentEngine, IncidentInput};
-use machine::command::{Condition, RecordOperation};
+use machine::command::{RecordOperation, WriteCondition};
 use machine::control::platform;
 use pipeline::sink::Notification;
 use replica::platform::put;
@@ -57,7 +57,7 @@ impl PageRecord {
     /// Returns the operation that stores the outcome.
     pub fn put(page: &Notification, sink: &str, outcome: Outcome, at_ms: u64) -> ApiResult<RecordOperation> {
         let record = Self { version: VERSION, sink: sink.to_owned(), outcome, at_ms };
-        put(platform::CALLS, page.key.clone(), Condition::Nothing, &record, format!("sinks/{sink}/{}", page.key))
+        put(platform::PAGES, page.key.clone(), WriteCondition::Always, &record, format!("sinks/{sink}/{}", page.key))
     }
 }
 

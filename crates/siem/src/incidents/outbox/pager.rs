@@ -30,7 +30,7 @@ pub(super) fn add_keys(
     let parts = Vec::from_iter(undone_parts(incident).filter(|_| has_news));
     let mut steps = BTreeSet::new();
     for id in incident.notified.iter().filter(|_| names_steps || !parts.is_empty()) {
-        let page = node.json_record::<Notification>(platform::NOTICES, &format!("{PAGE}{id}"))?;
+        let page = node.json_record::<Notification>(platform::NOTIFICATIONS, &format!("{PAGE}{id}"))?;
         steps.extend(page.map(|(_, page)| dedup_key(&page)));
     }
     let mut ended = BTreeSet::from_iter(of_ended_deadline(engine, incident, entry));

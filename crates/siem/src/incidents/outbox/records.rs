@@ -9,8 +9,8 @@ use crate::incidents::change_log::ChangeLogEntry;
 use api::ApiResult;
 use detection::Alert;
 use incidents::{Change, ChangeKind, HistoryEntry, Incident, IncidentEngine};
-use machine::command::Select;
-use machine::control::platform::{self, ONLY};
+use machine::command::RecordSelection;
+use machine::control::platform::{self, JSON_FIELD};
 use model::{FieldState, Value};
 use pipeline::sink::{Notification, Topic};
 use replica::Node;
@@ -55,15 +55,15 @@ pub(super) async fn from_entry(
     entry: &ChangeLogEntry,
     wants: impl Fn(&Notification) -> bool,
 ) -> ApiResult<Vec<Notification>> {
-    let Some(json) = entry.text(ONLY) else { return Ok(Vec::new()) };
+    let Some(json) = entry.text(JSON_FIELD) else { return Ok(Vec::new()) };
     let forms = from_json(cache, &Source { table: entry.table, key: entry.key.clone() }, json).await?;
     Ok(forms.into_iter().filter_map(|forms| forms.wanted(&wants)).collect())
 }
 
 /// Rebuilds a postponed or rejected notification, unless its record is gone.
 pub(super) async fn from_source(cache: &Cache, source: &Source, key: &str) -> ApiResult<Option<Notification>> {
-    let found = cache.node.platform_records(source.table, &Select::Key(source.key.clone()))?;
-    let field = found.records.first().and_then(|(_, record)| record.fields.get(&ONLY)).map(FieldState::value);
+    let found = cache.node.platform_records(source.table, &RecordSelection::Key(source.key.clone()))?;
+    let field = found.records.first().and_then(|(_, record)| record.fields.get(&JSON_FIELD)).map(FieldState::value);
     let Some(Value::Text(json)) = field else { return Ok(None) };
     let all = from_json(cache, source, &json).await?;
     Ok(all.into_iter().map(|forms| forms.with_key(key)).find(|one| one.key == key))
@@ -98,7 +98,7 @@ async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Vec<
             }
             Ok(all)
         }
-        platform::NOTICES => {
+        platform::NOTIFICATIONS => {
             let notification = serde_json::from_str(json).inspect_err(|error| unreadable(error));
             // A stored notification about access names people by their logins.
             let addressed = notification.ok().map(|notification: Notification| match notification.topic {

@@ -6,7 +6,7 @@
 use super::queue::{Item, Source};
 use api::ApiResult;
 use detection::Severity;
-use machine::command::{Condition, OperationChange, RecordOperation, Transact};
+use machine::command::{OperationChange, RecordOperation, RecordTransaction, WriteCondition};
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::RegionId;
@@ -81,18 +81,18 @@ impl RejectedNotification {
 
     pub fn put(&self) -> ApiResult<RecordOperation> {
         let key = Self::record_key(&self.sink, &self.key);
-        put(platform::REFUSED, key, Condition::Nothing, self, Self::resource(&self.sink, &self.key))
+        put(platform::REJECTED_NOTIFICATIONS, key, WriteCondition::Always, self, Self::resource(&self.sink, &self.key))
     }
 
     pub fn delete(sink: &str, key: &str) -> RecordOperation {
         RecordOperation {
-            table: platform::REFUSED,
+            table: platform::REJECTED_NOTIFICATIONS,
             key: Self::record_key(sink, key),
-            condition: Condition::Nothing,
-            seen: None,
+            condition: WriteCondition::Always,
+            visible_fields: None,
             change: OperationChange::Delete,
             resource: Self::resource(sink, key),
-            names: BTreeMap::new(),
+            field_names: BTreeMap::new(),
         }
     }
 }
@@ -100,12 +100,12 @@ impl RejectedNotification {
 /// Returns the rejected notifications ("dead letters") of one sink, or of all.
 pub fn letters(node: &Node, sink: Option<&str>) -> ApiResult<Vec<RejectedNotification>> {
     let prefix = sink.map(|sink| format!("{sink}/")).unwrap_or_default();
-    let found = node.json_records::<RejectedNotification>(platform::REFUSED, &prefix)?;
+    let found = node.json_records::<RejectedNotification>(platform::REJECTED_NOTIFICATIONS, &prefix)?;
     Ok(found.into_iter().map(|(_, _, rejected)| rejected).collect())
 }
 
 /// Returns the transactions that store a permanently rejected notification, with the reason in the audit log.
-pub(super) fn refused(node: &Node, sink: &str, item: &Item) -> ApiResult<Vec<Transact>> {
+pub(super) fn refused(node: &Node, sink: &str, item: &Item) -> ApiResult<Vec<RecordTransaction>> {
     let rejected = RejectedNotification::of(node, sink, item);
     let mut writes = Vec::new();
     let stored = letters(node, Some(sink))?;

@@ -16,7 +16,7 @@ use crate::incidents::tickets::stored::{self, ticket_response};
 use api::ApiResult;
 use async_trait::async_trait;
 use incidents::IncidentInput;
-use machine::command::{Row, Transact};
+use machine::command::{RecordTransaction, RowUpdate};
 use machine::control::platform;
 use model::codec::{decode, encode};
 use model::{TenantId, VersionVector};
@@ -108,7 +108,7 @@ struct NotificationSender<'a> {
     rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The keys of postponed notifications that have a row.
     postponed: BTreeSet<String>,
-    writes: Vec<Transact>,
+    writes: Vec<RecordTransaction>,
     inputs: Vec<IncidentInput>,
     /// The platform's version vector when rejected notifications were last checked for replay requests.
     replays_read_at: Option<VersionVector>,
@@ -208,7 +208,8 @@ impl<'a> NotificationSender<'a> {
         let mut items = Vec::new();
         let outbox = self.outbox;
         // All pages are in the table of notifications, so their lane skips the other tables.
-        let may_be_of_lane = |one: &&ChangeLogEntry| self.outbox.lane == Lane::Other || one.table == platform::NOTICES;
+        let may_be_of_lane =
+            |one: &&ChangeLogEntry| self.outbox.lane == Lane::Other || one.table == platform::NOTIFICATIONS;
         for one in entries.iter().filter(may_be_of_lane).filter(|one| one.at_ms >= self.since_ms) {
             for found in from_entry(&outbox.cache, one, |found| outbox.wants(found)).await? {
                 let source = Source { table: one.table, key: one.key.clone() };
@@ -371,8 +372,10 @@ impl<'a> NotificationSender<'a> {
             (Some((_, sent)), Some((_, refused))) => refused <= sent,
             _ => rejection.key == notification.key,
         };
-        let found = node
-            .json_records::<RejectedNotification>(platform::REFUSED, &RejectedNotification::record_key(sink, prefix));
+        let found = node.json_records::<RejectedNotification>(
+            platform::REJECTED_NOTIFICATIONS,
+            &RejectedNotification::record_key(sink, prefix),
+        );
         let rejections = found.unwrap_or_default().into_iter().map(|(_, _, rejection)| rejection);
         for rejection in rejections.filter(is_done) {
             let draft = draft(node, audit::Action::NotificationUpdate, String::new());
@@ -426,7 +429,7 @@ impl<'a> NotificationSender<'a> {
             self.stored = self.position;
             self.has_queued = false;
         }
-        let rows: Vec<Row> = std::mem::take(&mut self.rows).into_iter().collect();
+        let rows: Vec<RowUpdate> = std::mem::take(&mut self.rows).into_iter().collect();
         let writes = std::mem::take(&mut self.writes);
         let inputs = std::mem::take(&mut self.inputs);
         if inputs.is_empty() {

@@ -17,7 +17,7 @@ use api::types::{Etag, Precondition, Requester};
 use incidents::escalation::ticket::{
     SyncStatus, Ticket, TicketChange, TicketChangeKind, TicketError, TicketState, ticket_id,
 };
-use machine::command::Condition;
+use machine::command::WriteCondition;
 use machine::control::platform;
 use model::Hlc;
 use pipeline::sink::Sink;
@@ -149,11 +149,17 @@ impl Incidents {
                 .await?;
         let wants = |sink: &&Arc<dyn Sink>| sink.accepts(&update);
         let sinks = self.sinks.current().iter().filter(wants).map(|sink| sink.name().to_owned()).collect();
-        let condition = head.version.map_or(Condition::BeAbsent, |version| Condition::BeAt(vec![version]));
+        let condition = head.version.map_or(WriteCondition::Absent, |version| WriteCondition::AtVersion(vec![version]));
         let head = Head { last: when, sinks, ..Head::default() };
         let view = view(ticket, &head)?;
         operations.push(put(platform::TICKET_HEADS, id.clone(), condition, &head, format!("tickets/{id}"))?);
-        operations.push(put(platform::NOTICES, update.key.clone(), Condition::BeAbsent, &update, update.key.clone())?);
+        operations.push(put(
+            platform::NOTIFICATIONS,
+            update.key.clone(),
+            WriteCondition::Absent,
+            &update,
+            update.key.clone(),
+        )?);
         self.node.keep_all(operations, self.node.draft(who, audit::Action::TicketUpdate)).await?;
         Ok(view)
     }

@@ -13,7 +13,7 @@ use detection::{Severity, TicketId};
 use incidents::escalation::ticket::{
     OUTBOX_AUTHOR, SyncState, SyncStatus, Ticket, TicketChange, TicketChangeKind, TicketState, VERSION,
 };
-use machine::command::{Condition, RecordOperation, Transact};
+use machine::command::{RecordOperation, RecordTransaction, WriteCondition};
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::{Hlc, Stamp};
@@ -106,7 +106,7 @@ pub(crate) async fn unsent_tickets(cache: &Cache) -> ApiResult<Vec<Notification>
             continue;
         };
         let prefix = format!("{KEY_PREFIX}{id}/{}-", ticket.revision);
-        if node.first_json_record::<Notification>(platform::NOTICES, &prefix)?.is_none() {
+        if node.first_json_record::<Notification>(platform::NOTIFICATIONS, &prefix)?.is_none() {
             notifications.push(ticket_notification(cache, &ticket, &format!("{:x}-0", last.bits())).await?);
         }
     }
@@ -120,7 +120,7 @@ pub(crate) fn ticket_response(
     notification: &Notification,
     refused: Option<String>,
     draft: &AuditDraft,
-) -> Option<Transact> {
+) -> Option<RecordTransaction> {
     let (id, revision) = parse_key(&notification.key)?;
     let (_, last) = stored_ticket(node, id).ok()?;
     let sink = sink.to_owned();
@@ -166,7 +166,7 @@ fn fit_to_field(notification: Notification, mut view: TicketView) -> ApiResult<N
 
 pub(crate) fn put_change(id: &str, change: &TicketChange) -> ApiResult<RecordOperation> {
     let ticket = id.parse().map_err(|_| Problem::not_found("ticket"))?;
-    put(platform::TICKETS, change.key(ticket), Condition::BeAbsent, change, format!("tickets/{id}"))
+    put(platform::TICKETS, change.key(ticket), WriteCondition::Absent, change, format!("tickets/{id}"))
 }
 
 pub(crate) const fn state(state: TicketState) -> wire::TicketState {

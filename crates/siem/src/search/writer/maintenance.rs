@@ -76,7 +76,7 @@ impl Writer<'_> {
     /// Stores the settings of the nodes that have responded. Returns whether those of all are known.
     async fn store_settings(&mut self, survey: &Survey) -> Result<bool, LeaseLost> {
         let stored: BTreeMap<NodeId, Option<ArchiveConfig>> =
-            or_restart(rows::settings(&*self.node.home().machine.read_space()))?;
+            or_restart(rows::settings(&*self.node.home().machine.read_store()))?;
         let gone = stored.keys().filter(|id| self.node.topology().node_region(**id) != Some(self.node.region.id));
         let mut changes = Vec::from_iter(gone.map(|id| rows::write_settings(*id, None::<&()>)));
         for (id, report) in survey {
@@ -144,7 +144,7 @@ impl Writer<'_> {
         };
         let replaced_rows: u64 = old.iter().map(|file| file.name.rows).sum();
         assert_eq!(merged.rows, replaced_rows, "a merged file has all events of those that it replaces");
-        if self.node.home().machine.has(defects::MERGE_LOST) {
+        if self.node.home().machine.has_defect(defects::MERGE_LOST) {
             return Ok(Some((Vec::new(), old)));
         }
         Ok(Some((catalog.store(vec![merged]).await?, old)))
@@ -153,7 +153,7 @@ impl Writer<'_> {
     /// Trims the journal, and has the blobs deleted that its entries have removed.
     async fn delete_blobs(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
         loop {
-            let mut old = or_restart(Journal::oldest(&*self.node.home().machine.read_space(), JOURNAL_AT_ONCE))?;
+            let mut old = or_restart(Journal::oldest(&*self.node.home().machine.read_store(), JOURNAL_AT_ONCE))?;
             old.truncate(
                 old.iter()
                     .take_while(|(_, journal)| now_ms.abs_diff(journal.at_ms) >= self.worker.pace.grace_ms)

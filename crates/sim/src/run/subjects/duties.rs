@@ -47,7 +47,7 @@ pub(super) async fn begin(world: &World, dana: &Desk) -> Result<(), String> {
         draft: AuditDraft::new(audit::Action::RegisterPut),
     };
     match node.propose_control(&command).await {
-        Ok(ControlOutcome::Noted) => {}
+        Ok(ControlOutcome::Done) => {}
         other => return Err(format!("setup: cannot fill the registers: {other:?}")),
     }
     let old = |table| json!({"op": "put", "table": table, "key": "old", "fields": {"note": OLD}, "written_ms": DAY_MS, "overwrite": true});

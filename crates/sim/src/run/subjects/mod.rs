@@ -157,7 +157,11 @@ fn unsettled(world: &World) -> Option<String> {
     let state = |node: &replica::Node| {
         let control = node.control();
         let tenant = node.control().tenant("acme")?.id;
-        control.copies(tenant).next().is_none().then(|| node.data_of(tenant).machine.vector(node.partition_of(tenant)))
+        control
+            .running_copies(tenant)
+            .next()
+            .is_none()
+            .then(|| node.data_of(tenant).machine.vector(node.partition_of(tenant)))
     };
     let all: Vec<_> = world.nodes().map(|node| state(&node)).collect();
     let is_settled = all.len() == world.all().len() && all.iter().all(|one| one.is_some() && *one == all[0]);
@@ -260,7 +264,7 @@ async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>, files: &BTree
     };
     settle(world, Instant::now() + HEAL_WITHIN, file_left).await?;
     for node in world.nodes() {
-        let records = node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA));
+        let records = node.data.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA));
         let mut records = records.filter(|(_, row)| codec::decode(row).is_ok_and(|record: Record| record.exists()));
         if let Some((key, _)) =
             records.find(|(key, _)| dana.copies.lock().contains(&(ANN.name, keys::record_key(key).into())))

@@ -2,7 +2,7 @@
 
 use crate::check::evidence::rows;
 use crate::world::World;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::control::platform::SEARCHES;
 use machine::inventory::Place;
 use machine::keys::{self, KEYSPACES};
@@ -33,11 +33,11 @@ pub(super) fn rows_with(world: &World, text: &str) -> BTreeSet<Row> {
     let has = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text);
     let mut found = BTreeSet::new();
     for node in world.nodes() {
-        let of_data = node.data.values().map(|data| (false, data.machine.read_space()));
-        for (is_control, space) in of_data.chain([(true, node.control.machine.read_space())]) {
+        let of_data = node.data.values().map(|data| (false, data.machine.read_store()));
+        for (is_control, space) in of_data.chain([(true, node.control.machine.read_store())]) {
             for keyspace in (0..).map(Keyspace).take(KEYSPACES.len()) {
                 for (key, value) in rows(&*space, keyspace).into_iter().filter(|(key, value)| has(key) || has(value)) {
-                    let (place, value) = match kinds::of(is_control, keyspace, &key).and_then(|kind| kind.3) {
+                    let (place, value) = match kinds::lookup(is_control, keyspace, &key).and_then(|kind| kind.3) {
                         Some(Place::Records) => (Some(place_of_record(&node.control(), &key)), Vec::new()),
                         other => (other, value),
                     };
@@ -54,12 +54,12 @@ pub(super) fn places_with(world: &World, text: &str) -> BTreeSet<Place> {
 }
 
 /// Buckets, copies and the platform's own data are tables too.
-fn place_of_record(control: &Control, row: &[u8]) -> Place {
+fn place_of_record(control: &ControlState, row: &[u8]) -> Place {
     match keys::parse_record(row) {
         (TenantId::PLATFORM, SEARCHES, _) => Place::SavedSearches,
         (TenantId::PLATFORM, ..) => Place::Alerts,
         (tenant, table, _) if control.is_bucket(tenant, table) => Place::Recordings,
-        (tenant, table, _) if control.sources.contains_key(&(tenant, table)) => Place::Copies,
+        (tenant, table, _) if control.table_sources.contains_key(&(tenant, table)) => Place::Copies,
         _ => Place::Records,
     }
 }

@@ -6,7 +6,7 @@ use crate::setup::region_id;
 use crate::trace::Trace;
 use crate::world::{Shape, World};
 use crate::{Options, logging};
-use machine::command::{Command, Condition};
+use machine::command::{Command, WriteCondition};
 use machine::control::{ControlCommand, platform};
 use machine::draft::AuditDraft;
 use replica::platform::{put, transact};
@@ -34,7 +34,7 @@ async fn await_backups(world: &World) {
                 // A region makes a backup only if it has something new.
                 let node = world.node_in(region).unwrap();
                 let row =
-                    put(platform::CALLS, "test".into(), Condition::Nothing, &node.now_ms(), "test".into()).unwrap();
+                    put(platform::PAGES, "test".into(), WriteCondition::Always, &node.now_ms(), "test".into()).unwrap();
                 let write = Command::Transact(transact(vec![row], AuditDraft::new(audit::Action::ConfigUpdate)));
                 let _ = node.propose(node.home_id(), &write).await;
                 sleep(Duration::from_secs(1)).await;
@@ -76,7 +76,7 @@ fn a_region_that_learned_only_by_an_earlier_restore_does_not_start() {
         world.restore(None).await.unwrap();
         await_backups(&world).await;
         let all = Vec::from_iter(world.rebuild(Some(at_ms)).unwrap().into_iter().map(|(_, one)| one.restore.knowledge));
-        let may_start = Vec::from_iter(all.iter().map(|one| !all.iter().any(|other| other.is_beyond(one))));
+        let may_start = Vec::from_iter(all.iter().map(|one| !all.iter().any(|other| other.is_ahead_of(one))));
         assert_eq!(may_start, [true, true, false], "{all:?}");
         assert_eq!(world.trace.findings(), Vec::<String>::new());
     });

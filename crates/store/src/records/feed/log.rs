@@ -62,7 +62,7 @@ impl Records {
             self.require_latest(tenant).await?;
         }
         let at_start = machine.vector(partition);
-        let mut applied = machine.changes();
+        let mut applied = machine.subscribe();
         let mut found = Vec::new();
         loop {
             applied.mark_unchanged();

@@ -71,7 +71,7 @@ impl Records {
     fn restriction_view(&self, consumer: &Consumer<'_>, at_ms: u64, key: &str, record: &Record) -> ChangeView {
         let Consumer { target, requested, options, filter, .. } = consumer;
         let shown = view(target, requested, options.values, key, record);
-        let is_restricted = target.restricted.has(key);
+        let is_restricted = target.restricted.contains(key);
         let digest = blake3::hash(key.as_bytes()).to_hex();
         ChangeView {
             id: format!("{}-{at_ms}-{}", if is_restricted { "restricted" } else { "lifted" }, &digest[..16]),

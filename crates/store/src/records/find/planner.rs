@@ -7,7 +7,7 @@
 use super::bounds::{Fit, bounds, is_range};
 use super::keys;
 use super::query::Order;
-use machine::command::{Plan, Span};
+use machine::command::{IndexSpan, SearchPlan};
 use model::column::ColumnForm;
 use model::filter::{Filter, Predicate};
 use model::index::{CompareOp, INDEX_FIELDS_MAX, encoded_values_size};
@@ -67,13 +67,13 @@ impl<'a> Planner<'a> {
 
     /// Returns the plans that these indexes allow, the best one first. Fewer indexes give the same plan, as long as
     /// they include its own, so that a list can continue.
-    pub fn plans(&self, indexes: &[&Index]) -> Vec<Plan> {
+    pub fn plans(&self, indexes: &[&Index]) -> Vec<SearchPlan> {
         let preferred = self.is_backwards();
         let has_columns = !self.order.columns.is_empty();
         let directions = if has_columns && self.order.key.is_none() { 2 } else { 1 };
-        let merges = |may_scan: bool| -> Vec<Plan> {
+        let merges = |may_scan: bool| -> Vec<SearchPlan> {
             let merge = |backwards: bool| {
-                Some(Plan::Merge { spans: self.spans(indexes, &self.need(backwards, may_scan))?, backwards })
+                Some(SearchPlan::Merge { spans: self.spans(indexes, &self.need(backwards, may_scan))?, backwards })
             };
             [preferred, !preferred].into_iter().take(directions).filter_map(merge).collect()
         };
@@ -81,7 +81,11 @@ impl<'a> Planner<'a> {
         if has_columns || self.order.key.is_some() {
             let order = self.need(preferred, false).columns;
             let backwards = preferred;
-            plans.extend(self.spans(indexes, &Need::default()).map(|spans| Plan::Sort { spans, order, backwards }));
+            plans.extend(self.spans(indexes, &Need::default()).map(|spans| SearchPlan::Sort {
+                spans,
+                order,
+                backwards,
+            }));
         }
         // Only equalities leave the entries of an index in the order of their keys.
         let needs_table = || self.branches.iter().any(|branch| equalities(branch, &[]).is_empty());
@@ -89,7 +93,7 @@ impl<'a> Planner<'a> {
         if has_columns {
             plans.extend(merges(true));
         } else if self.keys.is_some() || self.order.key.is_some() && needs_table() {
-            plans.push(Plan::Table { from, to, backwards: preferred });
+            plans.push(SearchPlan::Table { from, to, backwards: preferred });
         }
         plans
     }
@@ -143,14 +147,14 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the spans of all branches, or `None` if one has no index.
-    fn spans(&self, indexes: &[&Index], need: &Need) -> Option<Vec<Span>> {
+    fn spans(&self, indexes: &[&Index], need: &Need) -> Option<Vec<IndexSpan>> {
         let mut spans = Vec::new();
         for branch in &self.branches {
             let (index, shared_count) = self.best(indexes, branch, need)?;
             for of_overflow in [false, true].into_iter().take(1 + usize::from(index.is_multi_valued())) {
                 let (from, to) = bounds(self.usable(index), branch, of_overflow);
                 let shared_bytes = u16::try_from(encoded_values_size(&from, shared_count)?).ok()?;
-                spans.push(Span { index: index.id, shared_bytes, from, to });
+                spans.push(IndexSpan { index: index.id, shared_bytes, from, to });
             }
         }
         Some(coalesced(spans))
@@ -228,7 +232,7 @@ fn branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
 }
 
 /// Joins spans that overlap, so that no entry is read again for each branch.
-fn coalesced(mut spans: Vec<Span>) -> Vec<Span> {
+fn coalesced(mut spans: Vec<IndexSpan>) -> Vec<IndexSpan> {
     spans.sort();
     spans.dedup_by(|next, last| {
         // Spans that only touch may have other shared values.

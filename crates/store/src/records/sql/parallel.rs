@@ -7,7 +7,7 @@
 use super::rows::{BATCH_RECORDS_MAX, Source, is_full, remaining_keys, successor};
 use crate::records::report::copy_target;
 use api::ApiResult;
-use machine::reads::reader::Reader;
+use machine::reads::reader::PartitionReader;
 use model::sql::{RowBatch, Scan};
 use replica::problems::internal;
 use std::collections::VecDeque;
@@ -62,7 +62,7 @@ enum Pending<'scope> {
 
 pub(super) struct ParallelScan<'scope, 'env> {
     scope: &'scope Scope<'scope, 'env>,
-    reader: &'env Reader,
+    reader: &'env PartitionReader,
     source: Arc<Source>,
     first: Arc<Scan>,
     /// The cache key of the parts.
@@ -79,7 +79,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
     /// Starts the threads. They inherit the caller's low priority, so they take only cores that requests leave idle.
     pub(super) fn start(
         scope: &'scope Scope<'scope, 'env>,
-        reader: &'env Reader,
+        reader: &'env PartitionReader,
         source: &Source,
         first: &Scan,
     ) -> ApiResult<Self> {
@@ -140,7 +140,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
         while self.pending.len() < self.threads
             && let Some((from, mut to)) = self.unassigned.pop()
         {
-            let (part, end) = self.reader.cached(table, &self.projection, (&from, to.as_deref()));
+            let (part, end) = self.reader.cached_projection(table, &self.projection, (&from, to.as_deref()));
             if let Some(end) = end {
                 self.unassigned.push((end.clone(), to.replace(end)));
             }
@@ -172,7 +172,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
 
 /// Returns the first rows of a range, and the keys that are left.
 fn read_part(
-    reader: &Reader,
+    reader: &PartitionReader,
     source: &Source,
     scan: &Scan,
     projection: &[u8],
@@ -200,6 +200,6 @@ fn read_part(
     let part = Arc::new(part);
     let table = (source.target.tenant.id, source.target.table.id);
     let range = (from.as_str(), next.as_deref().or(until.as_deref()));
-    reader.cache(table, projection, range, (Arc::<Part>::clone(&part), size_bytes));
+    reader.cache_projection(table, projection, range, (Arc::<Part>::clone(&part), size_bytes));
     Ok((part, next.map(|next| (next, until))))
 }

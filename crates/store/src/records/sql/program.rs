@@ -6,7 +6,7 @@ use crate::records::slots::Slot;
 use crate::records::spare::Spare;
 use api::ApiResult;
 use api::problem::Problem;
-use machine::reads::reader::Reader;
+use machine::reads::reader::PartitionReader;
 use model::sql::port::CatalogTable;
 use model::sql::{self, ExecutorRequest, Query, QueryError, QueryOutput, RowBatch};
 use parking_lot::Mutex;
@@ -82,7 +82,7 @@ impl Program {
     }
 
     /// Sends the schemas of these tables, and then rows until the process has the result.
-    pub(super) fn serve(&mut self, reader: &Reader, sources: &mut [Source]) -> ApiResult<QueryOutput> {
+    pub(super) fn serve(&mut self, reader: &PartitionReader, sources: &mut [Source]) -> ApiResult<QueryOutput> {
         let schemas = rows::schemas(reader, sources)?;
         sql::send(&mut self.input, &schemas).map_err(|error| self.lost(&error))?;
         thread::scope(|scope| {

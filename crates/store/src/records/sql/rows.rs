@@ -6,8 +6,8 @@
 use crate::records::{filter, find};
 use api::ApiResult;
 use machine::command::IndexRange;
-use machine::reads::reader::Reader;
-use machine::records::index::{IndexState, Phase};
+use machine::reads::reader::PartitionReader;
+use machine::records::index::{IndexPhase, IndexState};
 use model::cells::RowCollector;
 use model::codec::{decode, encode};
 use model::column::ColumnForm;
@@ -38,7 +38,7 @@ pub(super) struct Source {
     pub(super) count: u64,
 }
 
-pub(super) fn schemas(reader: &Reader, sources: &[Source]) -> ApiResult<Vec<TableSchema>> {
+pub(super) fn schemas(reader: &PartitionReader, sources: &[Source]) -> ApiResult<Vec<TableSchema>> {
     let schema = |source: &Source| -> ApiResult<TableSchema> {
         // The stored size is known, but hidden data must not decide the plan, and with it the order of rows.
         let size_rows = if sources.len() > 1 { source.size_rows(reader)? } else { LARGE_TABLE_ROWS };
@@ -67,7 +67,7 @@ impl Source {
     }
 
     /// Returns the next rows of a scan with their cells.
-    pub(super) fn read(&self, reader: &Reader, scan: &Scan) -> ApiResult<(RowBatch, Vec<u8>)> {
+    pub(super) fn read(&self, reader: &PartitionReader, scan: &Scan) -> ApiResult<(RowBatch, Vec<u8>)> {
         let mut rows = self.no_rows(scan);
         let more = match self.indexed_filter(reader, &scan.conditions)? {
             Some(filter) => self.by_index(reader, &filter, scan, &mut rows)?,
@@ -94,19 +94,19 @@ impl Source {
         self.target.table.fields.get(column.checked_sub(1)?)
     }
 
-    fn size_rows(&self, reader: &Reader) -> ApiResult<usize> {
+    fn size_rows(&self, reader: &PartitionReader) -> ApiResult<usize> {
         let mut rows = RowCollector::new(Vec::new(), visible_ids(&self.target));
         let more = self.by_key(reader, &Scan { rows_max: COUNTED_ROWS_MAX, ..Scan::default() }, &mut rows)?;
         Ok(if more.is_some() { LARGE_TABLE_ROWS } else { rows.count })
     }
 
     /// Returns whether a scan is long, and reads in the order of keys.
-    pub(super) fn is_table_scan(&self, reader: &Reader, scan: &Scan) -> ApiResult<bool> {
+    pub(super) fn is_table_scan(&self, reader: &PartitionReader, scan: &Scan) -> ApiResult<bool> {
         Ok(scan.rows_max >= Scan::BATCH_ROWS.1 && self.indexed_filter(reader, &scan.conditions)?.is_none())
     }
 
     /// Reads in the order of keys. A position is the last key.
-    fn by_key(&self, reader: &Reader, scan: &Scan, rows: &mut RowCollector) -> ApiResult<Option<Vec<u8>>> {
+    fn by_key(&self, reader: &PartitionReader, scan: &Scan, rows: &mut RowCollector) -> ApiResult<Option<Vec<u8>>> {
         let (from, end) = remaining_keys(scan);
         let mut looked = 0;
         let mut more = None;
@@ -125,7 +125,7 @@ impl Source {
     /// record, even a hidden one. The size of the whole range decides whether the records are cached.
     pub(super) fn visit(
         &self,
-        reader: &Reader,
+        reader: &PartitionReader,
         range: (&str, Option<&str>),
         until: Option<&str>,
         rows: &mut RowCollector,
@@ -152,7 +152,7 @@ impl Source {
 
     fn by_index(
         &self,
-        reader: &Reader,
+        reader: &PartitionReader,
         filter: &Filter,
         scan: &Scan,
         rows: &mut RowCollector,
@@ -187,7 +187,7 @@ impl Source {
     }
 
     /// Returns the conditions as a filter, if one is on the first field of an index, and none on the key.
-    fn indexed_filter(&self, reader: &Reader, conditions: &[ScanCondition]) -> ApiResult<Option<Filter>> {
+    fn indexed_filter(&self, reader: &PartitionReader, conditions: &[ScanCondition]) -> ApiResult<Option<Filter>> {
         if conditions.is_empty() || conditions.iter().any(|condition| condition.column == 0) {
             return Ok(None);
         }
@@ -201,7 +201,7 @@ impl Source {
         let helps = |state: &IndexState| {
             let first = state.index.fields.first().filter(|first| first.form == ColumnForm::Plain);
             let is_visible = state.index.fields.iter().all(|one| self.target.table.field_by_id(one.field).is_some());
-            state.phase == Phase::Ready && is_visible && first.is_some_and(|first| fields.contains(&first.field))
+            state.phase == IndexPhase::Ready && is_visible && first.is_some_and(|first| fields.contains(&first.field))
         };
         // If the filter is rejected, for example as too long, the scan just runs without the index.
         let resolve = || filter::resolve(&self.target, &texts.join(" AND "), "sql").ok();

@@ -17,9 +17,11 @@ use crate::retention::search::{Found, Hit, Search};
 use crate::retention::{Retention, Wanted};
 use crate::types::MatchReason;
 use api::ApiResult;
-use machine::control::erasure::{Erasure, ErasureChange, Subject};
-use machine::control::follow_up::{Fingerprints, FollowUp, Keys, Remains, Verification, contains, each, insert};
-use machine::control::{Control, ControlCommand};
+use machine::control::erasure::{Erasure, ErasureChange, ErasureScope};
+use machine::control::follow_up::{
+    ErasureFollowUp, ErasureVerification, Fingerprints, KeysByTable, ResidualData, contains_key, insert_key, iter_keys,
+};
+use machine::control::{ControlCommand, ControlState};
 use model::{TableId, Tenant, TenantId};
 use replication::stamp::SKEW_MS_MAX;
 use std::collections::BTreeMap;
@@ -35,7 +37,7 @@ const PAUSE_FACTOR: u32 = 4;
 /// Returns the searches of a tenant's erasures that would have found a record written at this time. Restores use them
 /// to leave such a record out.
 pub fn covering<'a>(
-    control: &'a Control,
+    control: &'a ControlState,
     tenant: TenantId,
     table: TableId,
     key: &'a str,
@@ -44,14 +46,14 @@ pub fn covering<'a>(
     let own = control.erasures.values().filter(move |erasure| erasure.tenant == tenant);
     let searches = own.filter_map(|erasure| erasure.follow_up.as_ref()).filter(|one| !one.person.hashes.is_empty());
     searches
-        .filter(move |one| at_ms + SKEW_MS_MAX <= one.searched_ms && !contains(&one.spared, table, key))
+        .filter(move |one| at_ms + SKEW_MS_MAX <= one.searched_ms && !contains_key(&one.spared, table, key))
         .map(|one| &one.person)
 }
 
 /// Runs until the node stops.
 pub async fn run(topic: Arc<Retention>) {
     let node = &*topic.node;
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     let mut pauses = BTreeMap::<u64, Instant>::new();
     loop {
         let control = node.control();
@@ -79,22 +81,23 @@ pub async fn run(topic: Arc<Retention>) {
 
 struct Work<'a> {
     topic: &'a Retention,
-    control: &'a Control,
+    control: &'a ControlState,
     owner: &'a Arc<Tenant>,
     id: u64,
     erasure: &'a Erasure,
-    follow_up: &'a FollowUp,
+    follow_up: &'a ErasureFollowUp,
 }
 
 fn names(erasure: &Erasure, table: TableId, key: &str) -> bool {
-    matches!(&erasure.subject, Subject::Records(keys) if contains(keys, table, key))
+    matches!(&erasure.subject, ErasureScope::Records(keys) if contains_key(keys, table, key))
 }
 
 impl Work<'_> {
     fn is_turn(&self) -> bool {
         let node = &self.topic.node;
         let tenant = self.owner.id;
-        let is_over = |last: &Verification| last.is_final && last.waiting.is_empty() && last.unsearched.is_empty();
+        let is_over =
+            |last: &ErasureVerification| last.is_final && last.waiting.is_empty() && last.unsearched.is_empty();
         !self.follow_up.verification.as_ref().is_some_and(is_over)
             && !self.control.is_deleted(tenant)
             && !self.control.retention.holds.contains_key(&tenant)
@@ -120,11 +123,11 @@ impl Work<'_> {
         // While only nodes are missing, another search would find nothing new.
         if let Some(last) = last.filter(|last| last.is_final || !has_ended)
             && (last.unsearched.is_empty() || has_ended && last.unsearched == lagging(node, &family).await)
-            && self.obstacles(&last.waiting).await?.len() == each(&last.waiting).count()
+            && self.obstacles(&last.waiting).await?.len() == iter_keys(&last.waiting).count()
         {
             return Ok(!last.waiting.is_empty() || !last.unsearched.is_empty());
         }
-        let FollowUp { person, searched_ms, .. } = self.follow_up;
+        let ErasureFollowUp { person, searched_ms, .. } = self.follow_up;
         if person.has_values {
             let draft = draft(node, self.id, self.owner.id, audit::Action::RecordErase);
             self.topic.consumers.erase_searches(self.owner, person, *searched_ms, draft).await?;
@@ -133,26 +136,33 @@ impl Work<'_> {
         let known = self.known(&family);
         let mut found = self.search(known.clone()).await;
         let mut due = self.sort(&mut found, &family, &known);
-        let mut result =
-            Verification { at_ms, remains: found.remains, unsearched: found.unsearched, ..Verification::default() };
+        let mut result = ErasureVerification {
+            at_ms,
+            remains: found.remains,
+            unsearched: found.unsearched,
+            ..ErasureVerification::default()
+        };
         for (table, key, remains) in self.obstacles(&due).await? {
-            remains.add_to(&mut result.remains);
-            insert(&mut result.waiting, table, &key);
+            remains.merge_into(&mut result.remains);
+            insert_key(&mut result.waiting, table, &key);
             due.entry(table).or_default().remove(&key);
         }
-        due.retain(|_, keys| !keys.is_empty() && !node.home().machine.has(defects::ERASURE_ABANDONED));
+        due.retain(|_, keys| !keys.is_empty() && !node.home().machine.has_defect(defects::ERASURE_ABANDONED));
         result.is_final = has_ended && due.is_empty();
-        if result.is_final && !node.home().machine.has(defects::VERIFIED_BY_MAJORITY) {
+        if result.is_final && !node.home().machine.has_defect(defects::VERIFIED_BY_MAJORITY) {
             result.unsearched.extend(lagging(node, &family).await);
         }
         let waits = !result.unsearched.is_empty() || !due.is_empty();
         if !due.is_empty() {
-            let next =
-                FollowUp { continues: Some(self.id), request: self.follow_up.request.clone(), ..FollowUp::default() };
+            let next = ErasureFollowUp {
+                continues: Some(self.id),
+                request: self.follow_up.request.clone(),
+                ..ErasureFollowUp::default()
+            };
             let draft = draft(node, self.id, self.owner.id, audit::Action::RecordErase);
             self.topic.carry_out(self.owner, Order::of(self.control, self.owner, due, next), draft).await?;
         }
-        if last.is_none_or(|last| *last != Verification { at_ms: last.at_ms, ..result.clone() }) {
+        if last.is_none_or(|last| *last != ErasureVerification { at_ms: last.at_ms, ..result.clone() }) {
             let change = ErasureChange::Verified(self.id, self.erasure.ended_ms, result);
             let draft = draft(node, self.id, self.owner.id, audit::Action::DataErased);
             node.submit(&ControlCommand::Erase { change, draft }).await?;
@@ -161,20 +171,20 @@ impl Work<'_> {
     }
 
     /// Returns the keys that the erasures have named or retained.
-    fn known(&self, family: &[(u64, &Erasure)]) -> Keys {
-        let mut known = Keys::new();
+    fn known(&self, family: &[(u64, &Erasure)]) -> KeysByTable {
+        let mut known = KeysByTable::new();
         for (_, erasure) in family {
-            let Subject::Records(keys) = &erasure.subject else { continue };
+            let ErasureScope::Records(keys) = &erasure.subject else { continue };
             let retained = erasure.recordings.iter().flat_map(|found| &found.retained);
-            for (table, key) in each(keys).chain(retained.map(|(table, id, _)| (*table, id.as_str()))) {
-                insert(&mut known, table, key);
+            for (table, key) in iter_keys(keys).chain(retained.map(|(table, id, _)| (*table, id.as_str()))) {
+                insert_key(&mut known, table, key);
             }
         }
         known
     }
 
-    async fn search(&self, known: Keys) -> Found {
-        let FollowUp { person, spared, searched_ms, .. } = self.follow_up.clone();
+    async fn search(&self, known: KeysByTable) -> Found {
+        let ErasureFollowUp { person, spared, searched_ms, .. } = self.follow_up.clone();
         let mut search = Search::new(&self.topic.node, self.owner, person, (known, spared), searched_ms);
         loop {
             if let Some(found) = search.advance(self.topic, self.owner, POLL_INTERVAL).await {
@@ -184,8 +194,8 @@ impl Work<'_> {
     }
 
     /// Returns the matches to erase, and adds those that stay to the remains.
-    fn sort(&self, found: &mut Found, family: &[(u64, &Erasure)], known: &Keys) -> Keys {
-        let mut due = Keys::new();
+    fn sort(&self, found: &mut Found, family: &[(u64, &Erasure)], known: &KeysByTable) -> KeysByTable {
+        let mut due = KeysByTable::new();
         for ((table, key), hit) in &found.hits {
             let erasures = || family.iter().filter(|(_, erasure)| names(erasure, *table, key));
             let is_new_record = hit.evidence.is_later
@@ -194,20 +204,20 @@ impl Work<'_> {
             if is_new_record || erasures().any(|(_, erasure)| erasure.ended_ms.is_none()) {
                 continue;
             }
-            let why = if erasures().any(|(id, _)| *id != self.id && !self.control.cuts.contains_key(id))
+            let why = if erasures().any(|(id, _)| *id != self.id && !self.control.pre_restore_progress.contains_key(id))
                 && !hit.evidence.is_later
             {
                 "erasing them again has not removed them"
-            } else if self.may_erase(*table, hit, contains(known, *table, key), found.unsearched.is_empty()) {
-                insert(&mut due, *table, key);
+            } else if self.may_erase(*table, hit, contains_key(known, *table, key), found.unsearched.is_empty()) {
+                insert_key(&mut due, *table, key);
                 continue;
             } else {
                 "they are newer than the search, or may be somebody else's: find and erase again"
             };
-            self.remains(*table, why, None).add_to(&mut found.remains);
+            self.remains(*table, why, None).merge_into(&mut found.remains);
         }
-        for (table, _) in each(&self.follow_up.spared) {
-            self.remains(table, "they were removed from the request", None).add_to(&mut found.remains);
+        for (table, _) in iter_keys(&self.follow_up.spared) {
+            self.remains(table, "they were removed from the request", None).merge_into(&mut found.remains);
         }
         due
     }
@@ -217,7 +227,7 @@ impl Work<'_> {
     fn may_erase(&self, table: TableId, hit: &Hit, is_known: bool, is_complete: bool) -> bool {
         let is_certain = !hit.evidence.is_doubtful && !hit.evidence.is_later;
         let is_earlier = is_certain && hit.evidence.at_ms + SKEW_MS_MAX <= self.follow_up.searched_ms;
-        let is_restored = self.control.cuts.contains_key(&self.id);
+        let is_restored = self.control.pre_restore_progress.contains_key(&self.id);
         if !self.control.is_bucket(self.owner.id, table) {
             return is_earlier && !hit.has_later && (is_known || is_restored);
         }
@@ -228,7 +238,7 @@ impl Work<'_> {
     }
 
     /// Returns the records and recordings among `keys` that a restriction or a lock protects.
-    async fn obstacles(&self, keys: &Keys) -> ApiResult<Vec<(TableId, String, Remains)>> {
+    async fn obstacles(&self, keys: &KeysByTable) -> ApiResult<Vec<(TableId, String, ResidualData)>> {
         let mut kept = Vec::new();
         let own = self.follow_up.request.as_deref();
         for (table, keys) in keys {
@@ -256,7 +266,7 @@ impl Work<'_> {
         Ok(kept)
     }
 
-    fn remains(&self, table: TableId, why: &str, until_ms: Option<u64>) -> Remains {
-        Remains::one(format!("matches in {}", table_name(self.control, self.owner.id, table)), why, until_ms)
+    fn remains(&self, table: TableId, why: &str, until_ms: Option<u64>) -> ResidualData {
+        ResidualData::new(format!("matches in {}", table_name(self.control, self.owner.id, table)), why, until_ms)
     }
 }

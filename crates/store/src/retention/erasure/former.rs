@@ -5,8 +5,8 @@
 use super::task::{ErasureError, Work};
 use super::values::{Matcher, find, removal};
 use machine::command::Command;
-use machine::control::erasure::Subject;
-use machine::retention::forget::PurgeCommand;
+use machine::control::erasure::ErasureScope;
+use machine::retention::cleanup::PurgeCommand;
 use model::GroupId;
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -59,7 +59,7 @@ impl Work<'_> {
         let mut count = 0;
         let mut groups = node.home().machine.former_groups(node.partition_of(self.owner.id));
         // The platform's group has the entries of a tenant's blocks and saved searches.
-        groups.extend((self.erasure.subject == Subject::Tenant).then(|| node.home_id()));
+        groups.extend((self.erasure.subject == ErasureScope::Tenant).then(|| node.home_id()));
         groups.remove(&self.data.group.id());
         for group in groups {
             let mut position = Some(0);
@@ -78,12 +78,12 @@ async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
     let PurgeValues { erasure: id, group, mut next } = request;
     let control = node.control();
     let data = node.data.get(&group).filter(|_| node.holds(group))?;
-    let erasure = control.erasures.get(&id).filter(|_| !control.is_held(id))?;
+    let erasure = control.erasures.get(&id).filter(|_| !control.is_erasure_held(id))?;
     let matcher = Matcher::of(&control, id, erasure, control.tenants.get(&erasure.tenant)?);
     // A replica that lags or is deleted meanwhile would miss entries.
     let deletions = data.group.deletion_count();
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
-    let space = data.machine.read_space();
+    let space = data.machine.read_store();
     let size = data.machine.audit_head().0;
     let until = Instant::now() + STEP_TIME;
     let mut count = 0;

@@ -7,9 +7,9 @@ use crate::retention::{Wanted, buckets};
 use crate::types::NewErasure;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use machine::control::Control;
-use machine::control::destroy::Discarded;
-use machine::control::follow_up::{Fingerprints, FollowUp, Keys, insert};
+use machine::control::ControlState;
+use machine::control::destroy::DiscardedData;
+use machine::control::follow_up::{ErasureFollowUp, Fingerprints, KeysByTable, insert_key};
 use model::{TableId, Tenant, TenantId, limit};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,35 +20,37 @@ const NAME_BYTES_MAX: usize = 1_024;
 
 /// The validated content of an erasure that is about to start.
 pub struct Order {
-    pub(super) records: Keys,
+    pub(super) records: KeysByTable,
     /// The search in each bucket; `None` if the request is not about recordings.
     pub(super) recordings: Option<BTreeMap<TableId, Wanted>>,
-    pub(super) follow_up: FollowUp,
+    pub(super) follow_up: ErasureFollowUp,
 }
 
 impl Order {
     /// Plans the erasure of the records and recordings that a search has found.
-    pub fn of(control: &Control, owner: &Tenant, keys: Keys, follow_up: FollowUp) -> Self {
-        let has_locks = |id| control.is_bucket(owner.id, id) && !control.is_destroyed(Discarded::Table(owner.id, id));
-        let (buckets, records): (Keys, Keys) = keys.into_iter().partition(|(id, _)| has_locks(*id));
+    pub fn of(control: &ControlState, owner: &Tenant, keys: KeysByTable, follow_up: ErasureFollowUp) -> Self {
+        let has_locks =
+            |id| control.is_bucket(owner.id, id) && !control.is_destroyed(DiscardedData::Table(owner.id, id));
+        let (buckets, records): (KeysByTable, KeysByTable) = keys.into_iter().partition(|(id, _)| has_locks(*id));
         let wanted = buckets.into_iter().map(|(id, versions)| (id, Wanted { versions, ..Wanted::default() }));
         Self { records, recordings: Some(BTreeMap::from_iter(wanted)).filter(|all| !all.is_empty()), follow_up }
     }
 
     /// Adds each key to the copies and restores of its table. An unfinished copy would get the record after its
     /// erasure, so it is skipped, and the certificate names it instead.
-    pub(super) fn add_copies(&mut self, control: &Control, tenant: TenantId) {
+    pub(super) fn add_copies(&mut self, control: &ControlState, tenant: TenantId) {
         let named = self.records.clone();
-        let erasures = |table, key: &str| control.erasures_of(tenant, table).filter(|one| one.2.contains(key)).count();
+        let erasures =
+            |table, key: &str| control.table_erasures(tenant, table).filter(|one| one.2.contains(key)).count();
         for table in control.all_tables(tenant) {
             let Some(keys) = named.get(&table.id) else { continue };
             for copy in control.derived_tables(tenant, table) {
-                if control.copies(tenant).any(|(unfinished, _)| unfinished.id == copy.id) {
+                if control.running_copies(tenant).any(|(unfinished, _)| unfinished.id == copy.id) {
                     continue;
                 }
                 // A key that was erased only in the copy may be somebody else's there by now.
                 for key in keys.iter().filter(|key| erasures(copy.id, key) <= erasures(table.id, key)) {
-                    insert(&mut self.records, copy.id, key);
+                    insert_key(&mut self.records, copy.id, key);
                 }
             }
         }
@@ -135,6 +137,6 @@ pub(super) fn parse(node: &replica::Node, owner: &Tenant, request: NewErasure) -
     }
     let person = fingerprints(node, &wanted);
     let searched_ms = node.world.clock.wall_ms();
-    let follow_up = FollowUp { person, searched_ms, ..FollowUp::default() };
+    let follow_up = ErasureFollowUp { person, searched_ms, ..ErasureFollowUp::default() };
     Ok(Order { records, recordings: (!wanted.is_empty() || !subjects.is_empty()).then_some(wanted), follow_up })
 }

@@ -9,7 +9,7 @@ use api::problem::Problem;
 use api::types::Requester;
 use futures::future::try_join_all;
 use identity::Action;
-use machine::control::Control;
+use machine::control::ControlState;
 use machine::control::erasure::{ErasedRecordings, Erasure};
 use machine::draft::AuditDraft;
 use model::{TableId, Tenant, bucket};
@@ -90,7 +90,7 @@ impl Retention {
 
     pub(super) fn recordings_view(
         &self,
-        control: &Control,
+        control: &ControlState,
         erasure: &Erasure,
         with_ids: bool,
     ) -> Option<RecordingsView> {

@@ -5,8 +5,8 @@
 use super::task::{ErasureError, Work};
 use machine::command::Command;
 use machine::keys;
+use machine::retention::cleanup::PurgeCommand;
 use machine::retention::erase::EraseCommand;
-use machine::retention::forget::PurgeCommand;
 use model::codec::decode;
 use model::{FieldState, Hlc, Record, Stamp, TableId, VersionVector};
 use replication::Conflict;
@@ -46,7 +46,7 @@ impl Work<'_> {
         tokio::task::yield_now().await;
         let from = range.from.as_ref().map(Vec::as_slice);
         let to = Bound::Excluded(range.to.as_slice());
-        let rows = self.data.machine.read_space().scan_bounded(range.keyspace, from, to, false, ROWS, ROWS_BYTES)?;
+        let rows = self.data.machine.read_store().scan_bounded(range.keyspace, from, to, false, ROWS, ROWS_BYTES)?;
         if let Some((last, _)) = rows.last() {
             range.from = Bound::Excluded(last.clone());
         }
@@ -69,7 +69,7 @@ impl Work<'_> {
                 return Ok(is_empty);
             }
             is_empty = false;
-            self.erase(EraseCommand::Remains(rows.into_iter().map(|(row, _)| row).collect())).await?;
+            self.erase(EraseCommand::DeletedRecords(rows.into_iter().map(|(row, _)| row).collect())).await?;
         }
     }
 
@@ -82,7 +82,7 @@ impl Work<'_> {
     ) -> Result<(), ErasureError> {
         // If a restore has restarted the erasure, `deleted` covers new records too, so the first fences decide, which
         // `cuts` keeps by region: a write is erased if it precedes its region's first fence, or the erasure's request.
-        let cut = self.node.control().cuts.get(&self.id).cloned().unwrap_or_default();
+        let cut = self.node.control().pre_restore_progress.get(&self.id).cloned().unwrap_or_default();
         let is_erased = |stamp: Stamp| match cut.fences.get(&stamp.origin.region) {
             Some(first) => stamp.sequence <= first.get(stamp.origin) || stamp.hlc.wall_ms() < self.erasure.at_ms,
             None => stamp.sequence <= deleted.get(stamp.origin),
@@ -110,7 +110,7 @@ impl Work<'_> {
         };
         self.purge_rows(self.tenant_range(keys::CONFLICT), |_, row| is_erased_conflict(row)).await?;
         let responses = self.tenant_range(keys::IDEMPOTENCY);
-        self.purge_rows(responses, |key, _| Ok(key.ends_with(machine::retention::forget::RECORDS))).await
+        self.purge_rows(responses, |key, _| Ok(key.ends_with(machine::retention::cleanup::RECORDS_SUFFIX))).await
     }
 
     async fn purge_rows(

@@ -12,11 +12,11 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Requester;
 use identity::Action;
-use machine::control::destroy::Discarded;
-use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, Subject};
-use machine::control::follow_up::{Keys, UNDONE, contains, each, insert};
+use machine::control::destroy::DiscardedData;
+use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, ErasureScope};
+use machine::control::follow_up::{KeysByTable, UNDONE_TABLE, contains_key, insert_key, iter_keys};
 use machine::control::register::restriction_id;
-use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use machine::draft::AuditDraft;
 use machine::inventory::Place;
 use model::Tenant;
@@ -45,7 +45,7 @@ impl Retention {
         let draft = self.node.draft(who, audit::Action::TenantDelete);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let control = self.node.control();
-        if let Some(bucket) = buckets::find_locked(&*self.buckets, &control, Discarded::Tenant(tenant)).await? {
+        if let Some(bucket) = buckets::find_locked(&*self.buckets, &control, DiscardedData::Tenant(tenant)).await? {
             let reason = format!("the bucket {bucket} has a recording under a retention or a legal hold");
             return Err(self.refuse(draft, reason).await);
         }
@@ -61,7 +61,7 @@ impl Retention {
         let tenant = *found.ok_or(Problem::not_found("deleted tenant"))?;
         let draft = self.node.draft(who, audit::Action::TenantRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
-        let command = ControlCommand::Erase { change: ErasureChange::TakeBack(tenant), draft };
+        let command = ControlCommand::Erase { change: ErasureChange::Undelete(tenant), draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
             _ => Err(Problem::conflict("the grace period has expired: its data is being erased")),
@@ -79,20 +79,20 @@ impl Retention {
     }
 
     /// Returns the keys under which this region has neither a record nor its deletion, as far as it can tell.
-    pub async fn absent(&self, owner: &Tenant, records: &Keys) -> Keys {
+    pub async fn absent(&self, owner: &Tenant, records: &KeysByTable) -> KeysByTable {
         let node = &self.node;
         let data = self.node.data_of(owner.id);
-        let mut absent = Keys::new();
+        let mut absent = KeysByTable::new();
         if node.serves(owner.id)
             && node.resident(owner).is_ok()
             && let Some(index) = data.group.read_index().await
             && replica::wait::reach(data, index).await.is_ok()
         {
-            for (table, key) in each(records) {
+            for (table, key) in iter_keys(records) {
                 let row =
-                    data.machine.read_space().get(machine::keys::DATA, &machine::keys::record(owner.id, table, key));
+                    data.machine.read_store().get(machine::keys::DATA, &machine::keys::record(owner.id, table, key));
                 if row.is_ok_and(|row| row.is_none()) {
-                    insert(&mut absent, table, key);
+                    insert_key(&mut absent, table, key);
                 }
             }
         }
@@ -136,7 +136,7 @@ impl Retention {
         if follow_up.continues.is_some() && records.is_empty() {
             return Err(Problem::conflict("none of the remaining recordings can be erased yet"));
         }
-        let change = ErasureChange::Followed(owner.id, records, found, follow_up.into());
+        let change = ErasureChange::WithFollowUp(owner.id, records, found, follow_up.into());
         self.begin_erasure(change, described(draft, resource, &values)).await
     }
 
@@ -182,7 +182,7 @@ impl Retention {
         // Regions may have come and gone since the end.
         let mut regions: Vec<RegionId> = match erasure.ended_ms.is_some() && control.topology.is_adopted() {
             true => erasure.regions.keys().copied().collect(),
-            false => owner.iter().flat_map(|owner| erasure.expected(owner, &control.topology, &all)).collect(),
+            false => owner.iter().flat_map(|owner| erasure.expected_regions(owner, &control.topology, &all)).collect(),
         };
         let removed = removed_meanwhile(&control, erasure);
         regions.retain(|region| !removed.contains(region));
@@ -201,22 +201,22 @@ impl Retention {
             }
         };
         let nothing = BTreeMap::new();
-        let records = if let Subject::Records(records) = &erasure.subject { records } else { &nothing };
+        let records = if let ErasureScope::Records(records) = &erasure.subject { records } else { &nothing };
         let mut keys = BTreeMap::<_, Vec<String>>::new();
         let mut tables = Vec::new();
         for table in control.all_tables(erasure.tenant).filter(|table| with_keys && records.contains_key(&table.id)) {
             keys.entry(table.name.clone()).or_default().extend(records[&table.id].iter().cloned());
-            let ids = control.restored_from(erasure.tenant, table.id).map(TableId::get).collect();
+            let ids = control.restore_lineage(erasure.tenant, table.id).map(TableId::get).collect();
             tables.push(ErasedTable { name: table.name.clone(), ids, copies: copies(&control, erasure, table.id) });
         }
-        let absent = erasure.follow_up.iter().filter(|_| with_keys).flat_map(|follow_up| each(&follow_up.absent));
+        let absent = erasure.follow_up.iter().filter(|_| with_keys).flat_map(|follow_up| iter_keys(&follow_up.absent));
         let until = erasure.regions.values().filter_map(|erased| erased.backups_until_ms).max();
         let of_tables =
-            records.iter().filter(|(table, _)| **table != UNDONE && !control.is_bucket(erasure.tenant, **table));
+            records.iter().filter(|(table, _)| **table != UNDONE_TABLE && !control.is_bucket(erasure.tenant, **table));
         ErasureView {
             id,
             tenant: owner.map(|owner| owner.name.clone()).unwrap_or_default(),
-            whole: erasure.subject == Subject::Tenant,
+            whole: erasure.subject == ErasureScope::Tenant,
             records: of_tables.map(|(_, keys)| keys.len() as u64).sum(),
             recordings: self.recordings_view(&control, erasure, with_keys),
             keys,
@@ -239,7 +239,7 @@ impl Retention {
     }
 }
 
-pub(super) fn table_name(control: &Control, tenant: TenantId, id: TableId) -> String {
+pub(super) fn table_name(control: &ControlState, tenant: TenantId, id: TableId) -> String {
     control
         .all_tables(tenant)
         .find(|table| table.id == id)
@@ -248,23 +248,23 @@ pub(super) fn table_name(control: &Control, tenant: TenantId, id: TableId) -> St
 
 /// Returns a data subject's request that restricts a record, other than `own_request`.
 pub(super) fn restricted_by<'a>(
-    control: &'a Control,
+    control: &'a ControlState,
     tenant: TenantId,
     (table, key): (TableId, &str),
     own: Option<&str>,
 ) -> Option<&'a str> {
     let of = |table| control.register(tenant).get(kind::RESTRICTION, &restriction_id(table, key));
-    let open = control.relatives(tenant, table).into_iter().filter_map(of).filter(|entry| entry.is_open());
+    let open = control.related_tables(tenant, table).into_iter().filter_map(of).filter(|entry| entry.is_open());
     open.flat_map(|entry| entry.list("request")).find(|request| Some(*request) != own)
 }
 
 /// Returns the reason to refuse an erasure before any recording is hidden.
-fn obstacle(control: &Control, owner: &Tenant, order: &Order) -> Option<String> {
+fn obstacle(control: &ControlState, owner: &Tenant, order: &Order) -> Option<String> {
     if let Some(reason) = control.retention.holds.get(&owner.id) {
         return Some(format!("the tenant is under a legal hold ({reason})"));
     }
     let versions = order.recordings.iter().flatten().flat_map(|(id, one)| one.versions.iter().map(|key| (*id, &**key)));
-    each(&order.records).chain(versions).find_map(|record| {
+    iter_keys(&order.records).chain(versions).find_map(|record| {
         let request = restricted_by(control, owner.id, record, order.follow_up.request.as_deref())?;
         let table = table_name(control, owner.id, record.0);
         Some(format!("the request {request} restricts one of these records of {table}: `holdfast subjects lift {request}` ends that"))
@@ -288,18 +288,18 @@ fn verification(erasure: &Erasure) -> Option<VerificationView> {
 
 /// Returns an unfinished verification for an erasure from before the fourth release, if it would need another search.
 /// Such an erasure has no values to search for.
-fn unverifiable(control: &Control, id: u64, erasure: &Erasure) -> Option<VerificationView> {
+fn unverifiable(control: &ControlState, id: u64, erasure: &Erasure) -> Option<VerificationView> {
     let is_erased = |(table, key, _): &(TableId, String, String)| {
         let mut own = control.erasures.values().filter(|one| one.tenant == erasure.tenant);
-        own.any(|one| matches!(&one.subject, Subject::Records(keys) if contains(keys, *table, key)))
+        own.any(|one| matches!(&one.subject, ErasureScope::Records(keys) if contains_key(keys, *table, key)))
     };
     let has_retained = |found: &ErasedRecordings| {
         found.retained_count > found.retained.len() as u64 || !found.retained.iter().all(is_erased)
     };
     let what = match erasure.subject {
-        Subject::Records(_) if erasure.follow_up.is_some() => return None,
-        Subject::Records(_) if control.cuts.contains_key(&id) => "the restored data",
-        Subject::Records(_) if erasure.recordings.as_ref().is_some_and(has_retained) => "the retained recordings",
+        ErasureScope::Records(_) if erasure.follow_up.is_some() => return None,
+        ErasureScope::Records(_) if control.pre_restore_progress.contains_key(&id) => "the restored data",
+        ErasureScope::Records(_) if erasure.recordings.as_ref().is_some_and(has_retained) => "the retained recordings",
         _ => return None,
     };
     let why = format!("{what}, because an earlier release kept no values to search for: erase again");
@@ -307,24 +307,24 @@ fn unverifiable(control: &Control, id: u64, erasure: &Erasure) -> Option<Verific
 }
 
 /// Returns the names of tables that are related to `table` by a copy or restore, and may still have the erased records.
-fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
+fn copies(control: &ControlState, erasure: &Erasure, table: TableId) -> Vec<String> {
     // A request covers all relatives, except for the matches that its verification lists.
     if erasure.follow_up.as_ref().is_some_and(|follow_up| follow_up.request.is_some() && follow_up.person.has_values) {
         return Vec::new();
     }
     let tenant = erasure.tenant;
-    let relatives = control.relatives(erasure.tenant, table);
+    let relatives = control.related_tables(erasure.tenant, table);
     let keys_in = |of: &Erasure, table| match &of.subject {
-        Subject::Records(records) if of.tenant == tenant => records.get(&table).cloned().unwrap_or_default(),
+        ErasureScope::Records(records) if of.tenant == tenant => records.get(&table).cloned().unwrap_or_default(),
         _ => BTreeSet::new(),
     };
     // A relative is clean if it was made from a state after the request, is destroyed, or has all these keys erased.
     let has_records = |other: &&Table| {
-        let is_later =
-            other.id > table && control.sources.get(&(tenant, other.id)).is_some_and(|of| of.moment_ms > erasure.at_ms);
+        let is_later = other.id > table
+            && control.table_sources.get(&(tenant, other.id)).is_some_and(|of| of.point_in_time_ms > erasure.at_ms);
         let erased = || control.erasures.values().flat_map(|one| keys_in(one, other.id)).collect::<BTreeSet<_>>();
         !is_later
-            && !control.is_destroyed(Discarded::Table(tenant, other.id))
+            && !control.is_destroyed(DiscardedData::Table(tenant, other.id))
             && !erased().is_superset(&keys_in(erasure, table))
     };
     let others = control.all_tables(tenant).filter(|other| other.id != table && relatives.contains(&other.id));
@@ -332,12 +332,12 @@ fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
 }
 
 /// Returns the regions that had to take part in an erasure, and have left the cluster while it was open.
-fn removed_meanwhile(control: &Control, erasure: &Erasure) -> Vec<RegionId> {
+fn removed_meanwhile(control: &ControlState, erasure: &Erasure) -> Vec<RegionId> {
     let Some(owner) = control.tenants.get(&erasure.tenant) else { return Vec::new() };
     let open = erasure.at_ms..=erasure.ended_ms.unwrap_or(u64::MAX);
     let former = control.topology.former_regions.iter().filter(|(_, former)| open.contains(&former.removed_ms));
     let former: Vec<RegionId> = former.map(|(region, _)| *region).collect();
-    erasure.expected(owner, &control.topology, &former).collect()
+    erasure.expected_regions(owner, &control.topology, &former).collect()
 }
 
 /// Returns the time from which the disk of a removed node is on record as unreadable.
@@ -351,9 +351,9 @@ fn unreadable_since_ms(former: &FormerNode) -> Option<u64> {
 
 /// Returns the time at which all nodes of a region had destroyed their old keys, in the key rotation for an erasure or
 /// at their removal.
-fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Option<u64> {
+fn keys_destroyed_ms(control: &ControlState, erasure: u64, region: RegionId) -> Option<u64> {
     let topology = &control.topology;
-    let rotation = control.destruction_of(erasure);
+    let rotation = control.destroying_rotation(erasure);
     let rotated_ms = |node: NodeId| rotation.and_then(|rotation| rotation.destroyed_ms(node));
     let name = topology.region_name(region);
     let present = topology.nodes_in(region).into_iter().map(rotated_ms);
@@ -366,15 +366,15 @@ fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Optio
 }
 
 /// Returns the names of the removed nodes whose disks may still have the data of an erasure, with a key that opens it.
-fn undestroyed_nodes(control: &Control, id: u64, erasure: &Erasure) -> Vec<String> {
+fn undestroyed_nodes(control: &ControlState, id: u64, erasure: &Erasure) -> Vec<String> {
     let topology = &control.topology;
-    let rotation = control.destruction_of(id);
+    let rotation = control.destroying_rotation(id);
     let allowed = control.tenants.get(&erasure.tenant).into_iter().flat_map(|owner| &owner.allowed_regions);
     let earlier = topology.residences.get(&erasure.tenant).into_iter().flat_map(|residence| &residence.former);
     let regions: Vec<String> = allowed.chain(earlier).map(|region| topology.region_name(*region)).collect();
     // All regions store the users of a tenant, and a forgotten one is in no tenant's list any more.
     let is_concerned = |region: &String| {
-        erasure.subject == Subject::Tenant
+        erasure.subject == ErasureScope::Tenant
             || regions.contains(region)
             || topology.cluster.region_by_name(region).is_none()
     };
@@ -392,11 +392,11 @@ mod tests {
     #[test]
     fn an_earlier_erasure_is_open_while_it_retains_recordings_and_after_a_restore() {
         let bucket = TableId::new(1);
-        let mut control = Control::default();
+        let mut control = ControlState::default();
         let retained = vec![(bucket, "v1".to_owned(), "a lock".to_owned())];
         let earlier = Erasure {
             tenant: TenantId::new(1),
-            subject: Subject::Records(Keys::new()),
+            subject: ErasureScope::Records(KeysByTable::new()),
             at_ms: 1,
             begins_ms: 1,
             deleted: None,
@@ -407,13 +407,14 @@ mod tests {
             recordings: Some(ErasedRecordings { retained_count: 1, retained, ..Default::default() }),
             follow_up: None,
         };
-        let open = |control: &Control, erasure| unverifiable(control, 1, erasure).map(|view| view.unsearched.concat());
+        let open =
+            |control: &ControlState, erasure| unverifiable(control, 1, erasure).map(|view| view.unsearched.concat());
         assert!(open(&control, &earlier).unwrap().starts_with("the retained recordings"));
-        let subject = Subject::Records([(bucket, ["v1".to_owned()].into())].into());
+        let subject = ErasureScope::Records([(bucket, ["v1".to_owned()].into())].into());
         let later = Erasure { subject, recordings: None, follow_up: Some(Default::default()), ..earlier.clone() };
         control.erasures.insert(2, Arc::new(later.clone()));
         assert_eq!(open(&control, &earlier), None);
-        control.cuts.insert(1, Default::default());
+        control.pre_restore_progress.insert(1, Default::default());
         assert!(open(&control, &earlier).unwrap().starts_with("the restored data"));
         assert_eq!(open(&control, &later), None);
     }

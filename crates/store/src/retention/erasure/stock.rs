@@ -9,9 +9,9 @@
 
 use super::task::{ErasureError, Work, draft};
 use super::watch::Watch;
-use machine::command::{Command, Select};
-use machine::control::erasure::Subject;
-use machine::retention::forget::{Overdrawn, PurgeCommand};
+use machine::command::{Command, RecordSelection};
+use machine::control::erasure::ErasureScope;
+use machine::retention::cleanup::{OverdrawnStock, PurgeCommand};
 
 impl Work<'_> {
     pub(super) async fn watch_stock(&self, watch: &mut Watch) -> Result<(), ErasureError> {
@@ -26,7 +26,7 @@ impl Work<'_> {
     pub(super) async fn write_off_stock(&self) -> Result<bool, ErasureError> {
         let control = self.node.control();
         let tenant = self.owner.id;
-        let Subject::Records(records) = &self.erasure.subject else { return Ok(true) };
+        let ErasureScope::Records(records) = &self.erasure.subject else { return Ok(true) };
         let has_fences = self.erasure.deleted.as_ref().is_some_and(|deleted| self.vector().covers(deleted));
         if !has_fences {
             return Ok(false);
@@ -34,18 +34,18 @@ impl Work<'_> {
         let mut is_empty = true;
         for table in control.all_tables(tenant) {
             let Some((keys, details)) = records.get(&table.id).zip(control.details(tenant, table.id)) else { continue };
-            let floors = details.stock(table).filter(|field| details.was_stock_at(*field, self.id));
+            let floors = details.stock_fields(table).filter(|field| details.was_stock_at(*field, self.id));
             for field in floors.collect::<Vec<_>>() {
                 for key in keys {
                     tokio::task::yield_now().await;
-                    let found = self.data.machine.read_local(tenant, table.id, &Select::Key(key.clone()))?;
+                    let found = self.data.machine.read_local(tenant, table.id, &RecordSelection::Key(key.clone()))?;
                     let Some((key, record)) = found.records.into_iter().next() else { continue };
                     is_empty = false;
                     let draft = draft(self.node, self.id, tenant, audit::Action::RecordErase);
                     let evolved = details.evolved.clone();
-                    let stock = Overdrawn { tenant, table: table.id, key, field, evolved, draft };
+                    let stock = OverdrawnStock { tenant, table: table.id, key, field, evolved, draft };
                     if stock.applies_to(&record) {
-                        let command = Command::Purge(PurgeCommand::Overdrawn(stock));
+                        let command = Command::Purge(PurgeCommand::WriteOffStock(stock));
                         self.node.propose_and_apply(self.data.group.id(), &command).await?;
                     }
                 }

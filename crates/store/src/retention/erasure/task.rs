@@ -35,12 +35,12 @@ use crate::retention::decide::is_destroyed;
 use crate::retention::settled::Settled;
 use machine::command::{Command, Outcome};
 use machine::control::ControlCommand;
-use machine::control::destroy::Discarded;
-use machine::control::erasure::{Erased, Erasure, ErasureChange, Subject};
+use machine::control::destroy::DiscardedData;
+use machine::control::erasure::{Erasure, ErasureChange, ErasureScope, RegionErasureReport};
 use machine::draft::AuditDraft;
 use machine::keys;
 use machine::retention::erase::EraseCommand;
-use machine::retention::fence::{ErasedRecords, Fence};
+use machine::retention::fence::{Fence, RecordErasure};
 use model::topology::{RegionState, Residence};
 use model::{GroupId, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::raft::batch::ProposeFailed;
@@ -89,7 +89,7 @@ struct Progress {
 /// Advances each due erasure, then waits for a change of the control plane or a pause. Runs until the node stops.
 pub async fn run(topic: Arc<Retention>) {
     let node = &*topic.node;
-    let mut changes = node.control.machine.changes();
+    let mut changes = node.control.machine.subscribe();
     let mut progress: BTreeMap<u64, Progress> = BTreeMap::new();
     // By erasure and time of its end, because a restore restarts erasures.
     let mut watches: BTreeMap<(u64, u64), Watch> = BTreeMap::new();
@@ -129,20 +129,27 @@ pub async fn run(topic: Arc<Retention>) {
 /// Returns whether an erasure is unfinished and may proceed. A tenant's needs the control plane's decision to destroy
 /// it, which follows the grace period.
 fn is_due(node: &Node, erasure: &Erasure) -> bool {
-    let is_decided = erasure.subject != Subject::Tenant || is_destroyed(node, Discarded::Tenant(erasure.tenant));
+    let is_decided =
+        erasure.subject != ErasureScope::Tenant || is_destroyed(node, DiscardedData::Tenant(erasure.tenant));
     erasure.ended_ms.is_none() && is_decided
 }
 
 /// Returns the fence of an erasure: it closes a whole tenant to writes, or deletes the named records.
 fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
-    let Subject::Records(keys) = &erasure.subject else { return Fence::Tenant };
+    let ErasureScope::Records(keys) = &erasure.subject else { return Fence::Tenant };
     let draft = draft(node, id, erasure.tenant, audit::Action::RecordErase);
-    Fence::Records(ErasedRecords { erasure: id, at_ms: erasure.at_ms, keys: keys.clone(), earlier: None, draft })
+    Fence::Erasure(RecordErasure {
+        erasure: id,
+        requested_ms: erasure.at_ms,
+        keys: keys.clone(),
+        first_fence: None,
+        draft,
+    })
 }
 
 /// Raises an erasure's fence, which deletes its records, in all regions. Returns those that have not confirmed it.
 pub(crate) async fn delete_at_once(node: &Node, id: u64, erasure: &Erasure) -> Vec<String> {
-    let is_wanted = erasure.subject != Subject::Tenant && !node.home().machine.has(defects::ERASED_ONCE);
+    let is_wanted = erasure.subject != ErasureScope::Tenant && !node.home().machine.has_defect(defects::ERASED_ONCE);
     let owner = node.control().tenants.get(&erasure.tenant).cloned();
     let Some(owner) = owner.filter(|_| is_wanted) else { return Vec::new() };
     let pending = fence::raise(node, &owner, fence_of(node, id, erasure)).await;
@@ -152,14 +159,14 @@ pub(crate) async fn delete_at_once(node: &Node, id: u64, erasure: &Erasure) -> V
 /// Returns the command that raises the fence of an erasure in this region.
 fn own_fence(node: &Node, id: u64, erasure: &Erasure) -> Command {
     let control = node.control();
-    let fence = match (fence_of(node, id, erasure), control.cuts.get(&id)) {
+    let fence = match (fence_of(node, id, erasure), control.pre_restore_progress.get(&id)) {
         // Only a restarted erasure has earlier fences. Records that a region wrote after its own are new, and stay.
-        (Fence::Records(records), Some(cut)) => {
-            let records = ErasedRecords { earlier: cut.fences.get(&node.region.id).cloned(), ..records };
+        (Fence::Erasure(records), Some(cut)) => {
+            let records = RecordErasure { first_fence: cut.fences.get(&node.region.id).cloned(), ..records };
             let mut first = cut.fences.clone();
             // For a region that raised none, the cut has the deletions of all, which may lack its earlier writes.
             first.retain(|region, changes| changes.iter().all(|(origin, _)| origin.region == *region));
-            Fence::Restarted(records, first)
+            Fence::RestartedErasure(records, first)
         }
         (fence, _) => fence,
     };
@@ -169,11 +176,11 @@ fn own_fence(node: &Node, id: u64, erasure: &Erasure) -> Command {
 /// Deletes the erased records that a restore has brought back, before anybody can read them or use their keys again.
 pub async fn raise_fences(node: &Node) {
     let control = node.control();
-    let restarted = control.erasures.iter().filter(|(id, _)| control.cuts.contains_key(id));
+    let restarted = control.erasures.iter().filter(|(id, _)| control.pre_restore_progress.contains_key(id));
     for (id, erasure) in restarted {
         let is_here = control.tenants.get(&erasure.tenant).is_some_and(|owner| owner.allows_region(node.region.id));
         let is_open = erasure.ended_ms.is_none();
-        let is_of_records = erasure.subject != Subject::Tenant;
+        let is_of_records = erasure.subject != ErasureScope::Tenant;
         if is_here && is_open && is_of_records {
             let command = own_fence(node, *id, erasure);
             while node.propose_and_apply(node.group_of(erasure.tenant), &command).await.is_err() {
@@ -219,7 +226,7 @@ impl Work<'_> {
         if is_leader {
             self.write_off_stock().await?;
         }
-        if self.node.control().is_held(self.id) {
+        if self.node.control().is_erasure_held(self.id) {
             return Ok(());
         }
         // The control group has an audit log too, whose old and new values its own leader purges.
@@ -252,7 +259,7 @@ impl Work<'_> {
         // Step 3. Retention, not this task, removes the changes and the events.
         let erased = self.with_departed(deleted);
         let Some(values) = self.purge_once(progress, &erased).await? else { return Ok(()) };
-        let is_in_change_log = self.data.machine.has_changes_upto(self.partition(), &erased)?;
+        let is_in_change_log = self.data.machine.has_changes_up_to(self.partition(), &erased)?;
         if is_in_change_log || self.has_events()? || !self.is_backed_up() {
             return Ok(());
         }
@@ -268,8 +275,8 @@ impl Work<'_> {
     async fn delete_unfenced(&self) -> Result<bool, ErasureError> {
         let control = self.node.control();
         let mut had_any = false;
-        let Subject::Records(records) = &self.erasure.subject else { return Ok(false) };
-        let first = control.cuts.get(&self.id);
+        let ErasureScope::Records(records) = &self.erasure.subject else { return Ok(false) };
+        let first = control.pre_restore_progress.get(&self.id);
         let is_unfenced = |region: RegionId| {
             control.topology.former_regions.contains_key(&region)
                 && !control.is_fenced(self.id, region)
@@ -278,9 +285,12 @@ impl Work<'_> {
         if !self.is_home() || !control.topology.former_regions.keys().copied().any(is_unfenced) {
             return Ok(false);
         }
-        for (table, key) in machine::control::follow_up::each(records) {
-            let found =
-                self.data.machine.read_local(self.owner.id, table, &machine::command::Select::Key(key.into()))?;
+        for (table, key) in machine::control::follow_up::iter_keys(records) {
+            let found = self.data.machine.read_local(
+                self.owner.id,
+                table,
+                &machine::command::RecordSelection::Key(key.into()),
+            )?;
             if found
                 .records
                 .iter()
@@ -342,8 +352,8 @@ impl Work<'_> {
 
     /// Raises this region's fence and reports it. Returns `true` once the control plane has it, or none is needed.
     async fn fence(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
-        if let Subject::Records(records) = &self.erasure.subject
-            && self.data.machine.has(defects::ERASED_ONCE)
+        if let ErasureScope::Records(records) = &self.erasure.subject
+            && self.data.machine.has_defect(defects::ERASED_ONCE)
         {
             self.delete_without_fence(records).await?;
             return Ok(true);
@@ -353,7 +363,7 @@ impl Work<'_> {
         }
         if progress.fenced.is_none() {
             let command = own_fence(self.node, self.id, self.erasure);
-            if let Outcome::Reached(changes) = self.node.propose(self.data.group.id(), &command).await? {
+            if let Outcome::FenceRaised(changes) = self.node.propose(self.data.group.id(), &command).await? {
                 progress.fenced = Some(changes);
             }
         }
@@ -391,7 +401,7 @@ impl Work<'_> {
     /// Deletes a tenant's records, once all its writes are here. Returns whether the deletions are reported.
     async fn delete_tenant(&self, progress: &mut Progress) -> Result<bool, ErasureError> {
         // `written_before` joins the fences of the tenant's regions, and is `None` until all are reported.
-        let written = self.node.control().written_before(self.id);
+        let written = self.node.control().combined_fence(self.id);
         let has_all_writes = written.is_some_and(|written| self.vector().covers(&written));
         if !has_all_writes {
             return Ok(false);
@@ -428,7 +438,7 @@ impl Work<'_> {
 
     /// Returns the changes that each other region has reported to have.
     pub(super) fn reports(&self) -> Vec<VersionVector> {
-        let confirmed = self.data.machine.progress();
+        let confirmed = self.data.machine.region_progress();
         let report = |region| confirmed.get(&region).and_then(|all| all.get(&self.partition())).cloned();
         self.others().into_iter().map(|region| report(region).unwrap_or_default()).collect()
     }
@@ -439,7 +449,7 @@ impl Work<'_> {
 
     /// Returns whether the whole tenant is erased, rather than some of its records.
     fn is_of_tenant(&self) -> bool {
-        self.erasure.subject == Subject::Tenant
+        self.erasure.subject == ErasureScope::Tenant
     }
 
     fn is_home(&self) -> bool {
@@ -484,14 +494,14 @@ impl Work<'_> {
 
     /// Returns whether the tenant has rows that are not records.
     fn has_other_rows(&self) -> io::Result<bool> {
-        self.data.machine.has_more_than_records(self.owner.id)
+        self.data.machine.has_non_record_rows(self.owner.id)
     }
 
     /// Purges the rows that deleted records leave. Returns whether none are left.
     async fn purge_rest(&self, deleted: &VersionVector) -> Result<bool, ErasureError> {
         match &self.erasure.subject {
-            Subject::Records(records) => self.purge_traces(records, deleted).await?,
-            Subject::Tenant => {
+            ErasureScope::Records(records) => self.purge_traces(records, deleted).await?,
+            ErasureScope::Tenant => {
                 if !self.purge_remains().await? {
                     return Ok(false);
                 }
@@ -525,7 +535,7 @@ impl Work<'_> {
     async fn report_erased(&self, values: u64) -> Result<(), ErasureError> {
         let now_ms = self.node.world.clock.wall_ms();
         let backups_until_ms = self.topic.backups_kept_ms.lock().map(|kept_ms| now_ms + kept_ms);
-        let erased = Erased { at_ms: now_ms, values, backups_until_ms };
+        let erased = RegionErasureReport { at_ms: now_ms, values, backups_until_ms };
         self.report(ErasureChange::Erased(self.id, self.node.region.id, erased)).await
     }
 
@@ -541,7 +551,7 @@ impl Work<'_> {
 pub fn is_erased(node: &Node, tenant: TenantId) -> bool {
     let control = node.control();
     control.erasures.iter().any(|(id, erasure)| {
-        let is_of_tenant = erasure.tenant == tenant && erasure.subject == Subject::Tenant;
-        is_of_tenant && !control.is_held(*id) && (erasure.ended_ms.is_some() || is_due(node, erasure))
+        let is_of_tenant = erasure.tenant == tenant && erasure.subject == ErasureScope::Tenant;
+        is_of_tenant && !control.is_erasure_held(*id) && (erasure.ended_ms.is_some() || is_due(node, erasure))
     })
 }

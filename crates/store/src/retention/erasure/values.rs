@@ -5,9 +5,9 @@
 use super::task::{ErasureError, Work};
 use audit::{AuditEvent, Detail};
 use machine::compat::since;
-use machine::control::Control;
-use machine::control::erasure::{Erasure, ErasureChange, Subject};
-use machine::control::follow_up::UNDONE;
+use machine::control::ControlState;
+use machine::control::erasure::{Erasure, ErasureChange, ErasureScope};
+use machine::control::follow_up::UNDONE_TABLE;
 use machine::keys;
 use machine::retention::erase::EraseCommand;
 use model::Tenant;
@@ -43,9 +43,9 @@ pub(super) struct Matcher {
 pub(super) type Removals = Vec<(u64, Option<Vec<u8>>)>;
 
 impl Matcher {
-    pub(super) fn of(control: &Control, id: u64, erasure: &Erasure, owner: &Tenant) -> Self {
+    pub(super) fn of(control: &ControlState, id: u64, erasure: &Erasure, owner: &Tenant) -> Self {
         let tenant = owner.name.clone();
-        let Subject::Records(records) = &erasure.subject else {
+        let ErasureScope::Records(records) = &erasure.subject else {
             let users = control.users.values().filter(|account| account.tenant == owner.id);
             let users = users.map(|account| format!("users/{}", account.login)).collect();
             return Self { tenant, records: None, users, ..Self::default() };
@@ -64,11 +64,11 @@ impl Matcher {
                 records.get(&table.id).into_iter().flatten().for_each(|key| add(name, key));
             }
         }
-        let undone = records.get(&UNDONE).into_iter().flatten().filter_map(|record| record.split_once('/'));
+        let undone = records.get(&UNDONE_TABLE).into_iter().flatten().filter_map(|record| record.split_once('/'));
         undone.for_each(|(name, key)| add(name, key));
         // Only an erasure that a restore has restarted is in `cuts`.
-        let until_ms = control.cuts.get(&id).and_then(|cut| cut.ended_ms);
-        let shortens = (control.edition >= since::SHORTENED_LISTS).then_some(id);
+        let until_ms = control.pre_restore_progress.get(&id).and_then(|cut| cut.ended_ms);
+        let shortens = (control.feature_version >= since::SHORTENED_LISTS).then_some(id);
         Self { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms, shortens }
     }
 
@@ -117,7 +117,7 @@ impl Work<'_> {
 
     /// Removes the values from the log of the tenant's group. Returns how many there were.
     pub(super) async fn purge_values(&self) -> Result<u64, ErasureError> {
-        let space = self.data.machine.read_space();
+        let space = self.data.machine.read_store();
         let matcher = self.matcher();
         let size = self.data.machine.audit_head().0;
         let mut next = 0;
@@ -138,7 +138,7 @@ impl Work<'_> {
     /// Removes the values from the control plane's audit log, whose entries describe tables and accounts.
     pub(super) async fn purge_values_of_control(&self) -> Result<(), ErasureError> {
         let machine = &self.node.control.machine;
-        let space = machine.read_space();
+        let space = machine.read_store();
         let matcher = self.matcher();
         let size = machine.audit_head().0;
         let mut next = 0;
@@ -146,7 +146,7 @@ impl Work<'_> {
             let found = find(&*space, &matcher, &mut next, size)?;
             let is_end = next >= size;
             if is_end || !found.is_empty() {
-                self.report(ErasureChange::Values(
+                self.report(ErasureChange::AuditValuesRemoved(
                     self.id,
                     found.into_iter().map(|(index, _)| index).collect(),
                     is_end,
@@ -172,7 +172,7 @@ pub(super) fn removal(entries: Removals) -> Vec<EraseCommand> {
         }
     }
     let rows = (!rows.is_empty()).then_some(EraseCommand::Rows(rows));
-    rows.into_iter().chain((!lists.is_empty()).then_some(EraseCommand::Lists(lists))).collect()
+    rows.into_iter().chain((!lists.is_empty()).then_some(EraseCommand::AuditKeyLists(lists))).collect()
 }
 
 /// Scans one batch of entries from `next`, which it advances. Returns those with values to erase.

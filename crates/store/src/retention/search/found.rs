@@ -1,7 +1,7 @@
 //! The input and the result of a search, as they pass between regions.
 
 use crate::types::{MatchPlace, MatchReason};
-use machine::control::follow_up::{Fingerprints, Keys, Remains};
+use machine::control::follow_up::{Fingerprints, KeysByTable, ResidualData};
 use model::{TableId, TenantId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +14,11 @@ pub(super) struct Sought {
     pub tenant: TenantId,
     pub person: Fingerprints,
     /// The person's records and recordings so far.
-    pub known: Keys,
+    pub known: KeysByTable,
     /// The hashes of the names of the recordings to which those refer.
     pub linked: BTreeSet<u128>,
     /// The records that are not the person's.
-    pub spared: Keys,
+    pub spared: KeysByTable,
     /// The time after which data is reported as later, and not followed, in Unix milliseconds.
     pub until_ms: u64,
 }
@@ -50,7 +50,7 @@ pub struct Hit {
 pub struct Found {
     pub hits: BTreeMap<(TableId, String), Hit>,
     /// The matches outside tables and buckets, which no erasure removes.
-    pub remains: Vec<Remains>,
+    pub remains: Vec<ResidualData>,
     /// The places that could not be searched, each with the reason.
     pub unsearched: BTreeSet<String>,
     pub(super) linked: BTreeSet<u128>,
@@ -73,7 +73,7 @@ impl Found {
 
     pub(super) fn merge(&mut self, page: Self) {
         page.hits.into_iter().for_each(|(record, hit)| self.add(record, hit));
-        page.remains.into_iter().for_each(|remains| remains.add_to(&mut self.remains));
+        page.remains.into_iter().for_each(|remains| remains.merge_into(&mut self.remains));
         self.unsearched.extend(page.unsearched);
         self.has_copies |= page.has_copies;
         self.linked.extend(page.linked);

@@ -1,7 +1,7 @@
 //! The fields in which a person's value means that the record is theirs. In another field, the customer number 4711 may
 //! just be the duration of a call.
 
-use machine::control::Control;
+use machine::control::ControlState;
 use model::register::kind;
 use model::{TableId, TenantId, Value};
 use std::collections::BTreeSet;
@@ -13,9 +13,9 @@ const DIGITS_MIN: usize = 7;
 pub struct Identifiers<'a>(Option<BTreeSet<&'a str>>);
 
 impl<'a> Identifiers<'a> {
-    pub fn of(control: &'a Control, tenant: TenantId, table: TableId) -> Self {
+    pub fn of(control: &'a ControlState, tenant: TenantId, table: TableId) -> Self {
         let register = control.register(tenant);
-        let relatives = control.relatives(tenant, table);
+        let relatives = control.related_tables(tenant, table);
         let is_related =
             |name: &str| control.all_tables(tenant).any(|one| one.name == name && relatives.contains(&one.id));
         let own = register.open_entries(kind::IDENTIFIERS).filter(|entry| is_related(&entry.content.id));

@@ -6,8 +6,8 @@ use super::identifiers::{Identifiers, is_unmistakable};
 use super::terms::{self, Degree};
 use crate::defects;
 use crate::types::{MatchPlace, MatchReason};
-use machine::control::Control;
-use machine::control::follow_up::{contains, each};
+use machine::control::ControlState;
+use machine::control::follow_up::{contains_key, iter_keys};
 use machine::control::restriction::parse_id;
 use model::{Field, FieldId, FieldState, MergeRule, Record, Table, TableId, Value};
 use replica::Node;
@@ -24,7 +24,7 @@ pub(super) struct At<'a> {
 }
 
 pub(super) struct Judge<'a> {
-    control: &'a Control,
+    control: &'a ControlState,
     sought: &'a Sought,
     /// The tables that the tenant has or had, each with its copies and restores.
     tables: BTreeMap<TableId, (&'a Table, BTreeSet<TableId>)>,
@@ -37,14 +37,14 @@ pub(super) struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    pub fn new(node: &Node, control: &'a Control, sought: &'a Sought) -> Self {
+    pub fn new(node: &Node, control: &'a ControlState, sought: &'a Sought) -> Self {
         let tenant = sought.tenant;
         let has_values = sought.person.has_values;
         let tables = control.all_tables(tenant).filter(|table| has_values || table.is_bucket());
-        let tables = tables.map(|table| (table.id, (table, control.relatives(tenant, table.id)))).collect();
-        let records = each(&sought.known).filter(|(table, _)| has_values && !control.is_bucket(tenant, *table));
+        let tables = tables.map(|table| (table.id, (table, control.related_tables(tenant, table.id)))).collect();
+        let records = iter_keys(&sought.known).filter(|(table, _)| has_values && !control.is_bucket(tenant, *table));
         let subjects = records.map(|(_, key)| key).collect();
-        let ignores_types = node.home().machine.has(defects::TYPES_IGNORED);
+        let ignores_types = node.home().machine.has_defect(defects::TYPES_IGNORED);
         Self { control, sought, tables, subjects, ignores_types, is_shared: false, found: Found::default() }
     }
 
@@ -54,7 +54,7 @@ impl<'a> Judge<'a> {
     }
 
     fn note(&mut self, at: At<'_>, (reason, is_doubtful): (MatchReason, bool), field: &str, subject: Option<&str>) {
-        if contains(&self.sought.spared, at.table, at.key) {
+        if contains_key(&self.sought.spared, at.table, at.key) {
             return;
         }
         let is_later = at.ms > self.sought.until_ms;
@@ -75,8 +75,8 @@ impl<'a> Judge<'a> {
 
     /// Returns `Some(true)` for a record of the person, and `Some(false)` if a related table has one of this key.
     fn known(&self, table: TableId, key: &str) -> Option<bool> {
-        let is_in = |table: &TableId| contains(&self.sought.known, *table, key);
-        (self.tables.get(&table)?.1.iter().any(is_in) && !contains(&self.sought.spared, table, key))
+        let is_in = |table: &TableId| contains_key(&self.sought.known, *table, key);
+        (self.tables.get(&table)?.1.iter().any(is_in) && !contains_key(&self.sought.spared, table, key))
             .then(|| is_in(&table))
     }
 
@@ -188,7 +188,7 @@ impl<'a> Judge<'a> {
         let rules = details.rules.iter().filter(|(of, _)| id.is_none_or(|id| id == **of));
         for target in rules.filter_map(|(_, rule)| rule.references) {
             if control.is_bucket(*tenant, target) {
-                let is_own = contains(known, at.table, at.key) && at.ms <= *until_ms;
+                let is_own = contains_key(known, at.table, at.key) && at.ms <= *until_ms;
                 self.found.linked.extend(is_own.then(|| terms::name(person, target, text)));
             } else if let Some(is_exact) = self.known(target, text) {
                 // A contact that refers to a contact is another person.
@@ -200,7 +200,7 @@ impl<'a> Judge<'a> {
 
     pub fn recording(&mut self, at: At<'_>, described: &Described) {
         let Sought { person, known, linked, .. } = self.sought;
-        if contains(known, at.table, at.key) {
+        if contains_key(known, at.table, at.key) {
             // No later recording gets this id.
             self.note(At { ms: 0, ..at }, (MatchReason::Named, false), "id", None);
         }
@@ -222,7 +222,7 @@ impl<'a> Judge<'a> {
             self.note(at, (MatchReason::Referenced, false), "name", None);
         }
         self.found.has_copies |= person.has_values && !described.sources.is_empty();
-        if person.has_values && described.sources.iter().any(|(bucket, id)| contains(known, *bucket, id)) {
+        if person.has_values && described.sources.iter().any(|(bucket, id)| contains_key(known, *bucket, id)) {
             self.note(at, (MatchReason::Copy, false), "source", None);
         }
         for subject in &described.subjects {

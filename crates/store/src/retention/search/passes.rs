@@ -8,8 +8,8 @@ use super::scan::{Cursor, Scan};
 use crate::defects;
 use crate::retention::Retention;
 use crate::types::MatchPlace;
-use machine::control::destroy::Discarded;
-use machine::control::follow_up::{Fingerprints, Keys, Remains, each, insert};
+use machine::control::destroy::DiscardedData;
+use machine::control::follow_up::{Fingerprints, KeysByTable, ResidualData, insert_key, iter_keys};
 use machine::inventory::Place;
 use model::{GroupId, RegionId, Tenant};
 use replica::Node;
@@ -33,7 +33,7 @@ pub struct Search {
     unreached: BTreeSet<RegionId>,
     found: Found,
     /// The remains that the first pass has counted, once it is over.
-    remains: Option<Vec<Remains>>,
+    remains: Option<Vec<ResidualData>>,
 }
 
 impl Search {
@@ -42,7 +42,7 @@ impl Search {
         node: &Node,
         owner: &Tenant,
         person: Fingerprints,
-        (known, spared): (Keys, Keys),
+        (known, spared): (KeysByTable, KeysByTable),
         until_ms: u64,
     ) -> Self {
         let sought = Sought { tenant: owner.id, person, known, linked: BTreeSet::new(), spared, until_ms };
@@ -85,7 +85,7 @@ impl Search {
             self.pending.extend(pages.into_iter().map(|cursor| (region, cursor)));
             for table in control.all_tables(owner.id).filter(|table| has_values || table.is_bucket()) {
                 if control.gap(region, owner.id, table.id).is_some()
-                    && !control.is_destroyed(Discarded::Table(owner.id, table.id))
+                    && !control.is_destroyed(DiscardedData::Table(owner.id, table.id))
                 {
                     let region = node.region_name(region);
                     self.found
@@ -101,7 +101,7 @@ impl Search {
         let node = &*topic.node;
         let until = Instant::now() + time;
         while Instant::now() < until {
-            if self.found.hits.len() > MATCHES_MAX + each(&self.sought.known).count() {
+            if self.found.hits.len() > MATCHES_MAX + iter_keys(&self.sought.known).count() {
                 self.found.unsearched.insert(format!("the rest: more than {MATCHES_MAX} records match"));
                 return Some(self.end(topic, owner));
             }
@@ -160,10 +160,10 @@ impl Search {
                 && !hit.evidence.is_doubtful
                 && (self.found.has_copies || !control.is_bucket(tenant, *table))
             {
-                is_new |= insert(&mut self.sought.known, *table, key);
+                is_new |= insert_key(&mut self.sought.known, *table, key);
             }
         }
-        is_new && !node.home().machine.has(defects::REFERENCES_UNFOLLOWED)
+        is_new && !node.home().machine.has_defect(defects::REFERENCES_UNFOLLOWED)
     }
 
     fn end(&mut self, topic: &Retention, owner: &Tenant) -> Found {

@@ -11,9 +11,9 @@ use crate::retention::Retention;
 use crate::types::MatchPlace;
 use audit::{AuditEvent, Detail};
 use machine::compat::since;
-use machine::control::Control;
-use machine::control::follow_up::{Remains, UNDONE};
-use machine::control::retention::Kept;
+use machine::control::ControlState;
+use machine::control::follow_up::{ResidualData, UNDONE_TABLE};
+use machine::control::retention::RetentionKind;
 use machine::keys;
 use model::codec::decode;
 use model::{GroupId, Record, Table, TableId, Tenant};
@@ -81,7 +81,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     let mut groups = node.home().machine.former_groups(node.partition_of(owner.id));
     groups.insert(group);
     // The platform's group has the entries of a tenant's blocks and saved searches.
-    groups.extend((control.edition >= since::PLATFORM_ENTRIES).then(|| node.home_id()));
+    groups.extend((control.feature_version >= since::PLATFORM_ENTRIES).then(|| node.home_id()));
     let read = match &cursor {
         Cursor::Events(from) => {
             let (found, next) = topic.consumers.search_events(owner, &sought.person, *from).await?;
@@ -94,7 +94,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     let data = node.data.get(&read).filter(|_| node.holds(read))?;
     let deletions = data.group.deletion_count();
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
-    let space = data.machine.read_space();
+    let space = data.machine.read_store();
     let judge = Judge::new(node, &control, sought);
     let has_records = read == group && owner.allows_region(node.region.id);
     let mut page = Page { topic: &topic, control: &control, owner, sought, space: &*space, has_records, judge };
@@ -122,7 +122,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
 /// Scans one page. Its methods return `None` if a row cannot be read, so that another node is tried.
 struct Page<'a> {
     topic: &'a Retention,
-    control: &'a Control,
+    control: &'a ControlState,
     owner: &'a Tenant,
     sought: &'a Sought,
     space: &'a dyn StateStore,
@@ -191,7 +191,8 @@ impl Page<'_> {
     fn entries(&mut self, next: &mut u64) -> Option<bool> {
         let first = keys::number(*next);
         let leaves = self.space.scan(keys::AUDIT_LEAF, Bound::Included(&first), Bound::Unbounded, false, ROWS).ok()?;
-        let Some((last, _)) = leaves.last().filter(|_| !self.topic.node.home().machine.has(defects::PAST_UNSEARCHED))
+        let Some((last, _)) =
+            leaves.last().filter(|_| !self.topic.node.home().machine.has_defect(defects::PAST_UNSEARCHED))
         else {
             return Some(false);
         };
@@ -227,9 +228,10 @@ impl Page<'_> {
             None => of_table.is_none() && values.is_some_and(|values| terms::in_document(person, values)),
         };
         if names_person {
-            let until_ms = event.time_ms.saturating_add(self.control.retention.time_ms(Kept::AuditLog));
+            let until_ms = event.time_ms.saturating_add(self.control.retention.period_ms(RetentionKind::AuditLog));
             let what = "audit entries with a value as a key or in a query";
-            Remains::one(what, "entries cannot be changed", Some(until_ms)).add_to(&mut self.judge.found.remains);
+            ResidualData::new(what, "entries cannot be changed", Some(until_ms))
+                .merge_into(&mut self.judge.found.remains);
         }
         // The values of a read are lists, without an object inside.
         let values = values.filter(|values| values.iter().skip(1).any(|byte| *byte == b'{'));
@@ -238,7 +240,8 @@ impl Page<'_> {
         let tables = self.tables_named(name, event.time_ms);
         let sides = || old.iter().chain(&new).filter_map(|side| side.as_object());
         if tables.is_empty() && person.has_values {
-            let at = At { table: UNDONE, key: &format!("{name}/{key}"), place: MatchPlace::Audit, ms: event.time_ms };
+            let at =
+                At { table: UNDONE_TABLE, key: &format!("{name}/{key}"), place: MatchPlace::Audit, ms: event.time_ms };
             sides().for_each(|side| self.judge.audited(at, &event.action, side));
         }
         for table in &tables {
@@ -259,7 +262,10 @@ impl Page<'_> {
         let named = control.all_tables(tenant).filter(had_name).map(|table| table.id);
         let named: Vec<TableId> = named.filter(|id| self.judge.table(*id).is_some()).collect();
         let existed = |id: &TableId| {
-            control.sources.get(&(tenant, *id)).is_none_or(|of| of.moment_ms <= at_ms + model::duration::MINUTE_MS)
+            control
+                .table_sources
+                .get(&(tenant, *id))
+                .is_none_or(|of| of.point_in_time_ms <= at_ms + model::duration::MINUTE_MS)
         };
         if named.iter().any(existed) { named.into_iter().filter(existed).collect() } else { named }
     }
@@ -268,7 +274,7 @@ impl Page<'_> {
     fn doubt_past(&mut self) -> Option<()> {
         for ((table, key), hit) in &mut self.judge.found.hits {
             if hit.evidence.place != MatchPlace::Record
-                && *table != UNDONE
+                && *table != UNDONE_TABLE
                 && !self.control.is_bucket(self.owner.id, *table)
             {
                 let row = self.space.get(keys::DATA, &keys::record(self.owner.id, *table, key)).ok()?;

@@ -1,8 +1,8 @@
 //! The state that a partition keeps beside its records: indexes, copies in progress, and fences.
 
-use crate::command::{Deferral, KnownTable};
+use crate::command::{Deferral, TableConstraints};
 use crate::keys;
-use crate::view::{View, stored};
+use crate::view::{StateView, decode_row};
 use model::FieldId;
 use model::{FieldHistories, Hlc, Index, Record, TableId, TenantId};
 use serde::{Deserialize, Serialize};
@@ -10,13 +10,13 @@ use std::io;
 
 /// The progress of a copy, stored with the table that is copied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copying {
+pub struct TableCopyProgress {
     /// The new table.
     pub to: TableId,
     /// The last record that was copied; empty at the beginning.
     pub after: String,
     /// Whether the copy is finished.
-    pub is_whole: bool,
+    pub is_complete: bool,
     /// The number of records that were copied.
     pub count: u64,
 }
@@ -25,24 +25,24 @@ pub struct Copying {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexState {
     pub index: Index,
-    pub phase: Phase,
+    pub phase: IndexPhase,
 }
 
 /// The state that a region keeps for a table beside its records, in one row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Derived {
+pub struct TableState {
     pub indexes: Vec<IndexState>,
     /// The number of days for which earlier versions of records are kept; 0 for none.
     pub history_days: u16,
     /// The fields whose type or merge rule was changed.
     pub evolved: FieldHistories,
     /// The copy of the table that is being made, in the tenant's home region.
-    pub copying: Option<Copying>,
+    pub copy_progress: Option<TableCopyProgress>,
 }
 
 /// The progress of an index: `Building`, then `Ready`; `Dropped` from either. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
+pub enum IndexPhase {
     /// Existing records are being indexed, and are done up to this key. New writes are indexed at once.
     Building(String),
     /// All records are indexed.
@@ -52,9 +52,9 @@ pub enum Phase {
 }
 
 /// Reads the derived state of a table.
-pub(crate) fn derived(view: &View, tenant: TenantId, table: TableId) -> io::Result<Derived> {
-    let row = view.get(keys::DUTY, &keys::indexes(tenant, table))?;
-    Ok(row.as_deref().map(stored).transpose()?.unwrap_or_default())
+pub(crate) fn load_table_state(view: &StateView, tenant: TenantId, table: TableId) -> io::Result<TableState> {
+    let row = view.get(keys::AUXILIARY, &keys::table_state(tenant, table))?;
+    Ok(row.as_deref().map(decode_row).transpose()?.unwrap_or_default())
 }
 
 /// The table id under which the fences of a whole tenant are stored. No table has this id.
@@ -62,7 +62,7 @@ pub(crate) const WHOLE_TENANT: TableId = TableId::new(0);
 
 /// The fences of a table in this region: thresholds below which writes are deferred (see [`crate::retention::fence`]).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Fences {
+pub(crate) struct TableFences {
     /// The version of the table from which its indexes were last defined.
     pub(crate) defined: u32,
     /// Writes that were built from an older version of the table are deferred.
@@ -81,14 +81,14 @@ pub(crate) struct Fences {
     pub(crate) last_field: Option<FieldId>,
 }
 
-impl Fences {
+impl TableFences {
     /// Returns why a change of a record has to wait, if it has to.
-    pub(crate) fn defer(self, known: &KnownTable, old: Option<&Record>) -> Option<Deferral> {
-        if known.version < self.constraints {
+    pub(crate) fn deferral(self, constraints: &TableConstraints, old: Option<&Record>) -> Option<Deferral> {
+        if constraints.version < self.constraints {
             return Some(Deferral::Outdated);
         }
         // A legal hold or a longer retention period may have ended the expiry without lifting its fence.
-        let before = self.expiry.min(known.expires_before);
+        let before = self.expiry.min(constraints.expires_before);
         old.filter(|old| before > Hlc::ZERO && old.exists() && old.written_at() < before).map(|_| Deferral::Expiring)
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::command::Outcome;
 use crate::compat::replay;
-use crate::data::Step;
+use crate::data::Executor;
 use crate::keys;
 use model::codec::encode;
 use model::{PartitionId, Record, RegionId, VersionVector};
@@ -13,13 +13,13 @@ use replication::{Admission, Change, admit, stamp};
 use std::collections::BTreeMap;
 use std::io;
 
-impl Step<'_> {
+impl Executor<'_> {
     /// Applies changes in order, up to the first that is refused. The flag says whether its data may be stored here.
-    pub(crate) fn foreign(&mut self, changes: Vec<(Change, bool)>) -> io::Result<Outcome> {
-        let mut applied = 0;
+    pub(crate) fn apply_replicated(&mut self, changes: Vec<(Change, bool)>) -> io::Result<Outcome> {
+        let mut count = 0;
         let mut refused = None;
-        for (change, allowed_here) in changes {
-            let (change, allowed_here) = self.as_resident(change, allowed_here)?;
+        for (change, is_allowed) in changes {
+            let (change, is_allowed) = self.filter_by_residence(change, is_allowed)?;
             let header = &change.header;
             if header.origin == self.machine.origin || change.validate().is_err() {
                 refused = Some(format!("{} {}: not a sound change of another origin", header.origin, header.sequence));
@@ -32,10 +32,10 @@ impl Step<'_> {
                 break;
             }
             let head = self.position(header.partition, header.origin);
-            match admit(&self.state.values.vector(header.partition), head, &change, allowed_here) {
+            match admit(&self.state.values.vector(header.partition), head, &change, is_allowed) {
                 Admission::Apply => {
-                    self.apply_foreign(&change)?;
-                    applied += 1;
+                    self.apply_remote_change(&change)?;
+                    count += 1;
                     // Repeating this command is safe: applied changes are recognised by their sequence numbers.
                     self.flush_if_large()?;
                 }
@@ -46,38 +46,39 @@ impl Step<'_> {
                 }
             }
         }
-        Ok(Outcome::Taken { applied, refused })
+        Ok(Outcome::Applied { count, refused })
     }
 
-    fn apply_foreign(&mut self, change: &Change) -> io::Result<()> {
+    fn apply_remote_change(&mut self, change: &Change) -> io::Result<()> {
         let header = &change.header;
         self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, header.hlc);
         let mut existed = Vec::new();
         if let Some(body) = change.body() {
             for op in &body.ops {
-                let old = self.load(header.tenant, op.table, &op.key)?;
+                let old = self.load_record(header.tenant, op.table, &op.key)?;
                 existed.push(old.as_ref().is_some_and(Record::exists));
-                self.store(header.writer(), op, old.as_ref())?;
+                self.merge_op(header.writer(), op, old.as_ref())?;
             }
         }
         self.append_change(change);
-        self.put_foreign_idempotency(change, existed);
-        self.machine.observer.foreign(self.machine.group, header.origin, header.hlc);
+        self.put_replicated_idempotency(change, existed);
+        self.machine.observer.on_replicated(self.machine.group, header.origin, header.hlc);
         Ok(())
     }
 
-    pub(crate) fn progress(
+    pub(crate) fn store_acknowledgement(
         &mut self,
         region: RegionId,
         vectors: &BTreeMap<PartitionId, VersionVector>,
     ) -> io::Result<Outcome> {
-        let is_taken = |partition: PartitionId| self.edition < replay::SECOND || self.owns_partition(partition);
-        let taken: Vec<_> = vectors.iter().filter(|(partition, _)| is_taken(**partition)).collect();
-        let known = self.state.values.progress.entry(region).or_default();
-        for (partition, vector) in taken {
-            known.entry(*partition).or_default().join(vector);
+        let is_accepted =
+            |partition: PartitionId| self.feature_version < replay::SECOND || self.owns_partition(partition);
+        let accepted: Vec<_> = vectors.iter().filter(|(partition, _)| is_accepted(**partition)).collect();
+        let acknowledged = self.state.values.progress.entry(region).or_default();
+        for (partition, vector) in accepted {
+            acknowledged.entry(*partition).or_default().join(vector);
         }
-        self.view.put(keys::META, keys::progress(region), encode(known));
-        Ok(Outcome::Noted)
+        self.view.put(keys::META, keys::progress(region), encode(acknowledged));
+        Ok(Outcome::Done)
     }
 }
