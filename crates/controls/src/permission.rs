@@ -17,7 +17,7 @@ pub(crate) async fn permit_any(node: &Node, who: &Requester, actions: &[Action],
     let own = who.session.tenant();
     let held = actions.iter().find(|action| capability.check_tenant(**action, own).is_ok());
     let action = held.or(actions.first()).ok_or(Problem::Internal)?;
-    node.permit(who, *action, own, resource).await.map(drop)
+    node.authorize(who, *action, own, resource).await.map(drop)
 }
 
 /// Checks that a session may read the registers and measures of its own tenant.
@@ -39,9 +39,9 @@ pub(crate) async fn scope(
     let tenant = match named {
         None => control.tenants.get(&own).cloned().ok_or(Problem::not_found("tenant"))?,
         Some(name) if own == TenantId::PLATFORM => control.tenant(name).cloned().ok_or(Problem::not_found("tenant"))?,
-        Some(name) => node.own_tenant(who, name).await?,
+        Some(name) => node.authorize_tenant(who, name).await?,
     };
     let resource = if tenant.id == own { resource.to_owned() } else { format!("tenants/{}/{resource}", tenant.name) };
-    node.viewed(who, &resource).await?;
+    node.audit_view(who, &resource).await?;
     Ok((tenant.id != TenantId::PLATFORM).then_some(tenant))
 }

@@ -21,7 +21,7 @@ use model::{FieldId, TableId, TenantId, UserId};
 use node::Settings;
 use node::start::{Disk, Running, Start};
 use replica::Node;
-use replica::audit_log::journal::MemoryJournals;
+use replica::audit_log::journal::MemoryJournalStore;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::time::{ClockId, clock_gettime};
 use siem::rules::snapshot::RuleSnapshot;
@@ -58,7 +58,7 @@ async fn main() -> Result<()> {
         running.topics.accounts.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None })
     };
     let caller = Caller { bearer: Some(log_in().await?.token), ..anybody.clone() };
-    let session = node.verified(&caller).await?;
+    let session = node.verify_session(&caller).await?;
     let policy = Arc::new(Policy::builtin());
 
     let check = cost_us(1_000, async || Ok(node.authenticate(caller.clone()).await?)).await?;
@@ -77,7 +77,7 @@ async fn main() -> Result<()> {
     let hash = Some(&session.account().password);
     let hashing = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, HashCost::Cheap))).await?;
     let note = Command::Audit(AuditDraft::new(audit::Action::Login));
-    let commit = || node.propose(node.home_id(), &note);
+    let commit = || node.propose(node.home_group_id(), &note);
     for count in [1, 4, 16] {
         let all = cost_us(500, async || Ok(try_join_all((0..count).map(|_| log_in())).await?)).await?;
         let entries = cost_us(500, async || Ok(try_join_all((0..count).map(|_| commit())).await?)).await?;
@@ -234,7 +234,7 @@ async fn start(folder: &Path) -> Result<Running> {
             has_root_key: false,
             folder: None,
         },
-        journals: Arc::new(MemoryJournals::default()),
+        journals: Arc::new(MemoryJournalStore::default()),
         disk: Disk::New,
         bootstrap: Some((SessionKey::generate(KeyId::FIRST, &SystemEntropy), account)),
         defect: model::PlantedDefect::NONE,

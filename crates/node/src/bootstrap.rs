@@ -122,7 +122,7 @@ pub(crate) async fn set_up(node: Arc<Node>, key: SessionKey, account: Account) {
 pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manager>, first: FirstState) {
     while !is_strict_or_set_up(&node) {
         // With an outdated state, this node could turn strict mode on in a cluster that was set up long ago.
-        if node.confirmed_now().await.is_some()
+        if node.confirmed_now_ms().await.is_some()
             && !is_strict_or_set_up(&node)
             && let Err(error) = node.propose_control(&enable_strict_mode(&node)).await
         {
@@ -143,7 +143,7 @@ pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manag
 
 /// Adopts the topology, and stores the first settings, the safeguards and the probes' tenant. Safe to repeat.
 async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &FirstState) -> anyhow::Result<()> {
-    node.confirmed_now().await.context("the control group has no leader")?;
+    node.confirmed_now_ms().await.context("the control group has no leader")?;
     if !node.control().session_keys.is_empty() {
         return Ok(());
     }
@@ -162,7 +162,8 @@ async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &First
         topology::trust::store_signatures(topology, signed, draft(audit::Action::CertificateRenew)).await?;
     }
     if node.control().settings_version() == 0 {
-        node.submit(&crate::settings::first_version(&first.settings, draft(audit::Action::ConfigUpdate))?).await?;
+        node.submit_control(&crate::settings::first_version(&first.settings, draft(audit::Action::ConfigUpdate))?)
+            .await?;
     }
     let entry = |id: &str| EntryContent {
         kind: kind::SAFEGUARD.into(),
@@ -173,9 +174,10 @@ async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &First
     let changes = safeguard::SAFE_DEFAULTS.map(|id| RegisterChange::Put(entry(id))).to_vec();
     let fields = safeguard::SAFE_DEFAULTS.map(str::to_owned).to_vec();
     let put = AuditDraft { resource: Some("registers/safeguard".into()), fields, ..draft(audit::Action::RegisterPut) };
-    node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft: put }, "safeguard").await?;
+    node.execute_control(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft: put }, "safeguard")
+        .await?;
     if node.control().probe_tenant.is_none() {
-        node.submit(&ControlCommand::CreateProbeTenant { draft: draft(audit::Action::ControlSetup) }).await?;
+        node.submit_control(&ControlCommand::CreateProbeTenant { draft: draft(audit::Action::ControlSetup) }).await?;
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ impl Report {
     }
 
     pub fn own(node: &Node, links: &Links) -> Self {
-        let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+        let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
         Self {
             not_ready: node.readiness().err().map(|problem| problem.to_string()),
             leads: groups.filter(|group| group.is_leader()).map(|group| group.status()).collect(),

@@ -3,9 +3,9 @@
 
 use crate::host::folders;
 use backup::schedule::Scheduler;
-use replica::call::Calls;
-use replica::holdings::{Holdings, ListHoldings};
-use replica::wait::aside;
+use replica::call::CallRegistry;
+use replica::holdings::{HoldingsRequest, NodeHoldings};
+use replica::wait::run_blocking;
 use siem::incidents::Incidents;
 use siem::ingest::Ingestion;
 use std::path::PathBuf;
@@ -21,18 +21,18 @@ pub(crate) struct Holders {
 }
 
 impl Holders {
-    pub(crate) fn register(self, calls: &mut Calls) {
-        calls.on(&Arc::new(self), |holders, _: Peer, ListHoldings(with_disk)| async move {
-            aside(move || holders.list(with_disk).map_err(|error| format!("{error:#}"))).await.ok()
+    pub(crate) fn register(self, calls: &mut CallRegistry) {
+        calls.register(&Arc::new(self), |holders, _: Peer, HoldingsRequest(with_disk)| async move {
+            run_blocking(move || holders.list(with_disk).map_err(|error| format!("{error:#}"))).await.ok()
         });
     }
 
-    fn list(&self, with_disk: bool) -> anyhow::Result<Holdings> {
+    fn list(&self, with_disk: bool) -> anyhow::Result<NodeHoldings> {
         let folder = self.folder.as_deref().filter(|_| with_disk);
         // A node that is still joining has never received an event.
         let has_pipeline =
             folder.is_some_and(|data| pipeline::runtime::dead_letters_folder(&data.join("pipeline")).exists());
-        Ok(Holdings {
+        Ok(NodeHoldings {
             has_backups: self.backups.is_configured(),
             has_archive: self.search.archive().is_some_and(|worker| worker.local().is_some()),
             has_buffers: self.ingestion.has_buffers(),

@@ -81,7 +81,7 @@ impl api::Gateway for Gateway {
         // Before the session is verified, because it may end meanwhile.
         let wait = self.pace.wait(&self.node, caller.credential().unwrap_or_default());
         if !wait.is_zero() {
-            self.node.metrics.paced_seconds.inc_by(wait.as_secs_f64());
+            self.node.metrics.backpressure_seconds.inc_by(wait.as_secs_f64());
             tokio::time::sleep(wait).await;
         }
         self.node.authenticate(caller).await
@@ -112,7 +112,7 @@ impl api::Gateway for Gateway {
 
     fn record_traffic(&self, tenant: TenantId, bytes: u64) {
         if let Some(quota) = self.node.control().quotas.get(&tenant) {
-            self.node.auth.usage.spend(self.node.world.clock.monotonic(), tenant, *quota, bytes);
+            self.node.auth.quota_usage.spend_bytes(self.node.world.clock.monotonic(), tenant, *quota, bytes);
         }
     }
 
@@ -121,7 +121,7 @@ impl api::Gateway for Gateway {
     }
 
     fn start_span(&self, span: &Span, parent: Option<TraceParent>) -> Option<TraceParent> {
-        trace::start(span, parent)
+        trace::start_request_span(span, parent)
     }
 
     fn tenant_name(&self, tenant: TenantId) -> Option<String> {
@@ -129,18 +129,20 @@ impl api::Gateway for Gateway {
     }
 
     fn topology_epoch(&self) -> u64 {
-        self.node.known.with(|topology| topology.epoch)
+        self.node.known_topology.with(|topology| topology.epoch)
     }
 
     fn is_region_closing(&self) -> bool {
-        self.node.known.with(|topology| topology.regions.get(&self.node.region.id) == Some(&RegionState::Leaving))
+        self.node
+            .known_topology
+            .with(|topology| topology.regions.get(&self.node.region.id) == Some(&RegionState::Leaving))
     }
 
     fn leader_url(&self, tenant: TenantId, is_relayed: bool) -> Option<String> {
         let node = &self.node;
-        let group = &self.node.data_of(tenant).group;
+        let group = &self.node.tenant_group(tenant).group;
         let leader = group.leader().filter(|id| (is_relayed || *id != node.local.id) && node.holds(group.id()))?;
-        node.known.with(|topology| Some(format!("https://{}", topology.cluster.node(leader)?.1.api)))
+        node.known_topology.with(|topology| Some(format!("https://{}", topology.cluster.node(leader)?.1.api)))
     }
 
     fn tenant_location(&self, tenant: &str) -> TenantLocation {
@@ -153,11 +155,11 @@ impl api::Gateway for Gateway {
         }
         // An unknown tenant is refused here. If it is created meanwhile, its location differs, and a read is retried.
         let unknown = TenantLocation::Here { version: (u16::MAX, 0, 0), may_move: true };
-        self.node.control().tenant_ids.get(tenant).map_or(unknown, |tenant| self.node.place(*tenant))
+        self.node.control().tenant_ids.get(tenant).map_or(unknown, |tenant| self.node.tenant_location(*tenant))
     }
 
     async fn verify(&self, caller: &Caller) -> ApiResult<()> {
-        self.node.verified(caller).await.map(drop)
+        self.node.verify_session(caller).await.map(drop)
     }
 
     async fn start_plan_step(&self, caller: &Caller, proposal: u64, step: String) -> ApiResult<()> {
@@ -165,7 +167,7 @@ impl api::Gateway for Gateway {
     }
 
     async fn session_tenant(&self, caller: &Caller) -> Option<String> {
-        let session = self.node.verified(caller).await.ok()?;
+        let session = self.node.verify_session(caller).await.ok()?;
         self.node.tenant_name(session.tenant())
     }
 

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use controls::reports::witness;
 use model::{GroupId, RegionId};
 use replica::Node;
-use replica::call::Calls;
-use replica::raft::proposer::Forwarded;
+use replica::call::CallRegistry;
+use replica::raft::proposer::ForwardedCommands;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use store::replication::{home, serve, snapshot};
@@ -28,17 +28,17 @@ pub(crate) struct Router {
     /// Set once the node has started.
     pub(crate) topics: OnceLock<Weak<Topics>>,
     /// The handlers that need the gates. They respond before the node has started.
-    calls: Calls,
+    calls: CallRegistry,
 }
 
 impl Router {
     pub(crate) fn new(region: RegionId, gates: Arc<Gates>, zones: Zones) -> Arc<Self> {
         Arc::new_cyclic(|router: &Weak<Self>| {
             let router = Arc::new(router.clone());
-            let mut calls = Calls::new(region);
-            calls.on(&gates, |gates, peer, request| async move { rejoin::answer(&gates, &peer, request).await });
-            calls.on(&router, |router, _, ReadHealth| async move { Some(router.upgrade()?.report()) });
-            calls.on(&router, |router, peer, request| async move {
+            let mut calls = CallRegistry::new(region);
+            calls.register(&gates, |gates, peer, request| async move { rejoin::answer(&gates, &peer, request).await });
+            calls.register(&router, |router, _, ReadHealth| async move { Some(router.upgrade()?.report()) });
+            calls.register(&router, |router, peer, request| async move {
                 // A region that is still catching up may not know yet what it has signed.
                 let topics = router.upgrade()?.with_data()?;
                 witness::answer(&topics.node, peer.region, request).await
@@ -49,7 +49,7 @@ impl Router {
 
     /// Returns the topics, once the node has rejoined all data groups.
     fn with_data(&self) -> Option<Arc<Topics>> {
-        self.running().filter(|topics| topics.node.data.keys().all(|group| !self.gates.has_lost(*group)))
+        self.running().filter(|topics| topics.node.data_groups.keys().all(|group| !self.gates.has_lost(*group)))
     }
 
     fn running(&self) -> Option<Arc<Topics>> {
@@ -81,7 +81,7 @@ impl Router {
 /// Returns whether a peer is in another region, and neither of the two is fenced.
 fn is_other_region(node: &Node, peer: &Peer) -> bool {
     let are_linked = node
-        .known
+        .known_topology
         .with(|topology| topology.is_replication_source(peer.region) && topology.is_replication_source(node.region.id));
     node.region.id != peer.region && are_linked
 }
@@ -97,8 +97,8 @@ impl LinkHandler for Router {
                 self.gates.group(id)?.handle_call(peer, request).await
             }
             Service::Propose => {
-                let forwarded =
-                    Forwarded::decode(&request).filter(|forwarded| self.gates.may_access(peer, forwarded.group))?;
+                let forwarded = ForwardedCommands::decode(&request)
+                    .filter(|forwarded| self.gates.may_access(peer, forwarded.group))?;
                 let topics = self.running()?;
                 let id = forwarded.group;
                 Some(topics.node.proposer(id)?.serve_forwarded(&self.gates.group(id)?, forwarded).await)
@@ -114,8 +114,8 @@ impl LinkHandler for Router {
                 let topics = self.running().filter(|topics| is_other_region(&topics.node, peer))?;
                 snapshot::answer(&topics.node, &topics.links, peer, &request).await
             }
-            Service::Call | Service::Forward => match self.calls.answer(peer, &request).await {
-                None => self.running()?.calls.answer(peer, &request).await,
+            Service::Call | Service::Forward => match self.calls.dispatch(peer, &request).await {
+                None => self.running()?.calls.dispatch(peer, &request).await,
                 response => response,
             },
             Service::Snapshot | Service::Archive | Service::Blob => None,

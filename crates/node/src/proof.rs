@@ -8,8 +8,8 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use recordings::Recordings;
-use replica::call::Calls;
-use replica::holdings::Prove;
+use replica::call::CallRegistry;
+use replica::holdings::CompareCopyRequest;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const STEP: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 struct Proof {
-    request: Prove,
+    request: CompareCopyRequest,
     count: Arc<AtomicU64>,
     work: Shared<BoxFuture<'static, Result<(), String>>>,
     /// The error of the previous attempt.
@@ -32,9 +32,9 @@ struct Prover {
     current: Mutex<Option<Proof>>,
 }
 
-pub(crate) fn register(calls: &mut Calls, recordings: &Arc<Recordings>) {
+pub(crate) fn register(calls: &mut CallRegistry, recordings: &Arc<Recordings>) {
     let prover = Arc::new(Prover { recordings: Arc::clone(recordings), current: Mutex::default() });
-    calls.on(&prover, |prover, _: Peer, request: Prove| async move {
+    calls.register(&prover, |prover, _: Peer, request: CompareCopyRequest| async move {
         let Proof { count, work, failure, .. } = prover.proof_for(request);
         Some(tokio::time::timeout(STEP, work).await.unwrap_or_else(|_| {
             Err(failure.unwrap_or_else(|| format!("has compared {} records and files", count.load(Ordering::Relaxed))))
@@ -43,7 +43,7 @@ pub(crate) fn register(calls: &mut Calls, recordings: &Arc<Recordings>) {
 }
 
 impl Prover {
-    fn proof_for(&self, request: Prove) -> Proof {
+    fn proof_for(&self, request: CompareCopyRequest) -> Proof {
         let mut current = self.current.lock();
         let known = current.take().filter(|proof| proof.request == request);
         let failure = known.as_ref().and_then(|proof| proof.work.peek()?.clone().err());
@@ -58,7 +58,7 @@ impl Prover {
 
 async fn prove(
     recordings: Arc<Recordings>,
-    Prove { tenant, from, .. }: Prove,
+    CompareCopyRequest { tenant, from, .. }: CompareCopyRequest,
     count: Arc<AtomicU64>,
 ) -> Result<(), String> {
     let node = &recordings.node;

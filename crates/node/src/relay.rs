@@ -7,7 +7,7 @@ use consensus::RaftGroup;
 use model::TenantId;
 use remainder::Remainders;
 use replica::Node;
-use replica::call::{Call, Calls, has_done_nothing};
+use replica::call::{Call, CallRegistry, is_not_executed};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -43,14 +43,14 @@ impl Relays {
     }
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>, relays: &Arc<Relays>) {
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>, relays: &Arc<Relays>) {
     let both = Arc::new((Arc::clone(node), Arc::clone(relays)));
-    calls.on(&both, |both, _: Peer, relay: Relay| async move {
+    calls.register(&both, |both, _: Peer, relay: Relay| async move {
         let node = &both.0;
         let relays = &both.1;
         let router = relays.router.get()?.clone();
         let (control, home) = relay.applied;
-        futures::join!(catch_up(&node.control.group, control), catch_up(&node.home().group, home));
+        futures::join!(catch_up(&node.control.group, control), catch_up(&node.home_group().group, home));
         let id = relay.request.id();
         let response = relay.request.serve(router).await?;
         Some(relays.remainders.cut(node, id, response))
@@ -80,7 +80,7 @@ pub(crate) async fn send(
     tenant: TenantId,
     request: &RelayedRequest,
 ) -> Result<RelayedResponse, RelayError> {
-    let group = node.group_of(tenant);
+    let group = node.tenant_group_id(tenant);
     // The partition is moving out of a group of this node.
     if node.holds(group) {
         return Err(RelayError::NotExecuted);
@@ -99,9 +99,12 @@ pub(crate) async fn send_to(
 }
 
 fn relay(node: &Node, request: &RelayedRequest) -> Relay {
-    Relay { request: request.clone(), applied: (node.control.group.applied_index(), node.home().group.applied_index()) }
+    Relay {
+        request: request.clone(),
+        applied: (node.control.group.applied_index(), node.home_group().group.applied_index()),
+    }
 }
 
 const fn failure(error: &transport::LinkError) -> RelayError {
-    if has_done_nothing(error) { RelayError::NotExecuted } else { RelayError::OutcomeUnknown }
+    if is_not_executed(error) { RelayError::NotExecuted } else { RelayError::OutcomeUnknown }
 }

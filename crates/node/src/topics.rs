@@ -25,7 +25,7 @@ use pipeline::transform::enrich::CountryLookup;
 use recordings::Recordings;
 use recordings::feed::Feed;
 use replica::Node;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use replica::leases::assign::LeasedTasks;
 use replica::leases::handle::LeasedTask;
 use siem::blocks::Blocks;
@@ -101,7 +101,7 @@ pub struct Topics {
     pub status: Arc<Examiner>,
     pub topology: Arc<topology::Manager>,
     /// The handlers of the requests of other nodes.
-    pub(crate) calls: Arc<Calls>,
+    pub(crate) calls: Arc<CallRegistry>,
     pub(crate) relays: Arc<crate::relay::Relays>,
 }
 
@@ -113,9 +113,9 @@ impl Topics {
         Arc::new(topics)
     }
 
-    fn handlers(&self, settings: &Settings) -> Calls {
-        let mut calls = Calls::new(self.node.region.id);
-        replica::caller::register(&mut calls, &self.node);
+    fn handlers(&self, settings: &Settings) -> CallRegistry {
+        let mut calls = CallRegistry::new(self.node.region.id);
+        replica::call_routing::register(&mut calls, &self.node);
         replica::release::budget::register(&mut calls, &self.node);
         replica::audit_log::holder::register(&mut calls, &self.node);
         crate::cluster::groups::register(&mut calls, &self.node);
@@ -213,7 +213,7 @@ impl Topics {
             subjects: Arc::new(Subjects::new(node(), Arc::clone(&records), Arc::clone(&retention))),
             reports: Arc::new(Reports::new(node(), Arc::clone(&assessor), Arc::clone(&processing))),
             topology: Arc::new(topology::Manager::new(node(), Arc::clone(&links))),
-            calls: Arc::new(Calls::new(node().region.id)),
+            calls: Arc::new(CallRegistry::new(node().region.id)),
             relays: Arc::default(),
             records,
             recordings,
@@ -284,7 +284,7 @@ impl Topics {
         ];
         if let Some(applied) = &mut *self.settings.applied.lock() {
             applied.tasks =
-                needs.iter().flat_map(|(area, tasks)| tasks.iter().map(|one| (one.task(), *area))).collect();
+                needs.iter().flat_map(|(area, tasks)| tasks.iter().map(|one| (one.name(), *area))).collect();
         }
         needs.into_iter().flat_map(|(_, tasks)| tasks).collect()
     }

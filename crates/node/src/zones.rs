@@ -8,8 +8,8 @@ use machine::draft::AuditDraft;
 use model::TenantId;
 use model::cluster::{Cluster, PROTECTED_ZONE};
 use replica::Node;
-use replica::audit_log::record::draft;
-use replica::observation::REFRESH_MS;
+use replica::audit_log::record::platform_draft;
+use replica::observation::REFRESH_INTERVAL_MS;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -73,10 +73,10 @@ impl Zones {
         let mut pause = POLL_INTERVAL;
         loop {
             tokio::time::sleep(pause).await;
-            if node.is_observed() {
+            if node.has_probes() {
                 let finding = self.trial(node, handler).await;
-                let is_stored = node.observe("zones", &node.local.name, finding).await.is_ok();
-                pause = if is_stored { Duration::from_millis(REFRESH_MS) } else { POLL_INTERVAL };
+                let is_stored = node.store_observation("zones", &node.local.name, finding).await.is_ok();
+                pause = if is_stored { Duration::from_millis(REFRESH_INTERVAL_MS) } else { POLL_INTERVAL };
             }
         }
     }
@@ -90,9 +90,9 @@ pub(crate) async fn record(node: &Node, peer: &Peer, service: Option<Service>, a
         user: None,
         refused: Some(format!("zone-denied: node {} is in the zone {}", peer.node, peer.zone)),
         address: address.map(|address| address.to_canonical().to_string()),
-        ..draft(node, audit::Action::ZoneDenied, format!("nodes/{}/services/{service}", node.local.name))
+        ..platform_draft(node, audit::Action::ZoneDenied, format!("nodes/{}/services/{service}", node.local.name))
     };
     let address = address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     // A refusal that cannot be written now is counted, and written later.
-    let _ = node.record_refusal(TenantId::PLATFORM, address, None, draft).await;
+    let _ = node.audit_repeatable_refusal(TenantId::PLATFORM, address, None, draft).await;
 }

@@ -271,7 +271,7 @@ pub async fn store(node: &Node, copies: &Copies, content: Content, plaintext: By
         frames.push(last);
         (frames, hash)
     };
-    let (frames, hash) = replica::wait::aside(seal).await?;
+    let (frames, hash) = replica::wait::run_blocking(seal).await?;
     let row = FileRow { id: Label::id(&hash, content.rows, node.now_ms()), size, hash, key, content };
     let mut writer = copies.create(row.name(), Some(blobs::format::sealed_size(size))).await?;
     for frame in frames {

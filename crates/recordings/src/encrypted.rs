@@ -7,7 +7,7 @@ use futures::future::join_all;
 use machine::control::register::PROBE_TENANT;
 use model::Tenant;
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,9 +33,9 @@ impl Call for HasBuckets {
     type Response = bool;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>, copies: &Arc<Copies>) {
-    calls.on(node, |node, _: Peer, _: HasBuckets| async move { Some(node.control().has_recordings()) });
-    calls.on(copies, |copies, _: Peer, _: HasRootKey| async move { Some(copies.has_root_key()) });
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>, copies: &Arc<Copies>) {
+    calls.register(node, |node, _: Peer, _: HasBuckets| async move { Some(node.control().has_recordings()) });
+    calls.register(copies, |copies, _: Peer, _: HasRootKey| async move { Some(copies.has_root_key()) });
 }
 
 /// Fails if a node of the tenant's regions says that it has no root key. For the first bucket, all must respond.

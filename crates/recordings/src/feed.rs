@@ -15,8 +15,8 @@ use identity::Action;
 use machine::compat::since;
 use machine::control::erasure::ErasureScope;
 use model::Tenant;
-use replica::control::OLD_NODES;
-use replica::release::Gate;
+use replica::control::UPGRADE_REQUIRED;
+use replica::release::ReleaseGate;
 use replication::stamp::SKEW_MS_MAX;
 use replication::{ChangeHeader, Op, OpKind};
 use std::sync::Arc;
@@ -51,16 +51,18 @@ impl Feed {
         let topic = &*self.recordings;
         let node = &*self.recordings.node;
         if node.control().feature_version < since::BUCKET_FEEDS {
-            return Err(Problem::conflict(OLD_NODES).into());
+            return Err(Problem::conflict(UPGRADE_REQUIRED).into());
         }
-        let target = node.target_by(Tenant::bucket, who, Action::RecordRead, &bucket.tenant.name, &bucket.name).await?;
-        let has_rewrites = node.home().machine.has_defect(crate::defects::REWRITE_ANNOUNCED);
+        let target = node
+            .authorize_table_with(Tenant::bucket, who, Action::RecordRead, &bucket.tenant.name, &bucket.name)
+            .await?;
+        let has_rewrites = node.home_group().machine.has_defect(crate::defects::REWRITE_ANNOUNCED);
         let select = |header: &ChangeHeader, ops: &[&Op]| {
             Some((header.clone(), event(ops).filter(|_| has_rewrites || !ops.iter().any(|op| Row::is_rewrite(op)))?))
         };
         let Read { value: News { changes: events, restrictions, has_more: more }, token } =
             self.records.follow_log((who, &target), token, (wait, limit), select).await?;
-        let gate = Gate::open(node, who);
+        let gate = ReleaseGate::open(node, who);
         let bucket = topic.confirm(who, bucket).await?;
         if bucket.id != target.table.id {
             return Err(Error::NoSuchBucket);
@@ -82,7 +84,7 @@ impl Feed {
             let seen: Vec<String> = changes.iter().map(|change| format!("{}@{}", change.version, change.id)).collect();
             let mut draft = topic.draft(who, audit::Action::RecordingList, &rows, "*");
             draft.values = Some((None, serde_json::to_string(&seen).ok()));
-            node.record(bucket.tenant.id, draft).await?;
+            node.write_audit(bucket.tenant.id, draft).await?;
         }
         gate.confirm().await?;
         Ok(Read { value: RecordingChangeList { changes, more }, token })

@@ -12,7 +12,7 @@ use keyring::{SealKey, Secret};
 use machine::command::RecordSelection;
 use model::index::field_value;
 use model::{FieldId, MergeRule, Record, TableId, Value, VersionVector};
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use replication::{FieldWrite, Op};
 
 /// The hidden table. Its records have the id of a key as their key.
@@ -47,7 +47,8 @@ impl TenantKey {
         // The step is random, so that two regions never choose one id.
         let step = 1 + u128::from(rows.node.world.entropy.random_u64());
         let id = u128::from_be_bytes(Self::current(rows).await?.0.id.0).checked_sub(step);
-        let id = id.ok_or_else(|| internal("cannot rotate tenant key: no lower id is left", &rows.tenant.id))?;
+        let id =
+            id.ok_or_else(|| internal_problem("cannot rotate tenant key: no lower id is left", &rows.tenant.id))?;
         Ok(Self::generate(rows, Id(id.to_be_bytes())).1)
     }
 
@@ -82,5 +83,5 @@ pub(crate) async fn of_blob(rows: &Rows<'_>, id: Id, blob: &Blob) -> Result<Secr
     let why = "the key of the recording has not arrived in this region; if that lasts, restore the recording";
     let key = key.ok_or_else(|| Error::unavailable(why))?;
     let secret = key.open(rows.blob_name(id), blob);
-    secret.ok_or_else(|| internal("cannot unwrap recording key", &rows.blob_name(id)).into())
+    secret.ok_or_else(|| internal_problem("cannot unwrap recording key", &rows.blob_name(id)).into())
 }

@@ -35,7 +35,7 @@ pub use error::{Error, Result};
 
 use blobs::files::{CountingFiles, Files};
 use replica::Node;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::Arc;
 
 /// The result of the scanner's last test with large files.
@@ -84,7 +84,7 @@ impl Recordings {
     }
 
     /// Registers the handlers of other nodes' requests.
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
         rows::register(calls, &self.node);
         lifecycle::abort::register(calls, &self.node);
         lifecycle::home::register(calls, &self.node);

@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use model::TenantId;
 use parking_lot::Mutex;
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,10 +57,10 @@ impl Call for Count {
     type Response = Vec<u64>;
 }
 
-pub(crate) fn register(calls: &mut Calls, topic: &Arc<Quotas>) {
-    calls.on(topic, |topic, _: Peer, Count(tenant)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, topic: &Arc<Quotas>) {
+    calls.register(topic, |topic, _: Peer, Count(tenant)| async move {
         let files = topic.counted.clone()?;
-        replica::wait::aside(move || files.tenant_bytes(tenant)).await.ok()?.ok()
+        replica::wait::run_blocking(move || files.tenant_bytes(tenant)).await.ok()?.ok()
     });
 }
 

@@ -26,7 +26,7 @@ mod sweep;
 
 pub use offload::{Backups, ObjectsReport};
 pub(crate) use replacement::Replacement;
-pub use replica::backlog::Arrears;
+pub use replica::backlog::RepairBacklog;
 pub use stock::OwnFiles;
 
 use crate::copies::Copies;
@@ -42,10 +42,10 @@ use model::TenantId;
 use model::{NodeId, Tenant, VersionVector};
 use offload::Offload;
 use replica::Node;
-use replica::backlog::{self, Backlog, Leftovers, Scope};
-use replica::call::Calls;
-use replica::holdings::AbsentFiles;
-use replica::holdings::{Stored, Volume};
+use replica::backlog::{self, BacklogRequest, BacklogScope, LeftoversRequest};
+use replica::call::CallRegistry;
+use replica::holdings::AbsentFilesRequest;
+use replica::holdings::{RecordingUsage, RecordingUsageRequest};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,16 +97,20 @@ impl Repair {
     }
 
     /// Registers the handlers of other nodes' requests.
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
         holder::register(calls, &self.holder);
         fate::register(calls, &self.node);
         offload::register(calls, &self.holder);
         replicate::register(calls, &self.mender);
-        calls.on(self, |repair, _: Peer, request: Backlog| async move { repair.leader.backlog(&request).await });
-        calls.on(self, |repair, _: Peer, AbsentFiles(tenant)| async move { Some(repair.leader.absent_files(tenant)) });
-        calls.on(self, |repair, _: Peer, Volume| async move { repair.volume().await });
-        calls.on(self, |repair, _: Peer, Leftovers(epoch)| async move { repair.sweeper.left(epoch) });
-        calls.on(self, |repair, peer: Peer, tidy: Tidy| async move {
+        calls.register(self, |repair, _: Peer, request: BacklogRequest| async move {
+            repair.leader.backlog(&request).await
+        });
+        calls.register(self, |repair, _: Peer, AbsentFilesRequest(tenant)| async move {
+            Some(repair.leader.absent_files(tenant))
+        });
+        calls.register(self, |repair, _: Peer, RecordingUsageRequest| async move { repair.volume().await });
+        calls.register(self, |repair, _: Peer, LeftoversRequest(epoch)| async move { repair.sweeper.left(epoch) });
+        calls.register(self, |repair, peer: Peer, tidy: Tidy| async move {
             if tidy.has_restarted {
                 repair.mender.heard(peer.node);
                 repair.leader.check_again();
@@ -134,12 +138,12 @@ impl Repair {
     pub async fn has_files(&self) -> bool {
         let Some(files) = self.holder.copies.files().cloned() else { return false };
         let has_any = move || (0..=u8::MAX).any(|slot| files.list(slot).is_ok_and(|all| !all.is_empty()));
-        replica::wait::aside(has_any).await.unwrap_or(false)
+        replica::wait::run_blocking(has_any).await.unwrap_or(false)
     }
 
     /// Returns the state of this node's files, or `None` if it has no reason to have any.
     pub fn own_files(&self) -> Option<OwnFiles> {
-        let has_bucket = !backlog::buckets(&self.node.control(), self.node.region.id).is_empty();
+        let has_bucket = !backlog::stored_buckets(&self.node.control(), self.node.region.id).is_empty();
         (has_bucket || self.holder.is_running())
             .then(|| self.stock.report(self.holder.damaged_count().saturating_sub(self.holder.lost_objects())))
     }
@@ -191,7 +195,7 @@ impl Repair {
 
     /// Verifies all files of a tenant in this region. Those without an intact majority are in the backlog afterwards.
     pub async fn read_all(&self, tenant: TenantId, count: &AtomicU64) -> crate::Result<()> {
-        let buckets = backlog::buckets(&self.node.control(), self.node.region.id);
+        let buckets = backlog::stored_buckets(&self.node.control(), self.node.region.id);
         let mut is_whole = true;
         for (_, bucket) in buckets.into_iter().filter(|(owner, _)| *owner == tenant) {
             let (Some(rows), mut after) = (Rows::of(&self.node, tenant, bucket), None) else { continue };
@@ -214,7 +218,7 @@ impl Repair {
     }
 
     /// Estimates the bytes of this node's files by tenant, from as many slots as it takes for a good sample.
-    async fn volume(&self) -> Option<Stored> {
+    async fn volume(&self) -> Option<RecordingUsage> {
         let mut bytes = BTreeMap::<TenantId, u64>::new();
         let mut files = 0;
         let mut slots = 0;
@@ -226,20 +230,20 @@ impl Repair {
             slots += 1;
         }
         bytes.values_mut().for_each(|sum| *sum = *sum * 256 / slots);
-        Some(Stored { bytes, room: self.holder.room().await.unwrap_or(0) })
+        Some(RecordingUsage { bytes, free_bytes: self.holder.room().await.unwrap_or(0) })
     }
 
     /// Returns the backlog of this region. It is partial if the leader of a tenant does not respond.
-    pub async fn arrears(&self) -> Arrears {
-        self.arrears_at(self.node.topology().nodes_in(self.node.region.id), Scope::All).await
+    pub async fn arrears(&self) -> RepairBacklog {
+        self.arrears_at(self.node.topology().nodes_in(self.node.region.id), BacklogScope::All).await
     }
 
-    async fn arrears_at(&self, nodes: Vec<NodeId>, scope: Scope) -> Arrears {
+    async fn arrears_at(&self, nodes: Vec<NodeId>, scope: BacklogScope) -> RepairBacklog {
         let control = self.node.control();
-        let mut sum = Arrears::default();
-        let tenants = backlog::tenants(&control, self.node.region.id);
+        let mut sum = RepairBacklog::default();
+        let tenants = backlog::tenants_with_blobs(&control, self.node.region.id);
         if !tenants.is_empty() {
-            let found = Backlog { epoch: control.topology.epoch, scope }.ask(&self.node, nodes).await;
+            let found = BacklogRequest { epoch: control.topology.epoch, scope }.send(&self.node, nodes).await;
             sum.is_partial = tenants.iter().any(|tenant| !found.contains_key(tenant));
             found.values().for_each(|arrears| sum.add(arrears));
         }
@@ -262,7 +266,7 @@ impl Repair {
     pub async fn await_majorities(&self) {
         let node = &self.node;
         let restarted = Tidy { has_restarted: true, ..Tidy::default() };
-        if backlog::buckets(&node.control(), node.region.id).is_empty() {
+        if backlog::stored_buckets(&node.control(), node.region.id).is_empty() {
             return;
         }
         tracing::info!("waiting until the recordings of this region are back on a majority of their nodes");
@@ -277,7 +281,7 @@ impl Repair {
                 }
             }
             let nodes: Vec<NodeId> = told.iter().copied().collect();
-            let arrears = self.arrears_at(nodes, Scope::Passed).await;
+            let arrears = self.arrears_at(nodes, BacklogScope::FullScan).await;
             if !arrears.is_partial && arrears.repairable.files == 0 {
                 if arrears.absent > 0 {
                     tracing::error!(files = arrears.absent, "no node that responds has a copy of some recordings");
@@ -308,14 +312,14 @@ impl Repair {
             if self.holder.take_news() || has_drifted {
                 self.chores.announce_restart();
             }
-            tokio::time::sleep(self.node.world.until_beat(MEASURE_INTERVAL)).await;
+            tokio::time::sleep(self.node.world.until_next_tick(MEASURE_INTERVAL)).await;
             slot = slot.wrapping_add(1);
             let stock = self.sweeper.count(slot).await;
             let room = self.holder.room().await;
             let arrears = self.leader.own_arrears();
             let now_ms = self.node.world.clock.wall_ms();
             let lacking_ms =
-                arrears.lacking_since_ms.values().min().map_or(0, |since_ms| now_ms.saturating_sub(*since_ms));
+                arrears.below_majority_since_ms.values().min().map_or(0, |since_ms| now_ms.saturating_sub(*since_ms));
             let counts = [
                 ("files", stock.files),
                 ("bytes", stock.bytes),

@@ -12,10 +12,10 @@ use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
 use model::limit::PAGE_RECORDS_MAX;
 use model::{Record, Stamp, TableId, Tenant, TenantId, VersionVector, bucket};
-use replica::call::{Call, Calls};
-use replica::problems::{failed, internal};
-use replica::raft::batch::ProposeFailed;
-use replica::wait::{SEEN_WAIT, reach, until};
+use replica::call::{Call, CallRegistry};
+use replica::problems::{internal_problem, submit_problem};
+use replica::raft::batch::SubmitError;
+use replica::wait::{CONSISTENCY_TIMEOUT, wait_for_index, wait_until};
 use replica::{DataGroup, Node};
 use replication::Op;
 use serde::{Deserialize, Serialize};
@@ -98,28 +98,28 @@ impl Call for Query {
     type Response = Result<Vec<ReadResult>, String>;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, query: Query| async move { Some(query.run(&node, false).await) });
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, query: Query| async move { Some(query.run(&node, false).await) });
 }
 
 /// Returns a read index, waiting for an election if necessary. Failing at once would waste the bytes of an upload.
 async fn read_index(data: &DataGroup) -> Option<u64> {
-    replica::node::after_election(|| data.group.read_index()).await
+    replica::node::retry_during_election(|| data.group.read_index()).await
 }
 
 impl Query {
     /// With `is_current`, this node is known to have all that the region had acknowledged when the request began.
     async fn run(&self, node: &Node, is_current: bool) -> Result<Vec<ReadResult>, String> {
-        let data = node.data_of(self.tenant);
-        let place = node.place(self.tenant);
+        let data = node.tenant_group(self.tenant);
+        let place = node.tenant_location(self.tenant);
         if !node.serves(self.tenant) {
             return Err(MOVING.into());
         }
         if !is_current {
             let index = read_index(data).await.ok_or("no majority of the group can be reached")?;
-            reach(data, index).await.map_err(|problem| problem.to_string())?;
+            wait_for_index(data, index).await.map_err(|problem| problem.to_string())?;
         }
-        if !self.seen.is_empty() && !node.has_seen(self.tenant, &self.seen, SEEN_WAIT).await {
+        if !self.seen.is_empty() && !node.wait_for_version(self.tenant, &self.seen, CONSISTENCY_TIMEOUT).await {
             return Err("this region has not caught up with the tenant's other regions".into());
         }
         let read = || -> std::io::Result<Vec<ReadResult>> {
@@ -129,15 +129,15 @@ impl Query {
             |found: &std::io::Result<_>| found.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
         let mut found = read();
         if lacks_index(&found) {
-            until(&data.machine, INDEX_WAIT, || !lacks_index(&read())).await;
+            wait_until(&data.machine, INDEX_WAIT, || !lacks_index(&read())).await;
             found = read();
         }
         match found {
-            _ if node.place(self.tenant) != place => Err(MOVING.into()),
+            _ if node.tenant_location(self.tenant) != place => Err(MOVING.into()),
             Ok(found) => Ok(found),
             Err(error) if error.kind() == ErrorKind::NotFound => Err("the bucket is not ready in this region".into()),
             Err(error) if error.kind() == machine::partitions::MOVED => Err(MOVING.into()),
-            Err(error) => Err(internal("cannot read bucket rows", &error).to_string()),
+            Err(error) => Err(internal_problem("cannot read bucket rows", &error).to_string()),
         }
     }
 }
@@ -197,9 +197,9 @@ impl<'a> Rows<'a> {
                 self.is_current.store(found.is_ok(), Ordering::Relaxed);
                 found
             } else {
-                let response = node.call_other_holder(node.group_of(query.tenant), &query).await;
+                let response = node.call_other_holder(node.tenant_group_id(query.tenant), &query).await;
                 // A node that holds the group may be its only one, and serves once the partition is open there.
-                let is_held = node.holds(node.group_of(query.tenant));
+                let is_held = node.holds(node.tenant_group_id(query.tenant));
                 response.unwrap_or_else(|_| {
                     Err(if is_held { MOVING } else { "no node that has the tenant can be reached" }.into())
                 })
@@ -270,18 +270,18 @@ impl<'a> Rows<'a> {
         let command = Command::Guarded(GuardedWrite { tenant, table, residence, guards, ops, drafts });
         let deadline = Instant::now() + MOVE_WAIT;
         let outcome = loop {
-            match self.node.propose(self.node.group_of(tenant), &command).await {
-                Err(ProposeFailed::Moved) if Instant::now() < deadline => tokio::time::sleep(MOVE_PAUSE).await,
+            match self.node.propose(self.node.tenant_group_id(tenant), &command).await {
+                Err(SubmitError::Moved) if Instant::now() < deadline => tokio::time::sleep(MOVE_PAUSE).await,
                 outcome => break outcome,
             }
         };
         self.is_current.store(false, Ordering::Relaxed);
-        match outcome.map_err(failed)? {
+        match outcome.map_err(submit_problem)? {
             Outcome::Written(written) => Ok(Some(written.vector)),
             Outcome::Refused(TransactionRefusal::PreconditionFailed(_))
             | Outcome::Deferred(Deferral::IndexNotReady) => Ok(None),
             Outcome::Deferred(_) => Err(moving()),
-            other => Err(internal("unexpected outcome of a bucket write", &format!("{other:?}")).into()),
+            other => Err(internal_problem("unexpected outcome of a bucket write", &format!("{other:?}")).into()),
         }
     }
 }

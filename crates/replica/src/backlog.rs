@@ -6,7 +6,7 @@
 
 use crate::Node;
 use crate::call::Call;
-use crate::holdings::AbsentFiles;
+use crate::holdings::AbsentFilesRequest;
 use futures::future::join_all;
 use machine::control::ControlState;
 use machine::control::destroy::DiscardedData;
@@ -17,10 +17,10 @@ use std::time::Duration;
 
 /// The age from which a file without a row is removed. No row is committed that late. A bucket keeps its tombstones for
 /// as long, so that a node that has missed a purge can tell a younger file from one whose row is yet to come.
-pub const ORPHAN_MS: u64 = model::duration::DAY_MS;
+pub const ORPHAN_AGE_MS: u64 = model::duration::DAY_MS;
 
 /// The bucket of a region's archive of events.
-pub const ARCHIVE: (TenantId, TableId) = (TenantId::PLATFORM, model::bucket::ARCHIVE);
+pub const ARCHIVE_BUCKET: (TenantId, TableId) = (TenantId::PLATFORM, model::bucket::ARCHIVE);
 
 /// Returns whether any region may have blobs.
 pub fn has_blobs(control: &ControlState) -> bool {
@@ -29,23 +29,27 @@ pub fn has_blobs(control: &ControlState) -> bool {
 
 /// Returns the buckets whose bytes a region keeps: also dropped ones, those of deleted or arriving tenants, and that of
 /// its archive.
-pub fn buckets(control: &ControlState, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
-    let is_kept = |(tenant, table): &(TenantId, TableId)| {
+pub fn stored_buckets(control: &ControlState, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
+    let is_stored = |(tenant, table): &(TenantId, TableId)| {
         control.tenants.get(tenant).is_some_and(|owner| control.topology.replicates_to(owner, region))
             && !control.is_destroyed(DiscardedData::Tenant(*tenant))
             && !control.is_destroyed(DiscardedData::Table(*tenant, *table))
     };
-    let all = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
-    all.map(|(bucket, _)| *bucket).filter(is_kept).chain(control.has_shared_archive.then_some(ARCHIVE)).collect()
+    let bucket_tables = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
+    bucket_tables
+        .map(|(bucket, _)| *bucket)
+        .filter(is_stored)
+        .chain(control.has_shared_archive.then_some(ARCHIVE_BUCKET))
+        .collect()
 }
 
-/// Returns the tenants of [`buckets`]. The platform stands for the archive.
-pub fn tenants(control: &ControlState, region: RegionId) -> BTreeSet<TenantId> {
-    buckets(control, region).into_iter().map(|(tenant, _)| tenant).collect()
+/// Returns the tenants of [`stored_buckets`]. The platform stands for the archive.
+pub fn tenants_with_blobs(control: &ControlState, region: RegionId) -> BTreeSet<TenantId> {
+    stored_buckets(control, region).into_iter().map(|(tenant, _)| tenant).collect()
 }
 
 /// Describes the blobs of a tenant, or the platform's archive, for messages.
-pub fn describe(node: &Node, tenant: TenantId) -> String {
+pub fn describe_blobs(node: &Node, tenant: TenantId) -> String {
     match tenant {
         TenantId::PLATFORM => "the archive of events".into(),
         _ => format!("recordings of tenant {}", node.tenant_name(tenant).unwrap_or_default()),
@@ -54,13 +58,13 @@ pub fn describe(node: &Node, tenant: TenantId) -> String {
 
 /// A number of files, with their size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Amount {
+pub struct FileTotals {
     pub files: u64,
     pub bytes: u64,
 }
 
-impl Amount {
-    pub const fn one(bytes: u64) -> Self {
+impl FileTotals {
+    pub const fn single(bytes: u64) -> Self {
         Self { files: 1, bytes }
     }
 
@@ -72,17 +76,17 @@ impl Amount {
 
 /// The blobs that are not where they should be, as one region knows them. Times are in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Arrears {
+pub struct RepairBacklog {
     /// Whether rows have yet to be compared with files. The other members may then be too low.
     pub is_partial: bool,
     /// The number of rows that the unfinished comparisons have passed.
     pub checked_rows: u64,
     /// The blobs that fewer than a majority of their holders have, unless it is certain that no copy is left.
-    pub below_majority: Amount,
+    pub below_majority: FileTotals,
     /// Those of them that repair can help now: a copy and a holder without one both respond.
-    pub repairable: Amount,
+    pub repairable: FileTotals,
     /// The time of the oldest blob below a majority that is not absent, by the region that took the upload.
-    pub lacking_since_ms: BTreeMap<RegionId, u64>,
+    pub below_majority_since_ms: BTreeMap<RegionId, u64>,
     /// The number of blobs of which no responding node of any region has a copy.
     pub absent: u64,
     /// The number of recordings with an absent blob, by the region that took the upload.
@@ -93,14 +97,14 @@ pub struct Arrears {
     pub unreplicated_since_ms: Option<u64>,
 }
 
-impl Arrears {
+impl RepairBacklog {
     pub fn add(&mut self, other: &Self) {
         self.is_partial |= other.is_partial;
         self.checked_rows += other.checked_rows;
         self.below_majority.add(other.below_majority);
         self.repairable.add(other.repairable);
-        for (region, since_ms) in &other.lacking_since_ms {
-            let oldest_ms = self.lacking_since_ms.entry(*region).or_insert(*since_ms);
+        for (region, since_ms) in &other.below_majority_since_ms {
+            let oldest_ms = self.below_majority_since_ms.entry(*region).or_insert(*since_ms);
             *oldest_ms = (*oldest_ms).min(*since_ms);
         }
         self.absent += other.absent;
@@ -114,36 +118,36 @@ impl Arrears {
 
 /// Asks a node for the repair backlog of the tenants whose groups it leads. A response has counts and times only.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Backlog {
+pub struct BacklogRequest {
     /// The epoch of the topology. A node that has not applied it refuses.
     pub epoch: u64,
-    pub scope: Scope,
+    pub scope: BacklogScope,
 }
 
 /// The blobs that a request asks about. Under load some are always in transit, so waiting for all would never end. New
 /// variants go last.
 #[derive(Clone, Serialize, Deserialize)]
-pub enum Scope {
+pub enum BacklogScope {
     All,
     /// Those that a scan of all rows has found.
-    Passed,
+    FullScan,
     /// Those of one tenant up to these changes. The node waits briefly for them.
     Tenant(TenantId, VersionVector),
 }
 
-impl Call for Backlog {
+impl Call for BacklogRequest {
     const NAME: &'static str = "recordings.backlog";
     const TIMEOUT: Duration = Duration::from_secs(4);
     const CROSSES_REGIONS: bool = true;
-    type Response = BTreeMap<TenantId, Arrears>;
+    type Response = BTreeMap<TenantId, RepairBacklog>;
 }
 
-impl Backlog {
+impl BacklogRequest {
     /// Asks nodes of one region. A tenant is missing in the result if its leader has not responded.
-    pub async fn ask(&self, node: &Node, nodes: Vec<NodeId>) -> BTreeMap<TenantId, Arrears> {
+    pub async fn send(&self, node: &Node, nodes: Vec<NodeId>) -> BTreeMap<TenantId, RepairBacklog> {
         let mut calls = Vec::new();
-        for to in nodes {
-            calls.push(node.call(to, self));
+        for target in nodes {
+            calls.push(node.call(target, self));
         }
         join_all(calls).await.into_iter().flatten().flatten().collect()
     }
@@ -156,36 +160,36 @@ pub struct LostFiles {
     pub is_complete: bool,
 }
 
-pub async fn lost_files(node: &Node, region: RegionId, tenant: TenantId) -> LostFiles {
+pub async fn find_lost_files(node: &Node, region: RegionId, tenant: TenantId) -> LostFiles {
     let control = node.control();
     let members = control.topology.nodes_in(region);
     // Asked first: a pass that has ended by now has put all that it found into the lists below.
-    let arrears = Backlog { epoch: 0, scope: Scope::All }.ask(node, members.clone()).await;
-    let request = AbsentFiles(tenant);
-    let calls = Vec::from_iter(members.iter().map(|to| node.call(*to, &request)));
+    let backlog = BacklogRequest { epoch: 0, scope: BacklogScope::All }.send(node, members.clone()).await;
+    let request = AbsentFilesRequest(tenant);
+    let calls = Vec::from_iter(members.iter().map(|target| node.call(*target, &request)));
     let ids = BTreeSet::from_iter(join_all(calls).await.into_iter().flatten().flatten().map(|(id, _)| id));
-    let is_complete = match arrears.get(&tenant) {
-        Some(arrears) => !arrears.is_partial && arrears.absent <= ids.len() as u64,
-        None => !tenants(&control, region).contains(&tenant),
+    let is_complete = match backlog.get(&tenant) {
+        Some(backlog) => !backlog.is_partial && backlog.absent <= ids.len() as u64,
+        None => !tenants_with_blobs(&control, region).contains(&tenant),
     };
     LostFiles { ids, is_complete }
 }
 
 /// Asks a node for the files that it has yet to hand over or remove. One that has not applied this epoch refuses.
 #[derive(Serialize, Deserialize)]
-pub struct Leftovers(pub u64);
+pub struct LeftoversRequest(pub u64);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Left {
+pub struct LeftoverFiles {
     /// The number of slots whose files it has yet to compare with their rows.
-    pub slots: u16,
+    pub unchecked_slots: u16,
     /// The files that it is to give up, and that not all of their holders have.
-    pub amount: Amount,
+    pub totals: FileTotals,
 }
 
-impl Call for Leftovers {
+impl Call for LeftoversRequest {
     const NAME: &'static str = "recordings.leftovers";
     const TIMEOUT: Duration = Duration::from_secs(2);
     const CROSSES_REGIONS: bool = true;
-    type Response = Left;
+    type Response = LeftoverFiles;
 }

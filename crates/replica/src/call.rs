@@ -1,4 +1,4 @@
-//! Typed requests between nodes. A topic defines a [`Call`], and registers its handler in [`Calls`].
+//! Typed requests between nodes. A topic defines a [`Call`], and registers its handler in [`CallRegistry`].
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -22,21 +22,21 @@ pub trait Call: Serialize + DeserializeOwned + Send + Sync + 'static {
     type Response: Serialize + DeserializeOwned + Send;
 }
 
-type Handler = Box<dyn Fn(Peer, &[u8]) -> Option<BoxFuture<'static, Option<Bytes>>> + Send + Sync>;
+type CallHandler = Box<dyn Fn(Peer, &[u8]) -> Option<BoxFuture<'static, Option<Bytes>>> + Send + Sync>;
 
 /// The handlers of a node.
-pub struct Calls {
+pub struct CallRegistry {
     region: RegionId,
-    handlers: BTreeMap<&'static str, Handler>,
+    handlers: BTreeMap<&'static str, CallHandler>,
 }
 
-impl Calls {
+impl CallRegistry {
     pub const fn new(region: RegionId) -> Self {
         Self { region, handlers: BTreeMap::new() }
     }
 
     /// Registers the handler of a request. It returns `None` to refuse it, and must then have done nothing.
-    pub fn on<T, C, F>(&mut self, topic: &Arc<T>, handle: fn(Arc<T>, Peer, C) -> F)
+    pub fn register<T, C, F>(&mut self, topic: &Arc<T>, handle: fn(Arc<T>, Peer, C) -> F)
     where
         T: Send + Sync + 'static,
         C: Call,
@@ -44,31 +44,31 @@ impl Calls {
     {
         let topic = Arc::clone(topic);
         let region = self.region;
-        let handler: Handler = Box::new(move |peer, request| {
+        let handler: CallHandler = Box::new(move |peer, request| {
             let request = decode(request).ok().filter(|_| C::CROSSES_REGIONS || peer.region == region)?;
-            let work = handle(Arc::clone(&topic), peer, request);
-            Some(Box::pin(async move { work.await.map(|response| encode(&response).into()) }))
+            let future = handle(Arc::clone(&topic), peer, request);
+            Some(Box::pin(async move { future.await.map(|response| encode(&response).into()) }))
         });
         assert!(self.handlers.insert(C::NAME, handler).is_none(), "duplicate call name '{}'", C::NAME);
     }
 
     /// Serves a request: its name, a zero byte, and its encoding.
-    pub async fn answer(&self, peer: &Peer, request: &[u8]) -> Option<Bytes> {
+    pub async fn dispatch(&self, peer: &Peer, request: &[u8]) -> Option<Bytes> {
         let (name, rest) = request.split_at(request.iter().position(|byte| *byte == 0)?);
         self.handlers.get(str::from_utf8(name).ok()?)?(peer.clone(), &rest[1..])?.await
     }
 }
 
-pub(crate) fn framed<C: Call>(request: &C) -> Bytes {
+pub(crate) fn encode_frame<C: Call>(request: &C) -> Bytes {
     [C::NAME.as_bytes(), &[0], &encode(request)].concat().into()
 }
 
 /// Sends a request to another node. It works before this node has started.
 pub async fn send<C: Call>(link: &dyn Link, to: NodeId, request: &C) -> Result<C::Response, LinkError> {
-    decode(&link.call(to, C::SERVICE, framed(request), C::TIMEOUT).await?).map_err(|_| LinkError::Closed(to))
+    decode(&link.call(to, C::SERVICE, encode_frame(request), C::TIMEOUT).await?).map_err(|_| LinkError::Closed(to))
 }
 
 /// Returns whether it is certain that a failed request has done nothing.
-pub const fn has_done_nothing(error: &LinkError) -> bool {
+pub const fn is_not_executed(error: &LinkError) -> bool {
     matches!(error, LinkError::Unreachable(_) | LinkError::Refused(_))
 }

@@ -1,7 +1,7 @@
 //! Requests that change the control plane: tenants, tables and accounts.
 
 use crate::node::Node;
-use crate::problems::failed_in_control;
+use crate::problems::control_submit_problem;
 use api::ApiResult;
 use api::headers::ConditionalHeaders;
 use api::problem::Problem;
@@ -11,7 +11,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 
 /// The reason for refusing something that nodes of an earlier release cannot apply.
-pub const OLD_NODES: &str = "this requires all nodes of the cluster to be upgraded";
+pub const UPGRADE_REQUIRED: &str = "this requires all nodes of the cluster to be upgraded";
 
 /// The tag that an object had when the conditions of a request were checked.
 pub struct ExpectedTag {
@@ -19,12 +19,12 @@ pub struct ExpectedTag {
     tag: Option<String>,
 }
 
-fn accepted(outcome: ControlOutcome, what: &'static str) -> ApiResult<ControlOutcome> {
+fn check_outcome(outcome: ControlOutcome, object_kind: &'static str) -> ApiResult<ControlOutcome> {
     match outcome {
-        ControlOutcome::Exists => Err(Problem::conflict(format!("a {what} with this name already exists"))),
+        ControlOutcome::Exists => Err(Problem::conflict(format!("a {object_kind} with this name already exists"))),
         ControlOutcome::Missing => Err(Problem::not_found("tenant")),
-        ControlOutcome::Invalid(reason) => Err(Problem::invalid(what, reason)),
-        done => Ok(done),
+        ControlOutcome::Invalid(reason) => Err(Problem::invalid(object_kind, reason)),
+        other => Ok(other),
     }
 }
 
@@ -36,8 +36,8 @@ impl Node {
     }
 
     /// Proposes a person's control command, and converts the refusals of strict mode to problems.
-    pub async fn submit(&self, command: &ControlCommand) -> ApiResult<ControlOutcome> {
-        match self.propose_control(command).await.map_err(failed_in_control)? {
+    pub async fn submit_control(&self, command: &ControlCommand) -> ApiResult<ControlOutcome> {
+        match self.propose_control(command).await.map_err(control_submit_problem)? {
             ControlOutcome::Forbidden(reason) => Err(Problem::forbidden(reason)),
             ControlOutcome::Proposed(proposal) => Err(Problem::ApprovalRequired { proposal: proposal.id }),
             outcome => Ok(outcome),
@@ -51,30 +51,36 @@ impl Node {
         conditions: &ConditionalHeaders,
         object: TaggedObject,
     ) -> ApiResult<Option<ExpectedTag>> {
-        self.catch_up_for(conditions).await?;
+        self.confirm_control_if_conditional(conditions).await?;
         let control = self.control();
         let tag = control.etag(&object);
         conditions.require(tag.as_deref())?;
-        let is_checked = conditions.has_condition() && control.feature_version >= since::MATCHED_TAGS;
-        Ok(is_checked.then_some(ExpectedTag { object, tag }))
+        let is_conditional = conditions.has_condition() && control.feature_version >= since::MATCHED_TAGS;
+        Ok(is_conditional.then_some(ExpectedTag { object, tag }))
     }
 
-    /// Like [`Node::command`], but fails with `412` if the object has lost the expected tag. `draft` records that.
-    pub async fn command_if(
+    /// Like [`Node::execute_control`], but fails with `412` if the object has lost the expected tag. `draft` records that.
+    pub async fn execute_control_if_match(
         &self,
         expected: Option<ExpectedTag>,
         (command, draft): (ControlCommand, AuditDraft),
-        what: &'static str,
+        object_kind: &'static str,
     ) -> ApiResult<ControlOutcome> {
-        let Some(ExpectedTag { object, tag }) = expected else { return self.command(&command, what).await };
-        match self.submit(&ControlCommand::IfMatch { object, tag, command: Box::new(command), draft }).await? {
+        let Some(ExpectedTag { object, tag }) = expected else {
+            return self.execute_control(&command, object_kind).await;
+        };
+        match self.submit_control(&ControlCommand::IfMatch { object, tag, command: Box::new(command), draft }).await? {
             ControlOutcome::Exists => Err(Problem::PreconditionFailed { operation: None }),
-            outcome => accepted(outcome, what),
+            outcome => check_outcome(outcome, object_kind),
         }
     }
 
-    /// Like [`Node::submit`], and converts the other refusals too. `what` names the object that the command creates.
-    pub async fn command(&self, command: &ControlCommand, what: &'static str) -> ApiResult<ControlOutcome> {
-        accepted(self.submit(command).await?, what)
+    /// Like [`Node::submit_control`], and converts the other refusals too. `object_kind` names the object that the command creates.
+    pub async fn execute_control(
+        &self,
+        command: &ControlCommand,
+        object_kind: &'static str,
+    ) -> ApiResult<ControlOutcome> {
+        check_outcome(self.submit_control(command).await?, object_kind)
     }
 }

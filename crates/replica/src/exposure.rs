@@ -2,7 +2,7 @@
 //!
 //! Each node stores its own in a record of the platform, which replicates to all regions.
 
-use crate::audit_log::record::draft;
+use crate::audit_log::record::platform_draft;
 use crate::node::Node;
 use api::ApiResult;
 use machine::command::WriteCondition;
@@ -13,24 +13,24 @@ use model::NodeId;
 impl Node {
     /// Returns the exposures of all nodes, as each has last published them: the node's name, and key with remedy.
     pub fn exposures(&self) -> ApiResult<Vec<(String, String)>> {
-        let mut all = Vec::new();
+        let mut exposures = Vec::new();
         for (_, node) in self.cluster().nodes() {
-            all.extend(self.exposures_of(node.id)?.into_iter().map(|exposure| (node.name.clone(), exposure)));
+            exposures.extend(self.node_exposures(node.id)?.into_iter().map(|exposure| (node.name.clone(), exposure)));
         }
-        Ok(all)
+        Ok(exposures)
     }
 
     /// Stores the exposures of this node, unless they are stored already. So a node without any writes nothing.
     pub async fn publish_exposures(&self, exposures: &[String]) -> ApiResult<()> {
-        if self.exposures_of(self.local.id)? == exposures {
+        if self.node_exposures(self.local.id)? == exposures {
             return Ok(());
         }
         let resource = format!("nodes/{}/exposures", self.local.name);
-        let draft = AuditDraft { user: None, ..draft(self, audit::Action::ConfigUpdate, resource) };
-        self.keep_json(EXPOSURES, self.local.id.get().to_string(), WriteCondition::Always, &exposures, draft).await
+        let draft = AuditDraft { user: None, ..platform_draft(self, audit::Action::ConfigUpdate, resource) };
+        self.store_json(EXPOSURES, self.local.id.get().to_string(), WriteCondition::Always, &exposures, draft).await
     }
 
-    fn exposures_of(&self, node: NodeId) -> ApiResult<Vec<String>> {
+    fn node_exposures(&self, node: NodeId) -> ApiResult<Vec<String>> {
         let stored = self.json_record::<Vec<String>>(EXPOSURES, &node.get().to_string())?;
         Ok(stored.map(|(_, exposures)| exposures).unwrap_or_default())
     }

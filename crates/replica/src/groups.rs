@@ -7,22 +7,22 @@ use model::topology::GROUPS_MAX;
 use std::sync::OnceLock;
 use tokio::sync::Notify;
 
-pub struct Groups<T> {
+pub struct GroupTable<T> {
     slots: Vec<OnceLock<(GroupId, T)>>,
     added: Notify,
 }
 
-impl<T> Default for Groups<T> {
+impl<T> Default for GroupTable<T> {
     fn default() -> Self {
         Self { slots: (0..GROUPS_MAX).map(|_| OnceLock::new()).collect(), added: Notify::new() }
     }
 }
 
-impl<T> Groups<T> {
+impl<T> GroupTable<T> {
     /// Adds the group with the next number.
     pub fn push(&self, id: GroupId, group: T) {
-        let at = usize::from(id.get());
-        assert!(at == self.count() && self.slots[at].set((id, group)).is_ok(), "groups must be added in order");
+        let index = usize::from(id.get());
+        assert!(index == self.count() && self.slots[index].set((id, group)).is_ok(), "groups must be added in order");
         self.added.notify_waiters();
     }
 
@@ -39,24 +39,24 @@ impl<T> Groups<T> {
     }
 
     pub fn iter(&self) -> std::vec::IntoIter<(&GroupId, &T)> {
-        self.collect(|(id, group)| (id, group))
+        self.snapshot(|(id, group)| (id, group))
     }
 
     pub fn keys(&self) -> std::vec::IntoIter<&GroupId> {
-        self.collect(|(id, _)| id)
+        self.snapshot(|(id, _)| id)
     }
 
     pub fn values(&self) -> std::vec::IntoIter<&T> {
-        self.collect(|(_, group)| group)
+        self.snapshot(|(_, group)| group)
     }
 
     /// Lists the current groups. A future that held an iterator with a closure would not be `Send`.
-    fn collect<'a, U>(&'a self, part: impl Fn(&'a (GroupId, T)) -> U) -> std::vec::IntoIter<U> {
-        self.slots.iter().map_while(OnceLock::get).map(part).collect::<Vec<_>>().into_iter()
+    fn snapshot<'a, U>(&'a self, project: impl Fn(&'a (GroupId, T)) -> U) -> std::vec::IntoIter<U> {
+        self.slots.iter().map_while(OnceLock::get).map(project).collect::<Vec<_>>().into_iter()
     }
 
     /// Waits until there are more than `count` groups.
-    pub async fn exceeds(&self, count: usize) {
+    pub async fn wait_for_more_than(&self, count: usize) {
         loop {
             let added = self.added.notified();
             if self.count() > count {
@@ -73,7 +73,7 @@ impl<T> Groups<T> {
         loop {
             tokio::select! {
                 biased;
-                () = self.exceeds(usize::from(next)) => {
+                () = self.wait_for_more_than(usize::from(next)) => {
                     tasks.push(task(GroupId::new(next)));
                     next += 1;
                 }
@@ -83,7 +83,7 @@ impl<T> Groups<T> {
     }
 }
 
-impl<T> std::ops::Index<&GroupId> for Groups<T> {
+impl<T> std::ops::Index<&GroupId> for GroupTable<T> {
     type Output = T;
 
     fn index(&self, id: &GroupId) -> &T {

@@ -2,8 +2,8 @@
 //!
 //! The topics (`store`, `iam`, `siem`, `backup`) are built on this crate, which knows none of them. Read first:
 //!
-//! - [`Node`]: the groups. [`Node::propose`] sends a command, [`Node::permit`] and [`Node::target`] authorise a request,
-//!   and [`Node::record`] writes to the audit log;
+//! - [`Node`]: the groups. [`Node::propose`] sends a command, [`Node::authorize`] and [`Node::authorize_table`] authorise a request,
+//!   and [`Node::write_audit`] writes to the audit log;
 //! - [`release`]: the gate through which every response with tenants' values passes;
 //! - [`world::World`]: clock, randomness, disk and network, which the simulator replaces;
 //! - [`leases::handle::LeasedTask`]: work that one node of a region does at a time.
@@ -12,7 +12,7 @@ pub mod audit_log;
 pub mod auth;
 pub mod backlog;
 pub mod call;
-pub mod caller;
+pub mod call_routing;
 pub mod control;
 pub mod defects;
 pub mod exposure;
@@ -24,13 +24,13 @@ pub mod ledger;
 pub mod locate;
 pub mod node;
 pub mod observation;
-pub mod past;
+pub mod partitioning;
 pub mod placement;
 pub mod platform;
 pub mod problems;
 pub mod raft;
 pub mod release;
-pub mod shape;
+pub mod rollback_check;
 pub mod telemetry;
 pub mod wait;
 pub mod world;

@@ -1,19 +1,19 @@
 //! A node: its groups with their state machines, and the shared state that request handlers use.
 
 use crate::audit_log::pending::PendingReads;
-use crate::audit_log::refusals::Refusals;
-use crate::auth::Auth;
-use crate::call::Calls;
-use crate::groups::Groups;
+use crate::audit_log::refusals::RefusalCounter;
+use crate::auth::AuthState;
+use crate::call::CallRegistry;
+use crate::groups::GroupTable;
 use crate::ledger::Ledger;
-use crate::locate::Locator;
-use crate::past::{Divergence, Past};
-use crate::problems::{failed, failed_in_control};
-use crate::raft::batch::ProposeFailed;
-use crate::raft::clocks::Clocks;
+use crate::locate::GroupLocator;
+use crate::partitioning::{LocalRegion, Partitioning};
+use crate::problems::{control_submit_problem, submit_problem};
+use crate::raft::batch::SubmitError;
+use crate::raft::clocks::ClusterClock;
 use crate::raft::log_clock::LogClock;
-use crate::raft::proposer::{LEADER_WAIT, Proposer, RETRY_PAUSE};
-use crate::shape::{OwnRegion, Shape};
+use crate::raft::proposer::{LEADER_TIMEOUT, Proposer, RETRY_DELAY};
+use crate::rollback_check::{Divergence, RollbackCheck};
 use crate::telemetry::metrics::Metrics;
 use crate::world::World;
 use api::ApiResult;
@@ -35,32 +35,32 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// The initial buffer capacity for a tenant's encoded command, in bytes.
-const COMMAND_BYTES: usize = 512;
+const COMMAND_CAPACITY_BYTES: usize = 512;
 /// The longest time that a request waits until this node has applied its own change.
-const APPLY_WAIT: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Waits at most [`APPLY_WAIT`] until the entry is applied here. It is durable, so a timeout is no error.
+/// Waits at most [`APPLY_TIMEOUT`] until the entry is applied here. It is durable, so a timeout is no error.
 async fn await_applied(group: &RaftGroup, index: u64) {
-    let _ = tokio::time::timeout(APPLY_WAIT, group.wait_applied(index)).await;
+    let _ = tokio::time::timeout(APPLY_TIMEOUT, group.wait_applied(index)).await;
 }
 
 /// Retries a request to a leader for as long as a proposal would wait for an election.
-pub async fn after_election<T, F: Future<Output = Option<T>>>(request: impl Fn() -> F) -> Option<T> {
-    let deadline = tokio::time::Instant::now() + LEADER_WAIT;
+pub async fn retry_during_election<T, F: Future<Output = Option<T>>>(request: impl Fn() -> F) -> Option<T> {
+    let deadline = tokio::time::Instant::now() + LEADER_TIMEOUT;
     loop {
         let response = request().await;
         if response.is_some() || tokio::time::Instant::now() >= deadline {
             return response;
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-fn outcome(result: &[u8]) -> Result<Outcome, ProposeFailed> {
+fn decode_outcome(result: &[u8]) -> Result<Outcome, SubmitError> {
     match decode(result) {
-        Ok(Outcome::Moved) => Err(ProposeFailed::Moved),
+        Ok(Outcome::Moved) => Err(SubmitError::Moved),
         Ok(outcome) => Ok(outcome),
-        Err(_) => Err(ProposeFailed::Unknown),
+        Err(_) => Err(SubmitError::OutcomeUnknown),
     }
 }
 
@@ -84,14 +84,14 @@ pub struct ControlGroup {
 
 /// A running node. All request handlers and background tasks share it.
 pub struct Node {
-    pub known: KnownTopology,
+    pub known_topology: KnownTopology,
     /// The cache of [`Node::cluster`], with its epoch.
-    pub described: Mutex<Option<(u64, Arc<Cluster>)>>,
-    pub shape: Shape,
-    pub region: OwnRegion,
-    pub locator: Arc<Locator>,
+    pub cluster_cache: Mutex<Option<(u64, Arc<Cluster>)>>,
+    pub partitioning: Partitioning,
+    pub region: LocalRegion,
+    pub locator: Arc<GroupLocator>,
     /// The handlers of this node's topics, for calls to itself.
-    pub calls: OnceLock<Weak<Calls>>,
+    pub calls: OnceLock<Weak<CallRegistry>>,
     /// The description of this node.
     pub local: NodeConfig,
     /// The environment of this node. Its wall clock is the time that the nodes agree on.
@@ -99,20 +99,20 @@ pub struct Node {
     /// The control group, which spans all regions.
     pub control: ControlGroup,
     /// The data groups of this node's region, also those that it does not hold: see [`crate::placement`].
-    pub data: Groups<DataGroup>,
+    pub data_groups: GroupTable<DataGroup>,
     pub metrics: Arc<Metrics>,
     /// The key that signs this region's audit checkpoints.
     pub audit_key: Arc<SigningKey>,
     /// The refusals that anybody can cause at will. The audit log gets repeated ones as a count.
-    pub refusals: Refusals,
+    pub refusals: RefusalCounter,
     /// Whether the node is stopping and should get no more requests.
     pub stopping: Arc<AtomicBool>,
-    pub auth: Auth,
+    pub auth: AuthState,
     /// The deliveries and uses of tables that this node has counted.
     pub ledger: Ledger,
     pub write_delay: crate::write_delay::WriteDelay,
-    pub clocks: Arc<Clocks>,
-    pub past: Arc<Past>,
+    pub clocks: Arc<ClusterClock>,
+    pub rollback_check: Arc<RollbackCheck>,
     /// The log clock: the time according to the entries of the region's log.
     pub log_clock: Arc<LogClock>,
     /// The setting `api.sql_dialect`, if the node has it.
@@ -127,60 +127,60 @@ impl Node {
 
     /// Returns the reason why this node must not serve its data any more, if there is one.
     pub fn divergence(&self) -> Option<Divergence> {
-        let mut groups = self.data.values().map(|data| &data.group).chain([&self.control.group]);
-        let contradicted = groups.find_map(|group| Some(Divergence::Log(group.id().name(), group.divergence()?)));
-        self.past.divergence().or(contradicted)
+        let mut groups = self.data_groups.values().map(|data_group| &data_group.group).chain([&self.control.group]);
+        let log_divergence = groups.find_map(|group| Some(Divergence::Log(group.id().name(), group.divergence()?)));
+        self.rollback_check.divergence().or(log_divergence)
     }
 
     /// Returns the dialect of a query in SQL: the one that it names, or else the default.
-    pub fn dialect(&self, named: Option<Dialect>) -> Dialect {
-        named.or(self.sql_dialect.get().copied()).unwrap_or_else(|| self.control().sql_dialect())
+    pub fn resolve_dialect(&self, requested: Option<Dialect>) -> Dialect {
+        requested.or(self.sql_dialect.get().copied()).unwrap_or_else(|| self.control().sql_dialect())
     }
 
     /// Returns the current time in Unix milliseconds, once this node has applied every change that the control plane
     /// made before that time; `None` if no majority confirms that. A caller that deletes expired data thus knows every
     /// legal hold that was placed before the expiry.
-    pub async fn confirmed_now(&self) -> Option<u64> {
+    pub async fn confirmed_now_ms(&self) -> Option<u64> {
         // Before the first round of clock requests, this node has only its own clock, which may be wrong.
-        self.clocks.asked().await;
+        self.clocks.wait_first_poll().await;
         let now_ms = self.world.clock.wall_ms();
         let group = &self.control.group;
         let confirmed = async { group.wait_applied(group.read_index().await?).await.ok() };
-        tokio::time::timeout(APPLY_WAIT, confirmed).await.ok().flatten().map(|_| now_ms)
+        tokio::time::timeout(APPLY_TIMEOUT, confirmed).await.ok().flatten().map(|_| now_ms)
     }
 
-    /// Like [`Self::confirmed_now`] before a change, which waits for an election as its proposal would.
+    /// Like [`Self::confirmed_now_ms`] before a change, which waits for an election as its proposal would.
     pub async fn confirm_control(&self) -> ApiResult<()> {
-        after_election(|| self.confirmed_now())
+        retry_during_election(|| self.confirmed_now_ms())
             .await
             .map(drop)
-            .ok_or_else(|| failed_in_control(ProposeFailed::NoLeader))
+            .ok_or_else(|| control_submit_problem(SubmitError::NoLeader))
     }
 
     /// Like [`Self::confirm_control`], if a request has conditions: their tag may come from a node that is ahead.
-    pub async fn catch_up_for(&self, conditions: &api::headers::ConditionalHeaders) -> ApiResult<()> {
+    pub async fn confirm_control_if_conditional(&self, conditions: &api::headers::ConditionalHeaders) -> ApiResult<()> {
         if conditions.has_condition() { self.confirm_control().await } else { Ok(()) }
     }
 
     /// Returns the group that holds a tenant.
-    pub fn data_of(&self, tenant: TenantId) -> &DataGroup {
-        self.data.get(&self.group_of(tenant)).expect("a node has every data group of its region")
+    pub fn tenant_group(&self, tenant: TenantId) -> &DataGroup {
+        self.data_groups.get(&self.tenant_group_id(tenant)).expect("a node has every data group of its region")
     }
 
     /// Returns the group that holds the platform's own records and the leases of this region.
-    pub fn home(&self) -> &DataGroup {
-        &self.data[&self.home_id()]
+    pub fn home_group(&self) -> &DataGroup {
+        &self.data_groups[&self.home_group_id()]
     }
 
     pub fn proposer(&self, group: GroupId) -> Option<&Proposer> {
         if group == GroupId::CONTROL {
             return Some(&self.control.proposer);
         }
-        self.data.get(&group).map(|group| &group.proposer)
+        self.data_groups.get(&group).map(|group| &group.proposer)
     }
 
     /// Sends a command to a data group and returns its outcome.
-    pub async fn propose(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
+    pub async fn propose(&self, group: GroupId, command: &Command) -> Result<Outcome, SubmitError> {
         self.propose_for(command.tenant(), group, command).await
     }
 
@@ -190,50 +190,50 @@ impl Node {
         tenant: TenantId,
         group: GroupId,
         command: &Command,
-    ) -> Result<Outcome, ProposeFailed> {
-        let group = self.data.get(&group).ok_or(ProposeFailed::NoLeader)?;
-        let encoded = encode_with_capacity(command, COMMAND_BYTES);
-        if let Some(delay_ms) = self.known.with(|topology| topology.write_delay_ms(tenant))
+    ) -> Result<Outcome, SubmitError> {
+        let group = self.data_groups.get(&group).ok_or(SubmitError::NoLeader)?;
+        let encoded = encode_with_capacity(command, COMMAND_CAPACITY_BYTES);
+        if let Some(delay_ms) = self.known_topology.with(|topology| topology.write_delay_ms(tenant))
             && matches!(command, Command::Write(_) | Command::Diff(_) | Command::Guarded(_) | Command::WriteV2(_))
         {
             Box::pin(self.write_delay.wait(Duration::from_millis(delay_ms), encoded.len())).await?;
         }
-        let done = group.proposer.propose(tenant, encoded.into()).await?;
-        outcome(&done.result)
+        let executed = group.proposer.propose(tenant, encoded.into()).await?;
+        decode_outcome(&executed.result)
     }
 
     /// Like [`Node::propose`], and waits until this node has applied the command, so that the next request sees it.
-    pub async fn propose_and_apply(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
-        let group = self.data.get(&group).ok_or(ProposeFailed::NoLeader)?;
-        let done = group.proposer.propose(command.tenant(), Bytes::from(encode(command))).await?;
+    pub async fn propose_and_apply(&self, group: GroupId, command: &Command) -> Result<Outcome, SubmitError> {
+        let group = self.data_groups.get(&group).ok_or(SubmitError::NoLeader)?;
+        let executed = group.proposer.propose(command.tenant(), Bytes::from(encode(command))).await?;
         if self.holds(group.group.id()) {
-            await_applied(&group.group, done.index).await;
+            await_applied(&group.group, executed.index).await;
         }
-        outcome(&done.result)
+        decode_outcome(&executed.result)
     }
 
     /// Sends a command to the control group, and waits until this node has applied it.
-    pub async fn propose_control(&self, command: &ControlCommand) -> Result<ControlOutcome, ProposeFailed> {
-        let done = self.control.proposer.propose(TenantId::PLATFORM, Bytes::from(encode(command))).await?;
-        await_applied(&self.control.group, done.index).await;
-        decode(&done.result).map_err(|_| ProposeFailed::Unknown)
+    pub async fn propose_control(&self, command: &ControlCommand) -> Result<ControlOutcome, SubmitError> {
+        let executed = self.control.proposer.propose(TenantId::PLATFORM, Bytes::from(encode(command))).await?;
+        await_applied(&self.control.group, executed.index).await;
+        decode(&executed.result).map_err(|_| SubmitError::OutcomeUnknown)
     }
 
     /// Waits until any group of this node has applied something.
-    pub async fn changed(&self) {
-        let mut changes: Vec<_> = self.data.values().map(|data| data.machine.subscribe()).collect();
+    pub async fn wait_for_change(&self) {
+        let mut changes: Vec<_> = self.data_groups.values().map(|data_group| data_group.machine.subscribe()).collect();
         changes.push(self.control.machine.subscribe());
         let _ = futures::future::select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed()))).await;
     }
 
     /// Returns the name of a region, or its id if the region is unknown.
     pub fn region_name(&self, id: model::RegionId) -> String {
-        self.known.with(|topology| topology.region_name(id))
+        self.known_topology.with(|topology| topology.region_name(id))
     }
 
     /// Returns the name of a node, or its id if the node is unknown.
     pub fn node_name(&self, id: NodeId) -> String {
-        self.known.with(|topology| topology.node_name(id))
+        self.known_topology.with(|topology| topology.node_name(id))
     }
 
     pub fn tenant_name(&self, id: TenantId) -> Option<String> {
@@ -241,11 +241,11 @@ impl Node {
     }
 
     /// Writes an entry to the audit log of a tenant's group.
-    pub async fn record(&self, tenant: TenantId, draft: AuditDraft) -> ApiResult<()> {
-        let group = self.group_of(tenant);
+    pub async fn write_audit(&self, tenant: TenantId, draft: AuditDraft) -> ApiResult<()> {
+        let group = self.tenant_group_id(tenant);
         // Boxed, because most requests never get here, and each would copy the memory for it.
-        let note = async move { self.propose_for(tenant, group, &Command::Audit(draft)).await };
-        Box::pin(note).await.map(|_| ()).map_err(failed)
+        let proposal = async move { self.propose_for(tenant, group, &Command::Audit(draft)).await };
+        Box::pin(proposal).await.map(|_| ()).map_err(submit_problem)
     }
 
     /// Returns the time for incidents, escalations and tickets, in milliseconds since 1970.

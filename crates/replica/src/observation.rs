@@ -3,7 +3,7 @@
 //! They are records of the platform, which replicate to all regions. None is stored before the probes are set up, so
 //! that a cluster which does not use them writes nothing.
 
-use crate::audit_log::record::draft;
+use crate::audit_log::record::platform_draft;
 use crate::node::Node;
 use api::ApiResult;
 use machine::command::WriteCondition;
@@ -15,9 +15,9 @@ use model::register::kind;
 use serde::{Deserialize, Serialize};
 
 /// The age from which an unchanged observation is stored again.
-pub const REFRESH_MS: u64 = HOUR_MS;
+pub const REFRESH_INTERVAL_MS: u64 = HOUR_MS;
 /// The observations that only compare a configuration with the platform's recipients.
-const OF_RECIPIENTS: [&str; 2] = ["sinks", "backup-recipient"];
+const RECIPIENT_CHECKS: [&str; 2] = ["sinks", "backup-recipient"];
 const DETAIL_CHARACTERS_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,35 +35,37 @@ pub struct Observation {
 
 impl Node {
     /// Returns whether the probes are set up, and so observations are stored.
-    pub fn is_observed(&self) -> bool {
+    pub fn has_probes(&self) -> bool {
         self.control().probe_tenant.is_some()
     }
 
     /// Stores a finding: `Ok` with what holds, or `Err` with what does not. Call it as often as you like: one that
-    /// repeats the stored finding is written only after [`REFRESH_MS`].
-    pub async fn observe(&self, name: &str, subject: &str, finding: Result<String, String>) -> ApiResult<()> {
+    /// repeats the stored finding is written only after [`REFRESH_INTERVAL_MS`].
+    pub async fn store_observation(&self, name: &str, subject: &str, finding: Result<String, String>) -> ApiResult<()> {
         let key = format!("{name}/{subject}");
         let at_ms = self.world.clock.wall_ms();
         let is_passed = finding.is_ok();
         let (Ok(detail) | Err(detail)) = finding;
         let detail: String = detail.chars().take(DETAIL_CHARACTERS_MAX).collect();
-        let is_known = self.json_record::<Observation>(OBSERVATIONS, &key)?.is_some_and(|(_, known)| {
-            (known.is_passed, &known.detail) == (is_passed, &detail)
-                && at_ms < known.at_ms.saturating_add(REFRESH_MS)
-                && !self.is_superseded(&known)
+        let is_unchanged = self.json_record::<Observation>(OBSERVATIONS, &key)?.is_some_and(|(_, stored)| {
+            (stored.is_passed, &stored.detail) == (is_passed, &detail)
+                && at_ms < stored.at_ms.saturating_add(REFRESH_INTERVAL_MS)
+                && !self.is_superseded(&stored)
         });
-        if is_known || !self.is_observed() {
+        if is_unchanged || !self.has_probes() {
             return Ok(());
         }
-        let draft =
-            AuditDraft { user: None, ..draft(self, audit::Action::ControlObserve, format!("observations/{key}")) };
+        let draft = AuditDraft {
+            user: None,
+            ..platform_draft(self, audit::Action::ControlObserve, format!("observations/{key}"))
+        };
         let observation = Observation { name: name.into(), subject: subject.into(), is_passed, detail, at_ms };
-        self.keep_json(OBSERVATIONS, key, WriteCondition::Always, &observation, draft).await
+        self.store_json(OBSERVATIONS, key, WriteCondition::Always, &observation, draft).await
     }
 
     /// Returns whether a failure is older than a change of the registers that may have fixed it.
     pub fn is_superseded(&self, observation: &Observation) -> bool {
-        if observation.is_passed || !OF_RECIPIENTS.contains(&observation.name.as_str()) {
+        if observation.is_passed || !RECIPIENT_CHECKS.contains(&observation.name.as_str()) {
             return false;
         }
         let control = self.control();

@@ -14,81 +14,82 @@ use std::sync::Arc;
 impl Node {
     /// Returns the newest topology that this node knows. That in [`Node::control`] may be older.
     pub fn topology(&self) -> Arc<Topology> {
-        self.known.get()
+        self.known_topology.get()
     }
 
     pub fn is_adopted(&self) -> bool {
-        self.known.with(Topology::is_adopted)
+        self.known_topology.with(Topology::is_adopted)
     }
 
     /// Returns the current regions and nodes, with the current incarnation of this node's region.
     pub fn cluster(&self) -> Arc<Cluster> {
         let topology = self.topology();
-        let mut cached = self.described.lock();
+        let mut cached = self.cluster_cache.lock();
         if let Some((_, cluster)) = cached.as_ref().filter(|(epoch, _)| *epoch >= topology.epoch) {
             return Arc::clone(cluster);
         }
         let mut cluster = topology.cluster.clone();
-        let own = cluster.regions.iter_mut().filter(|region| region.id == self.region.id);
-        own.for_each(|region| region.incarnation = self.region.incarnation);
+        let local_region = cluster.regions.iter_mut().filter(|region| region.id == self.region.id);
+        local_region.for_each(|region| region.incarnation = self.region.incarnation);
         Arc::clone(&cached.insert((topology.epoch, Arc::new(cluster))).1)
     }
 
     /// Returns the current nodes of this region, including this one.
     pub fn region_nodes(&self) -> Vec<NodeConfig> {
-        self.known
-            .with(|topology| topology.cluster.region(self.region.id).map(|own| own.nodes.clone()))
+        self.known_topology
+            .with(|topology| topology.cluster.region(self.region.id).map(|region| region.nodes.clone()))
             .unwrap_or_default()
     }
 
     /// Returns the nodes of any region in the order in which to ask them for a group.
-    pub fn candidates(&self, region: RegionId, group: GroupId) -> Vec<NodeId> {
+    pub fn candidate_nodes(&self, region: RegionId, group: GroupId) -> Vec<NodeId> {
         let topology = self.topology();
-        let own = topology.nodes_in(self.region.id).iter().position(|id| *id == self.local.id);
-        topology.candidates(region, group, own.unwrap_or(0))
+        let local_index = topology.nodes_in(self.region.id).iter().position(|id| *id == self.local.id);
+        topology.candidates(region, group, local_index.unwrap_or(0))
     }
 
-    pub fn partition_of(&self, tenant: TenantId) -> PartitionId {
-        tenant.partition(self.shape.partitions)
+    pub fn tenant_partition(&self, tenant: TenantId) -> PartitionId {
+        tenant.partition(self.partitioning.partitions)
     }
 
     /// Returns the group that has a tenant in this region.
-    pub fn group_of(&self, tenant: TenantId) -> GroupId {
-        self.group_of_partition(self.partition_of(tenant))
+    pub fn tenant_group_id(&self, tenant: TenantId) -> GroupId {
+        self.partition_group_id(self.tenant_partition(tenant))
     }
 
     /// Returns the group that has a partition in this region, as the home group has recorded it.
-    pub fn group_of_partition(&self, partition: PartitionId) -> GroupId {
+    pub fn partition_group_id(&self, partition: PartitionId) -> GroupId {
         // Until this node has opened an added group, it acts like one whose route is outdated.
-        self.home()
+        self.home_group()
             .machine
             .route(partition)
-            .filter(|group| self.data.contains_key(group))
-            .unwrap_or_else(|| partition.group(self.shape.groups))
+            .filter(|group| self.data_groups.contains_key(group))
+            .unwrap_or_else(|| partition.group(self.partitioning.groups))
     }
 
-    /// Returns the id of [`Node::home`]. The platform's partition never moves.
-    pub fn home_id(&self) -> GroupId {
-        self.partition_of(TenantId::PLATFORM).group(self.shape.groups)
+    /// Returns the id of [`Node::home_group`]. The platform's partition never moves.
+    pub fn home_group_id(&self) -> GroupId {
+        self.tenant_partition(TenantId::PLATFORM).group(self.partitioning.groups)
     }
 
     /// Returns whether this node has a replica of a group that has caught up. It may lag like any follower.
     pub fn holds(&self, group: GroupId) -> bool {
-        if !self.is_adopted() || group == GroupId::CONTROL || group == self.home_id() {
+        if !self.is_adopted() || group == GroupId::CONTROL || group == self.home_group_id() {
             return true;
         }
         // A node that was removed from a group may never be told.
-        let is_wanted = || self.known.with(|topology| topology.voters(self.region.id, group).contains(&self.local.id));
-        self.data
-            .get(&group)
-            .is_some_and(|data| data.group.is_member() && (is_wanted() || data.group.has_live_leader()))
+        let is_voter =
+            || self.known_topology.with(|topology| topology.voters(self.region.id, group).contains(&self.local.id));
+        self.data_groups.get(&group).is_some_and(|data_group| {
+            data_group.group.is_member() && (is_voter() || data_group.group.has_live_leader())
+        })
     }
 
     /// Returns the nodes that store archives of events in the previous release: the voters of the home group, or all
     /// nodes if healing was never configured.
-    pub fn archive_keepers(&self) -> Vec<NodeId> {
+    pub fn archive_nodes(&self) -> Vec<NodeId> {
         let topology = self.topology();
-        let voters = topology.voters(self.region.id, self.home_id());
+        let voters = topology.voters(self.region.id, self.home_group_id());
         let is_shared = self.control().heals_by_default || topology.extension.healing.is_enabled.is_some();
         if is_shared && voters.len() >= model::topology::REPLICATION_FACTOR {
             voters.to_vec()
@@ -98,25 +99,27 @@ impl Node {
     }
 
     /// Returns the data groups that this node holds.
-    pub fn held(&self) -> impl Iterator<Item = &DataGroup> {
-        self.data.values().filter(|data| self.holds(data.group.id()))
+    pub fn held_groups(&self) -> impl Iterator<Item = &DataGroup> {
+        self.data_groups.values().filter(|data_group| self.holds(data_group.group.id()))
     }
 
-    /// Returns whether [`Node::data_of`] has a tenant's partition.
+    /// Returns whether [`Node::tenant_group`] has a tenant's partition.
     pub fn serves(&self, tenant: TenantId) -> bool {
-        self.place(tenant) != TenantLocation::Elsewhere
+        self.tenant_location(tenant) != TenantLocation::Elsewhere
     }
 
     /// Returns where a tenant's requests are served. Compare it before and after a read outside of a routed request.
-    pub fn place(&self, tenant: TenantId) -> TenantLocation {
-        let partition = self.partition_of(tenant);
-        let data = self.data_of(tenant);
-        let version = (data.group.id().get(), data.machine.generation(partition), data.group.deletion_count());
-        if !self.holds(data.group.id()) || !data.machine.owns(partition) {
+    pub fn tenant_location(&self, tenant: TenantId) -> TenantLocation {
+        let partition = self.tenant_partition(tenant);
+        let data_group = self.tenant_group(tenant);
+        let version =
+            (data_group.group.id().get(), data_group.machine.generation(partition), data_group.group.deletion_count());
+        if !self.holds(data_group.group.id()) || !data_group.machine.owns(partition) {
             return TenantLocation::Elsewhere;
         }
-        let may_move =
-            self.known.with(|topology| topology.running.is_some() || topology.unsettled.contains_key(&partition));
+        let may_move = self
+            .known_topology
+            .with(|topology| topology.running.is_some() || topology.unsettled.contains_key(&partition));
         TenantLocation::Here { version, may_move }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads and conditional writes of the platform tenant's records, most of which consist of one JSON field (`JSON_FIELD`).
 
 use crate::node::Node;
-use crate::problems::{failed, internal};
+use crate::problems::{internal_problem, submit_problem};
 use api::ApiResult;
 use api::problem::Problem;
 use machine::command::{
@@ -18,23 +18,23 @@ use std::collections::BTreeMap;
 impl Node {
     /// Reads records of the platform's own tenant from this node's state.
     pub fn platform_records(&self, table: TableId, select: &RecordSelection) -> ApiResult<ReadResult> {
-        let machine = &self.home().machine;
+        let machine = &self.home_group().machine;
         machine
             .read_local(TenantId::PLATFORM, table, select)
-            .map_err(|error| internal("the platform's records cannot be read", &error))
+            .map_err(|error| internal_problem("the platform's records cannot be read", &error))
     }
 
     /// Returns a record and its version from this node's state.
     pub fn json_record<T: DeserializeOwned>(&self, table: TableId, key: &str) -> ApiResult<Option<(Stamp, T)>> {
-        let found = self.platform_records(table, &RecordSelection::Key(key.to_owned()))?;
-        Ok(found.records.first().and_then(|(key, record)| decode_record(key, record)))
+        let page = self.platform_records(table, &RecordSelection::Key(key.to_owned()))?;
+        Ok(page.records.first().and_then(|(key, record)| decode_record(key, record)))
     }
 
     /// Returns the first record whose key begins with `prefix`.
     pub fn first_json_record<T: DeserializeOwned>(&self, table: TableId, prefix: &str) -> ApiResult<Option<T>> {
         let select = RecordSelection::Range { from: prefix.to_owned(), to: None, after: None, limit: 1 };
-        let found = self.platform_records(table, &select)?;
-        let first = found.records.first().filter(|(key, _)| key.starts_with(prefix));
+        let page = self.platform_records(table, &select)?;
+        let first = page.records.first().filter(|(key, _)| key.starts_with(prefix));
         Ok(first.and_then(|(key, record)| decode_record(key, record)).map(|(_, value)| value))
     }
 
@@ -44,35 +44,40 @@ impl Node {
         table: TableId,
         prefix: &str,
     ) -> ApiResult<Vec<(String, Stamp, T)>> {
-        let mut all = Vec::new();
-        self.each_record(table, prefix, |key, record| {
-            all.extend(decode_record(&key, &record).map(|(version, value)| (key, version, value)));
+        let mut records = Vec::new();
+        self.for_each_record(table, prefix, |key, record| {
+            records.extend(decode_record(&key, &record).map(|(version, value)| (key, version, value)));
         })?;
-        Ok(all)
+        Ok(records)
     }
 
     /// Passes every record whose key begins with `prefix` to `visit`, in key order.
-    pub fn each_record(&self, table: TableId, prefix: &str, mut visit: impl FnMut(String, Record)) -> ApiResult<()> {
+    pub fn for_each_record(
+        &self,
+        table: TableId,
+        prefix: &str,
+        mut visit: impl FnMut(String, Record),
+    ) -> ApiResult<()> {
         let mut after = None;
         loop {
             let limit = model::limit::PAGE_RECORDS_MAX as u32;
             let select = RecordSelection::Range { from: prefix.to_owned(), to: None, after, limit };
-            let found = self.platform_records(table, &select)?;
-            for (key, record) in found.records {
+            let page = self.platform_records(table, &select)?;
+            for (key, record) in page.records {
                 if !key.starts_with(prefix) {
                     return Ok(());
                 }
                 visit(key, record);
             }
-            match found.next_cursor {
-                Some(more) => after = Some(more),
+            match page.next_cursor {
+                Some(last_key) => after = Some(last_key),
                 None => return Ok(()),
             }
         }
     }
 
     /// Writes a record whose only field is `value` as JSON. Returns a conflict if the precondition does not hold.
-    pub async fn keep_json(
+    pub async fn store_json(
         &self,
         table: TableId,
         key: String,
@@ -80,11 +85,11 @@ impl Node {
         value: &impl Serialize,
         draft: AuditDraft,
     ) -> ApiResult<()> {
-        self.keep(table, key, condition, vec![json_field(json(value)?)], Vec::new(), draft).await
+        self.store_record(table, key, condition, vec![json_field(to_json(value)?)], Vec::new(), draft).await
     }
 
     /// Writes a record with the given fields. Returns a conflict if the precondition does not hold.
-    pub async fn keep(
+    pub async fn store_record(
         &self,
         table: TableId,
         key: String,
@@ -104,35 +109,35 @@ impl Node {
             resource,
             field_names: BTreeMap::new(),
         };
-        self.keep_all(vec![operation], draft).await
+        self.store_records(vec![operation], draft).await
     }
 
     /// Writes records, all of them or none, and waits until this node has applied them.
-    pub async fn keep_all(&self, operations: Vec<RecordOperation>, draft: AuditDraft) -> ApiResult<()> {
-        let command = Command::Transact(transact(operations, draft));
-        match self.propose_and_apply(self.home_id(), &command).await.map_err(failed)? {
+    pub async fn store_records(&self, operations: Vec<RecordOperation>, draft: AuditDraft) -> ApiResult<()> {
+        let command = Command::Transact(platform_transaction(operations, draft));
+        match self.propose_and_apply(self.home_group_id(), &command).await.map_err(submit_problem)? {
             Outcome::Written(_) => Ok(()),
             Outcome::Refused(TransactionRefusal::PreconditionFailed(_)) => {
                 Err(Problem::conflict("the object has changed in the meantime: read it again, then retry"))
             }
-            other => Err(internal("a write of platform records was refused", &format!("{other:?}"))),
+            other => Err(internal_problem("a write of platform records was refused", &format!("{other:?}"))),
         }
     }
 }
 
 /// Returns the operation that writes a record, for use in a transaction.
-pub fn put(
+pub fn put_operation(
     table: TableId,
     key: String,
     condition: WriteCondition,
     value: &impl Serialize,
     resource: String,
 ) -> ApiResult<RecordOperation> {
-    Ok(put_json(table, key, condition, json(value)?, resource))
+    Ok(put_json_operation(table, key, condition, to_json(value)?, resource))
 }
 
-/// Like [`put`], for a value that is JSON already.
-pub fn put_json(
+/// Like [`put_operation`], for a value that is JSON already.
+pub fn put_json_operation(
     table: TableId,
     key: String,
     condition: WriteCondition,
@@ -143,8 +148,8 @@ pub fn put_json(
     RecordOperation { table, key, condition, visible_fields: None, change, resource, field_names: BTreeMap::new() }
 }
 
-fn json(value: &impl Serialize) -> ApiResult<String> {
-    serde_json::to_string(value).map_err(|error| internal("a record cannot be encoded as JSON", &error))
+fn to_json(value: &impl Serialize) -> ApiResult<String> {
+    serde_json::to_string(value).map_err(|error| internal_problem("a record cannot be encoded as JSON", &error))
 }
 
 fn json_field(json: String) -> (FieldId, MergeRule, Value) {
@@ -152,13 +157,13 @@ fn json_field(json: String) -> (FieldId, MergeRule, Value) {
 }
 
 /// Returns the name of an enum variant without fields, as it is stored.
-pub fn word(variant: &impl Serialize) -> String {
+pub fn variant_name(variant: &impl Serialize) -> String {
     let json = serde_json::to_value(variant).unwrap_or_default();
     json.as_str().unwrap_or_default().to_owned()
 }
 
 /// Returns a transaction of the platform's own tenant.
-pub fn transact(operations: Vec<RecordOperation>, draft: AuditDraft) -> RecordTransaction {
+pub fn platform_transaction(operations: Vec<RecordOperation>, draft: AuditDraft) -> RecordTransaction {
     RecordTransaction {
         tenant: TenantId::PLATFORM,
         schema_version: 1,

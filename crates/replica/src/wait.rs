@@ -3,8 +3,8 @@
 pub use consensus::run_throttled;
 
 use crate::node::{DataGroup, Node};
-use crate::problems::{RETRY_AFTER, failed, internal};
-use crate::raft::batch::ProposeFailed;
+use crate::problems::{RETRY_AFTER, internal_problem, submit_problem};
+use crate::raft::batch::SubmitError;
 use api::ApiResult;
 use api::problem::{Problem, UnavailableReason};
 use consensus::RaftGroup;
@@ -14,25 +14,26 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The time that a read or write waits for the changes in its consistency token.
-pub const SEEN_WAIT: Duration = Duration::from_secs(2);
-/// The time that a replica has to catch up in [`is_current`].
+pub const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a replica has to catch up in [`wait_caught_up`].
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Waits at most `wait` until this node has the changes in `wanted`, and returns whether it has them.
-    pub async fn has_seen(&self, tenant: TenantId, wanted: &VersionVector, wait: Duration) -> bool {
-        let data = self.data_of(tenant);
-        let partition = self.partition_of(tenant);
-        let has_all = || data.machine.vector(partition).covers(wanted);
+    /// Waits at most `timeout` until this node has the changes in `required`, and returns whether it has them.
+    pub async fn wait_for_version(&self, tenant: TenantId, required: &VersionVector, timeout: Duration) -> bool {
+        let data_group = self.tenant_group(tenant);
+        let partition = self.tenant_partition(tenant);
+        let has_all = || data_group.machine.vector(partition).covers(required);
         // Nothing arrives in a group that the partition has left.
-        let has_left = || !self.holds(data.group.id()) || !data.machine.owns(partition);
-        let mut seen =
-            std::pin::pin!(async { until(&data.machine, wait, || has_all() || has_left()).await && has_all() });
+        let has_left = || !self.holds(data_group.group.id()) || !data_group.machine.owns(partition);
+        let mut arrived = std::pin::pin!(async {
+            wait_until(&data_group.machine, timeout, || has_all() || has_left()).await && has_all()
+        });
         tokio::select! {
             biased;
-            seen = &mut seen => seen,
+            arrived = &mut arrived => arrived,
             // The request makes the leader announce its last commit at once.
-            _ = self.data_of(tenant).group.read_index() => seen.await,
+            _ = self.tenant_group(tenant).group.read_index() => arrived.await,
         }
     }
 
@@ -42,11 +43,11 @@ impl Node {
     }
 }
 
-/// Waits at most [`SEEN_WAIT`] until this node has applied the entry at `index`.
-pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
-    match tokio::time::timeout(SEEN_WAIT, data.group.wait_applied(index)).await {
+/// Waits at most [`CONSISTENCY_TIMEOUT`] until this node has applied the entry at `index`.
+pub async fn wait_for_index(data_group: &DataGroup, index: u64) -> ApiResult<()> {
+    match tokio::time::timeout(CONSISTENCY_TIMEOUT, data_group.group.wait_applied(index)).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) => Err(failed(ProposeFailed::Stopped)),
+        Ok(Err(_)) => Err(submit_problem(SubmitError::Stopped)),
         Err(_) => Err(Problem::unavailable(
             UnavailableReason::Timeout,
             "this node lags behind its region: retry, or use another node",
@@ -56,7 +57,7 @@ pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
 }
 
 /// Waits until this node has applied all that a group has acknowledged. Returns whether it has in time.
-pub async fn is_current(group: &RaftGroup) -> bool {
+pub async fn wait_caught_up(group: &RaftGroup) -> bool {
     wait_caught_up_within(group, CATCH_UP_TIMEOUT).await
 }
 
@@ -67,23 +68,23 @@ pub(crate) async fn wait_caught_up_within(group: &RaftGroup, timeout: Duration) 
 }
 
 /// Runs long work on a blocking thread. In the simulator it runs inline, to stay deterministic.
-pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await.map_err(|error| internal("a blocking task failed", &error))
+    tokio::task::spawn_blocking(work).await.map_err(|error| internal_problem("a blocking task failed", &error))
 }
 
 /// Waits for a condition that depends on the state machine. Checks it after every applied batch.
-pub async fn until(machine: &DataMachine, wait: Duration, holds: impl Fn() -> bool) -> bool {
+pub async fn wait_until(machine: &DataMachine, timeout: Duration, condition: impl Fn() -> bool) -> bool {
     let mut changes = machine.subscribe();
     let waiting = async {
-        while !holds() {
+        while !condition() {
             if changes.changed().await.is_err() {
                 return false;
             }
         }
         true
     };
-    tokio::time::timeout(wait, waiting).await.unwrap_or(false)
+    tokio::time::timeout(timeout, waiting).await.unwrap_or(false)
 }

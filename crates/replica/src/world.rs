@@ -22,10 +22,10 @@ pub struct World {
 }
 
 impl World {
-    /// Returns the time until the monotonic clock reaches the next multiple of `every`. Timers that are aligned like
+    /// Returns the time until the monotonic clock reaches the next multiple of `interval`. Timers that are aligned like
     /// this fire together, and waking up is most of what an idle node does.
-    pub fn until_beat(&self, every: Duration) -> Duration {
-        every - Duration::from_nanos_u128(self.clock.monotonic().as_nanos() % every.as_nanos().max(1))
+    pub fn until_next_tick(&self, interval: Duration) -> Duration {
+        interval - Duration::from_nanos_u128(self.clock.monotonic().as_nanos() % interval.as_nanos().max(1))
     }
 }
 
@@ -51,8 +51,8 @@ impl Default for SystemClock {
 impl Clock for SystemClock {
     #[expect(clippy::disallowed_methods, reason = "all other code reads the time here")]
     fn wall_ms(&self) -> u64 {
-        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
     }
     fn monotonic(&self) -> Duration {
         self.start.elapsed()

@@ -2,7 +2,7 @@
 //!
 //! Invariant: at most [`SLOTS`] writes wait out their delay at once, so additional writers do not raise the write rate.
 
-use crate::raft::batch::ProposeFailed;
+use crate::raft::batch::SubmitError;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -19,9 +19,9 @@ impl Default for WriteDelay {
 }
 
 impl WriteDelay {
-    pub(crate) async fn wait(&self, delay: Duration, size_bytes: usize) -> Result<(), ProposeFailed> {
+    pub(crate) async fn wait(&self, delay: Duration, size_bytes: usize) -> Result<(), SubmitError> {
         let slots = self.0.acquire_many(size_bytes.div_ceil(SLOT_BYTES).min(SLOTS) as u32);
-        let _slots = tokio::time::timeout(QUEUE_TIMEOUT, slots).await.map_err(|_| ProposeFailed::Busy)?;
+        let _slots = tokio::time::timeout(QUEUE_TIMEOUT, slots).await.map_err(|_| SubmitError::Busy)?;
         tokio::time::sleep(delay).await;
         Ok(())
     }
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn further_writers_are_refused() {
+    async fn excess_writers_are_rejected() {
         for (writers, size_bytes, accepted) in [(20, 100, 20), (5_000, 100, 32), (5_000, 1 << 20, 2)] {
             let delay = WriteDelay::default();
             let writes = (0..writers).map(|_| delay.wait(Duration::from_millis(800), size_bytes));

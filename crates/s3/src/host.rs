@@ -36,8 +36,8 @@ impl Host for NodeHost {
 
     fn secret(&self, access_key: &str) -> ApiResult<Option<String>> {
         // A node that is starting must not tell clients that their keys are wrong.
-        self.node.session_keys().ok_or_else(replica::problems::starting)?;
-        Ok(self.node.access_secret(access_key))
+        self.node.session_keys().ok_or_else(replica::problems::starting_problem)?;
+        Ok(self.node.s3_secret(access_key))
     }
 
     async fn authenticate(&self, caller: Caller, is_write: bool, extensions: &mut Extensions) -> ApiResult<TenantId> {
@@ -60,7 +60,7 @@ impl Host for NodeHost {
             node: self.node.local.id,
             ..AuditDraft::new(audit::Action::SessionRefused)
         };
-        self.node.record_refusal(TenantId::PLATFORM, caller.address, None, draft).await
+        self.node.audit_repeatable_refusal(TenantId::PLATFORM, caller.address, None, draft).await
     }
 
     fn observe(&self, method: &'static str, operation: &str, status: u16, elapsed: Duration) {

@@ -51,7 +51,7 @@ pub(crate) async fn in_events(
             (times, next.or(Some(IN_LOG | taken)))
         }
         None => {
-            let events = node.home().machine.events(from & !IN_LOG, EVENTS_AT_ONCE).ok()?;
+            let events = node.home_group().machine.events(from & !IN_LOG, EVENTS_AT_ONCE).ok()?;
             let all: Vec<Taken> = events.iter().map(|(_, row)| Taken::read(row).ok()).collect::<Option<_>>()?;
             let own = all.iter().filter(|event| event.tenant.as_ref() == Some(&owner.name));
             let times =
@@ -123,7 +123,7 @@ fn naming(node: &Node, table: TableId, owner: &Tenant, person: &Fingerprints) ->
     let has = |text: String| terms::in_document(person, text.as_bytes());
     let prefix = format!("{}/", owner.id.get());
     let mut found = Vec::new();
-    node.each_record(table, &prefix, |key, record| {
+    node.for_each_record(table, &prefix, |key, record| {
         let mut values = record.visible_fields().map(|(_, state)| without_author(state.value().to_json()));
         if record.exists() && (has(key[prefix.len()..].replace('/', "\"")) || values.any(has)) {
             found.push((key, record.written_at().wall_ms()));
@@ -151,7 +151,7 @@ pub(crate) async fn erase_searches(
     for (key, _) in naming(node, SEARCHES, owner, person)?.into_iter().filter(|(_, at_ms)| *at_ms <= before_ms) {
         let id = key.split_once('/').map_or("", |(_, id)| id);
         let draft = AuditDraft { action: audit::Action::SearchDelete, ..draft.clone() };
-        node.keep_all(vec![saved::deletion(owner.id, id)], draft).await?;
+        node.store_records(vec![saved::deletion(owner.id, id)], draft).await?;
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub const SITES_POSITION: &[u8] = b"position";
 
 /// Returns the first event that the task of sites has not read; `None` until a site is registered.
 pub fn sites_position(node: &Node) -> io::Result<Option<u64>> {
-    let rows = node.home().machine.task_rows(SITES_TASK, SITES_POSITION)?;
+    let rows = node.home_group().machine.task_rows(SITES_TASK, SITES_POSITION)?;
     Ok(rows.first().and_then(|(_, row)| decode(row).ok()))
 }
 
@@ -56,7 +56,7 @@ impl Consumers for Needs {
         }
         if origin == node.region.origin() {
             for consumer in self.incidents.consumers() {
-                let rows = node.home().machine.task_rows(&consumer.task(), POSITION)?;
+                let rows = node.home_group().machine.task_rows(&consumer.name(), POSITION)?;
                 let position = rows.into_iter().find(|(key, _)| key == POSITION).and_then(|(_, row)| decode(&row).ok());
                 last = last.min(position.unwrap_or(0));
             }

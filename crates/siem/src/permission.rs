@@ -9,8 +9,8 @@ use replica::Node;
 
 /// Checks and audits access to alerts. Returns the tenant whose alerts the session may see, or `None` for all.
 pub(crate) async fn may_see_alerts(node: &Node, who: &Requester, resource: &str) -> ApiResult<Option<String>> {
-    node.permit(who, Action::IncidentRead, who.session.tenant(), resource).await?;
-    node.viewed(who, resource).await?;
+    node.authorize(who, Action::IncidentRead, who.session.tenant(), resource).await?;
+    node.audit_view(who, resource).await?;
     if who.session.tenant() == TenantId::PLATFORM {
         return Ok(None);
     }
@@ -19,12 +19,12 @@ pub(crate) async fn may_see_alerts(node: &Node, who: &Requester, resource: &str)
 
 /// Checks and audits a read. Incidents may name several tenants, so only the platform's SOC may see them.
 pub(crate) async fn may_see(node: &Node, who: &Requester, resource: &str) -> ApiResult<()> {
-    node.permit(who, Action::IncidentRead, TenantId::PLATFORM, resource).await?;
-    node.viewed(who, resource).await
+    node.authorize(who, Action::IncidentRead, TenantId::PLATFORM, resource).await?;
+    node.audit_view(who, resource).await
 }
 
 pub(crate) async fn may_manage(node: &Node, who: &Requester, resource: &str) -> ApiResult<()> {
-    node.permit(who, Action::IncidentManage, TenantId::PLATFORM, resource).await.map(|_| ())
+    node.authorize(who, Action::IncidentManage, TenantId::PLATFORM, resource).await.map(|_| ())
 }
 
 /// Refuses to store a tenant's input in the platform's records, which replicate everywhere, unless the tenant allows

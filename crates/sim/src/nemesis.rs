@@ -472,7 +472,7 @@ impl Nemesis {
         if self.weakened == Some(region) || world.of_region(region).into_iter().any(|node| !world.is_up(node)) {
             return;
         }
-        let leases = world.node_in(region).and_then(|node| node.home().machine.leases().ok()).unwrap_or_default();
+        let leases = world.node_in(region).and_then(|node| node.home_group().machine.leases().ok()).unwrap_or_default();
         let leases: Vec<_> = leases.into_iter().collect();
         let Some((duty, lease)) = self.random.pick(&leases) else { return };
         if self.weakened.is_none() && self.random.percent(25) {

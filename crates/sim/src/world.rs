@@ -38,7 +38,7 @@ use model::{GroupId, NodeId, Topology};
 use node::{Running, Settings, Start, Topics, start};
 use parking_lot::Mutex;
 use replica::Node;
-use replica::audit_log::journal::MemoryJournals;
+use replica::audit_log::journal::MemoryJournalStore;
 use replica::world::World as Interfaces;
 use siem::rules::snapshot::RuleSnapshot;
 use siem::search::worker::Pace;
@@ -97,7 +97,7 @@ struct Machine {
     /// The files that cannot be read for now.
     hidden: Vec<(BlobName, Vec<u8>)>,
     /// The journals of served reads.
-    journals: MemoryJournals,
+    journals: MemoryJournalStore,
     boots: u64,
     /// The incarnation of its region.
     incarnation: u16,
@@ -116,7 +116,7 @@ impl Machine {
             slow_until: Arc::default(),
             disk: None,
             hidden: Vec::new(),
-            journals: MemoryJournals::default(),
+            journals: MemoryJournalStore::default(),
             boots: 0,
             incarnation: 0,
             known: None,
@@ -505,7 +505,8 @@ impl World {
         let of_region = |id: &NodeId| region.is_none_or(|region| self.region_of(*id) == region);
         let groups = self.processes.iter().filter(|(id, _)| of_region(id)).filter_map(|(id, process)| {
             let node = &process.node;
-            let group = if group == GroupId::CONTROL { &node.control.group } else { &node.data.get(&group)?.group };
+            let group =
+                if group == GroupId::CONTROL { &node.control.group } else { &node.data_groups.get(&group)?.group };
             group.is_leader().then(|| (group.status().term, *id))
         });
         groups.max().map(|(_, id)| id)
@@ -531,5 +532,5 @@ fn destination(vault: &Vault) -> Arc<Destination> {
 
 /// Returns all Raft groups of a node.
 pub fn groups_of(node: &Node) -> Vec<RaftGroup> {
-    node.data.values().map(|data| data.group.clone()).chain([node.control.group.clone()]).collect()
+    node.data_groups.values().map(|data| data.group.clone()).chain([node.control.group.clone()]).collect()
 }

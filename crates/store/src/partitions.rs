@@ -15,29 +15,29 @@ pub(crate) use durable::is_durable;
 
 use model::PartitionId;
 use replica::Node;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::Arc;
 
 /// Registers the handlers of the requests of other nodes.
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
     mover::register(calls, node);
     durable::register(calls, node);
 }
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
-    let recovering = node.data.run_each(|group| recover::run(&node, &node.data[&group]));
+    let recovering = node.data_groups.run_each(|group| recover::run(&node, &node.data_groups[&group]));
     futures::future::join(recovering, mover::run(&node)).await;
 }
 
 /// Waits until the routes of this region are those of the topology.
 pub async fn aligned(node: &Node) {
     loop {
-        let change = propose::next_change(node, node.home());
+        let change = propose::next_change(node, node.home_group());
         let topology = node.topology();
         let is_placed =
-            |partition: PartitionId| node.group_of_partition(partition) == topology.partition_group(partition);
-        if (0..node.shape.partitions).map(PartitionId::new).all(is_placed) {
+            |partition: PartitionId| node.partition_group_id(partition) == topology.partition_group(partition);
+        if (0..node.partitioning.partitions).map(PartitionId::new).all(is_placed) {
             return;
         }
         change.await;

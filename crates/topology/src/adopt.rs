@@ -18,7 +18,7 @@ const EFFECT: &str = "adopt the cluster for good, and create an online authority
 impl Manager {
     /// Commits the current nodes as epoch 1, unless the cluster is already adopted.
     pub(crate) async fn adopt(&self, who: &Requester) -> ApiResult<()> {
-        self.adopt_as(self.node.draft(who, audit::Action::TopologyAdopt)).await
+        self.adopt_as(self.node.caller_draft(who, audit::Action::TopologyAdopt)).await
     }
 
     /// Adopts the cluster for the actor of `draft`, whose permission the caller has checked.

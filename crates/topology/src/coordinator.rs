@@ -20,7 +20,7 @@ use machine::control::topology::TopologyUpdate;
 use machine::draft::AuditDraft;
 use model::topology::{ChangeKind, NodeState, RegionState, RunningChange};
 use model::{NodeId, Topology};
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,12 +56,12 @@ impl Call for Obstacles {
     type Response = Vec<OnlyCopy>;
 }
 
-pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    calls.on(manager, |manager, _: Peer, Obstacles(id)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
+    calls.register(manager, |manager, _: Peer, Obstacles(id)| async move {
         let (change, copies) = manager.only_copies.lock().clone();
         (change == id).then_some(copies)
     });
-    calls.on(manager, |manager, _: Peer, _: Waiting| async move {
+    calls.register(manager, |manager, _: Peer, _: Waiting| async move {
         let (title, progress) = manager.progress.lock().clone();
         // The stored reasons are outdated if the change was cancelled or its losses were accepted, which changes the
         // title.

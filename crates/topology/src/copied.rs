@@ -7,7 +7,7 @@
 use futures::future::join_all;
 use model::{GroupId, NodeId};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,15 +28,15 @@ impl Call for ListCopies {
     type Response = Vec<(GroupId, u64)>;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, _: ListCopies| async move {
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, _: ListCopies| async move {
         let is_leaving =
             node.topology().residences.values().any(|residence| residence.leaving.contains(&node.region.id));
         let sent = |data: &replica::DataGroup| {
             let erased = (is_leaving && data.group.is_leader()).then(|| data.machine.erased_bytes());
             data.group.snapshot_progress_bytes().max(data.machine.exported_bytes()).or(erased)
         };
-        Some(node.data.iter().filter_map(|(group, data)| Some((*group, sent(data)?))).collect())
+        Some(node.data_groups.iter().filter_map(|(group, data)| Some((*group, sent(data)?))).collect())
     });
 }
 

@@ -14,8 +14,8 @@ use model::address::Host;
 use model::topology::{CertificateUse, RegionState};
 use model::{RegionId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls};
-use replica::problems::{RETRY_AFTER, internal};
+use replica::call::{Call, CallRegistry};
+use replica::problems::{RETRY_AFTER, internal_problem};
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -38,10 +38,10 @@ impl Call for AuditKey {
     type Response = String;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, AuditKey(secret)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, AuditKey(secret)| async move {
         // The token was just redeemed, perhaps at another node, so catch up with the control group first.
-        let now_ms = node.confirmed_now().await?;
+        let now_ms = node.confirmed_now_ms().await?;
         let topology = node.topology();
         let token = topology.tokens.get(&hash(&secret))?;
         let is_valid = token.region == node.region.name && token.used_by.is_some() && token.expires_ms > now_ms;
@@ -92,7 +92,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
     let mut hosts: Vec<Host> = request.names.iter().map(|name| parse("names", name)).collect::<ApiResult<_>>()?;
     if !fits(request.feature_version, node.control().feature_version) {
         // Only the holder of a valid token learns the version. Others get the usual error for an unknown token below.
-        node.confirmed_now().await;
+        node.confirmed_now_ms().await;
         if node.topology().tokens.contains_key(&hash(&secret)) {
             let own = JoinRequest::FEATURE_VERSION;
             let why = format!("this release is too old or too new: install the cluster's, with feature version {own}");
@@ -103,7 +103,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
 
     let not_yet = || unavailable("the control plane is not available");
     manager.ensure_authority().await.map_err(|_| not_yet())?;
-    let now_ms = node.confirmed_now().await.ok_or_else(not_yet)?;
+    let now_ms = node.confirmed_now_ms().await.ok_or_else(not_yet)?;
     let control = node.control();
     let topology: &Topology = &control.topology;
     let identity = NodeIdentity::from_cluster(&topology.cluster, id).filter(|_| !topology.trust.revoked.contains(&id));
@@ -129,8 +129,8 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
         region: identity.region_name,
         topology: hex::encode(model::codec::encode(topology)),
         cluster: cluster.to_toml(),
-        link_certificate: link.map_err(|error| internal("a link's certificate could not be issued", &error))?,
-        api_certificate: api.map_err(|error| internal("an API's certificate could not be issued", &error))?,
+        link_certificate: link.map_err(|error| internal_problem("a link's certificate could not be issued", &error))?,
+        api_certificate: api.map_err(|error| internal_problem("an API's certificate could not be issued", &error))?,
         authorities: trust::authorities(topology),
         audit_key,
         archive: manager.archive_section.get().cloned().unwrap_or_default(),
@@ -138,7 +138,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
 }
 
 async fn audit_key(node: &Node, region: RegionId, secret: [u8; 32]) -> ApiResult<String> {
-    let found = node.call_region(region, node.home_id(), &AuditKey(secret)).await;
+    let found = node.call_region(region, node.home_group_id(), &AuditKey(secret)).await;
     found.ok_or_else(|| unavailable("no node of the region responds, and only they have its audit key"))
 }
 

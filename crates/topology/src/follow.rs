@@ -3,7 +3,7 @@
 use machine::state::known_topology::KnownTopology;
 use model::{NodeId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls, send};
+use replica::call::{Call, CallRegistry, send};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,9 +24,9 @@ impl Call for Later {
     type Response = Option<Topology>;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, Later(epoch)| async move {
-        Some(node.known.with(|topology| (topology.epoch > epoch).then(|| topology.clone())))
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, Later(epoch)| async move {
+        Some(node.known_topology.with(|topology| (topology.epoch > epoch).then(|| topology.clone())))
     });
 }
 
@@ -50,12 +50,13 @@ async fn fetch_from(link: &dyn Link, known: &KnownTopology, peers: &[NodeId]) {
 /// Fetches the topology while the control group has no leader here. Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
     for round in node.local.id.get() as usize.. {
-        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
+        tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await;
         if !node.control.group.has_live_leader() {
             let peers: Vec<NodeId> =
                 node.topology().members.keys().copied().filter(|id| *id != node.local.id).collect();
             let turn = round % peers.len().div_ceil(PEERS_MAX).max(1);
-            fetch_from(&*node.world.link, &node.known, peers.chunks(PEERS_MAX).nth(turn).unwrap_or_default()).await;
+            fetch_from(&*node.world.link, &node.known_topology, peers.chunks(PEERS_MAX).nth(turn).unwrap_or_default())
+                .await;
         }
     }
 }

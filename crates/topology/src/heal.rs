@@ -18,7 +18,7 @@ use machine::draft::AuditDraft;
 use model::topology::{ChangeKind, HEALING_AUTHOR, Member, NodeState, Outage, REPLICATION_FACTOR};
 use model::{NodeId, TenantId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,12 +56,11 @@ impl Call for Unhealed {
     type Response = Vec<String>;
 }
 
-pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    calls.on(manager, |manager, _: Peer, _: Unhealed| async move { Some(manager.unhealed.lock().clone()) });
-    calls.on(
-        &manager.node,
-        |node, _: Peer, Reaches(other)| async move { Some(node.call(other, &Unhealed).await.is_ok()) },
-    );
+pub(crate) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
+    calls.register(manager, |manager, _: Peer, _: Unhealed| async move { Some(manager.unhealed.lock().clone()) });
+    calls.register(&manager.node, |node, _: Peer, Reaches(other)| async move {
+        Some(node.call(other, &Unhealed).await.is_ok())
+    });
 }
 
 pub(crate) async fn view(node: &Node) -> HealingView {
@@ -83,7 +82,7 @@ pub(crate) async fn run(manager: &Manager) {
     let node = &manager.node;
     let mut healer = None;
     loop {
-        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
+        tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await;
         let control = node.control();
         let group = &node.control.group;
         // Before the adoption all nodes have all groups. Only recordings can then be rebuilt, on a fourth node.
@@ -195,7 +194,7 @@ impl Healer<'_> {
             asked.push(node.call(witness, &request));
         }
         let reached: Vec<bool> = join_all(asked).await.into_iter().flatten().collect();
-        if !node.home().machine.has_defect(defects::HEALED_BY_MINORITY) {
+        if !node.home_group().machine.has_defect(defects::HEALED_BY_MINORITY) {
             outages::confirm(facts.topology, id, &reached)?;
         }
         // Measuring sizes costs the nodes some work, so first check that a plan is possible at all.

@@ -16,7 +16,7 @@ use model::schema::check_name;
 use model::topology::{ChangeKind, JoinToken, Member, NodeState, RegionState};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ impl Call for OwnAddresses {
     type Response = Addresses;
 }
 
-pub(crate) fn register_calls(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, OwnAddresses| async move { Some(Addresses::of(&node.local)) });
+pub(crate) fn register_calls(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, OwnAddresses| async move { Some(Addresses::of(&node.local)) });
 }
 
 /// Gives nodes their addresses. Fails if two would share one.
@@ -149,7 +149,7 @@ impl Manager {
     pub async fn invite(&self, who: &Requester, request: NewInvitation) -> ApiResult<InvitationView> {
         let node = &self.node;
         let resource = format!("nodes/{}", request.name.chars().take(64).collect::<String>());
-        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
         for (at, name) in
             [("name", Some(&request.name)), ("region", Some(&request.region)), ("rack", request.rack.as_ref())]
         {
@@ -184,7 +184,7 @@ impl Manager {
         let mut secret = [0; 32];
         node.world.entropy.fill(&mut secret);
         let text = crate::trust::token_text(self, &secret, &request.region).await?;
-        let draft = AuditDraft { resource: Some(resource), ..node.draft(who, audit::Action::NodeInvite) };
+        let draft = AuditDraft { resource: Some(resource), ..node.caller_draft(who, audit::Action::NodeInvite) };
         let store = |next: &mut Topology| {
             // A new token for a name takes the place of an unused one.
             next.tokens.retain(|_, old| old.expires_ms > now_ms && (old.name != token.name || old.used_by.is_some()));
@@ -206,7 +206,7 @@ impl Manager {
         let hash = hash(&applicant.secret);
         // Another node may have just issued the token.
         if !node.topology().tokens.contains_key(&hash) {
-            node.confirmed_now().await;
+            node.confirmed_now_ms().await;
         }
         let topology = node.topology();
         let now_ms = node.world.clock.wall_ms();
@@ -256,7 +256,7 @@ impl Manager {
         }
         let problem = added.err().unwrap_or_else(crate::manager::outdated);
         let draft = AuditDraft { refused: Some(problem.to_string()), values: None, ..draft };
-        node.record_refusal(TenantId::PLATFORM, applicant.from, None, draft).await?;
+        node.audit_repeatable_refusal(TenantId::PLATFORM, applicant.from, None, draft).await?;
         Err(problem)
     }
 

@@ -6,7 +6,7 @@ use crate::manager::Manager;
 use model::topology::{KeyDestruction, NodeState};
 use model::{NodeId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls, send};
+use replica::call::{Call, CallRegistry, send};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,8 +29,8 @@ impl Call for Destroyed {
     type Response = bool;
 }
 
-pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    calls.on(manager, |manager, peer: Peer, Destroyed(keys)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
+    calls.register(manager, |manager, peer: Peer, Destroyed(keys)| async move {
         let mut next = manager.node.topology().next();
         let name = next.node_name(peer.node);
         let at_ms = manager.node.world.clock.wall_ms();
@@ -49,7 +49,7 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 /// destroys the key and calls [`report_destroyed_keys`].
 pub async fn due(node: &Node) {
     let is_due = || node.topology().node_state(node.local.id).is_none_or(|state| state == NodeState::Leaving);
-    let mut changes = node.known.subscribe();
+    let mut changes = node.known_topology.subscribe();
     while !is_due() {
         let _ = changes.changed().await;
     }
@@ -61,10 +61,10 @@ pub async fn due(node: &Node) {
 /// Waits until the audit log has the reads and refusals that this node has served so far.
 pub async fn flush(node: &Node) {
     let flushing = async {
-        replica::audit_log::record::close(node).await;
+        replica::audit_log::record::flush_on_shutdown(node).await;
         let _ = node.flush_ledger().await;
-        for data in node.data.values() {
-            data.reads.flushed().await;
+        for data in node.data_groups.values() {
+            data.reads.wait_flushed().await;
         }
     };
     if tokio::time::timeout(FLUSH_TIMEOUT, flushing).await.is_err() {

@@ -49,14 +49,14 @@ pub use manager::Manager;
 use model::GroupId;
 use model::topology::{NodeState, RegionState};
 use replica::Node;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::Arc;
 use std::time::Duration;
 
 const ADMISSION_POLL: Duration = Duration::from_millis(100);
 
 /// Registers the handlers of the requests of other nodes.
-pub fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+pub fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
     survey::register(calls, manager);
     reconcile::register(calls, &manager.node);
     release::register(calls, &manager.node);
@@ -80,9 +80,9 @@ pub async fn run(manager: Arc<Manager>) {
 
 async fn run_once_adopted(manager: &Manager) {
     let node = &manager.node;
-    let _ = node.known.subscribe().wait_for(|epoch| *epoch > 0).await;
+    let _ = node.known_topology.subscribe().wait_for(|epoch| *epoch > 0).await;
     futures::join!(
-        node.data.run_each(|group| reconcile::run(node, group)),
+        node.data_groups.run_each(|group| reconcile::run(node, group)),
         reconcile::run(node, GroupId::CONTROL),
         release::run(node),
         coordinator::run(manager),
@@ -98,7 +98,7 @@ pub async fn admitted(node: &Node) {
         let own = node.local.id;
         let is_wanted =
             |group: &&consensus::RaftGroup| topology.target_members(node.region.id, group.id()).contains(&own);
-        let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+        let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
         topology.node_state(own) != Some(NodeState::Joining)
             && !matches!(topology.regions.get(&node.region.id), Some(RegionState::Joining { .. }))
             && groups.filter(is_wanted).all(consensus::RaftGroup::is_member)

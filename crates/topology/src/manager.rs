@@ -87,9 +87,9 @@ impl Manager {
     pub(crate) async fn try_commit(&self, update: TopologyUpdate, mut draft: AuditDraft) -> ApiResult<bool> {
         draft.fields.extend(hazards(&self.node.topology(), &update.topology));
         let topology = Arc::new(update.topology.clone());
-        match self.node.submit(&ControlCommand::Topology { update: Box::new(update), draft }).await? {
+        match self.node.submit_control(&ControlCommand::Topology { update: Box::new(update), draft }).await? {
             ControlOutcome::Done => {
-                self.node.known.update(&topology);
+                self.node.known_topology.update(&topology);
                 Ok(true)
             }
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -122,7 +122,7 @@ impl Manager {
     /// Returns the draft of an entry about something that the cluster does by itself.
     pub(crate) fn system_draft(&self, action: audit::Action, resource: String, text: &str) -> AuditDraft {
         let values = Some((None, Some(serde_json::Value::from(text).to_string())));
-        AuditDraft { user: None, values, ..replica::audit_log::record::draft(&self.node, action, resource) }
+        AuditDraft { user: None, values, ..replica::audit_log::record::platform_draft(&self.node, action, resource) }
     }
 }
 

@@ -11,7 +11,7 @@ use consensus::{GroupStatus, Members, MembershipStep, RaftGroup};
 use model::topology::{ChangeKind, NodeState};
 use model::{GroupId, NodeId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,16 +53,19 @@ impl Call for Inspect {
 }
 
 fn group_of(node: &Node, id: GroupId) -> Option<&RaftGroup> {
-    if id == GroupId::CONTROL { Some(&node.control.group) } else { node.data.get(&id).map(|data| &data.group) }
+    if id == GroupId::CONTROL { Some(&node.control.group) } else { node.data_groups.get(&id).map(|data| &data.group) }
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, Inspect(id)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, Inspect(id)| async move {
         let group = group_of(&node, id)?;
         let topology = node.topology();
         let is_wanted = |other: GroupId| topology.voters(node.region.id, other).contains(&node.local.id);
-        let is_copying =
-            node.data.iter().take(id.get().into()).any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
+        let is_copying = node
+            .data_groups
+            .iter()
+            .take(id.get().into())
+            .any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
         Some(ReplicaStatus { applied: group.applied_index().filter(|_| group.has_joined()), is_turn: !is_copying })
     });
 }
@@ -86,7 +89,7 @@ struct Situation<'a> {
 /// Runs until the node stops.
 pub(crate) async fn run(node: &Node, id: GroupId) {
     let Some(group) = group_of(node, id) else { return };
-    let mut changes = node.known.subscribe();
+    let mut changes = node.known_topology.subscribe();
     let mut pulse = group.watch_leadership();
     // The commit index that learners have to reach, and when it was chosen. It expires after `LAG_MAX`.
     let mut mark: Option<(u64, Instant)> = None;
@@ -100,7 +103,7 @@ pub(crate) async fn run(node: &Node, id: GroupId) {
             biased;
             _ = changes.changed() => {}
             Ok(()) = pulse.changed() => {}
-            () = tokio::time::sleep(node.world.until_beat(IDLE_INTERVAL)), if group.is_leader() => {}
+            () = tokio::time::sleep(node.world.until_next_tick(IDLE_INTERVAL)), if group.is_leader() => {}
         }
     }
 }
@@ -125,7 +128,7 @@ async fn reconcile(node: &Node, group: &RaftGroup, mark: &mut Option<(u64, Insta
         Action::Members(MembershipStep::AddLearner(_)) | Action::Transfer(_) => true,
         Action::Members(MembershipStep::RemoveLearner(_)) => false,
     };
-    if !only_adds && (node.confirmed_now().await.is_none() || node.topology().epoch != topology.epoch) {
+    if !only_adds && (node.confirmed_now_ms().await.is_none() || node.topology().epoch != topology.epoch) {
         return false;
     }
     let done = match action {
@@ -177,8 +180,11 @@ impl Situation<'_> {
         }
         let is_rebalanced = topology.running.as_ref().is_some_and(|running| running.change == ChangeKind::Rebalance);
         // A change of leader would interrupt the move of a partition.
-        let is_moving =
-            self.node.data.get(&self.status.group).is_none_or(|data| !data.machine.moving_partitions().is_empty());
+        let is_moving = self
+            .node
+            .data_groups
+            .get(&self.status.group)
+            .is_none_or(|data| !data.machine.moving_partitions().is_empty());
         wanted.first().copied().filter(|id| is_rebalanced && !is_moving && can_lead(id) && is_active(*id))
     }
 
@@ -191,7 +197,7 @@ impl Situation<'_> {
         let members = self.members;
         let group = self.status.group;
         for missing in self.wanted.iter().copied().filter(|id| !members.contains(*id)) {
-            let is_followed = group == GroupId::CONTROL || group == self.node.home_id();
+            let is_followed = group == GroupId::CONTROL || group == self.node.home_group_id();
             if is_followed || self.inspect(missing).await.is_some_and(|status| status.is_turn) {
                 return Some(Action::Members(MembershipStep::AddLearner(missing)));
             }
@@ -204,7 +210,7 @@ impl Situation<'_> {
         }
         let mut ready = members.voters.clone();
         for learner in self.voters.intersection(&members.learners) {
-            let is_early = self.node.home().machine.has_defect(defects::PROMOTED_EARLY);
+            let is_early = self.node.home_group().machine.has_defect(defects::PROMOTED_EARLY);
             if is_early || self.inspect(*learner).await.is_some_and(|status| status.applied >= Some(committed)) {
                 ready.insert(*learner);
             }

@@ -8,11 +8,11 @@ use crate::plan::{Facts, Plan, size};
 use model::topology::{ChangeKind, REPLICATION_FACTOR};
 use model::{NodeId, RegionId, TenantId};
 use replica::Node;
-use replica::backlog::{self, Amount, Arrears, Backlog, Leftovers, Scope};
-use replica::holdings::{Stored, Volume};
+use replica::backlog::{self, BacklogRequest, BacklogScope, FileTotals, LeftoversRequest, RepairBacklog};
+use replica::holdings::{RecordingUsage, RecordingUsageRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
-fn files(Amount { files, bytes }: Amount) -> String {
+fn files(FileTotals { files, bytes }: FileTotals) -> String {
     format!("{files} files of recordings or events ({})", size(bytes))
 }
 
@@ -21,20 +21,26 @@ pub(crate) async fn arrears(
     node: &Node,
     facts: Facts<'_>,
     region: RegionId,
-    scope: Scope,
-) -> BTreeMap<TenantId, Arrears> {
-    let mut tenants = backlog::tenants(facts.control, region);
-    tenants.retain(|tenant| !matches!(&scope, Scope::Tenant(only, _) if only != tenant));
+    scope: BacklogScope,
+) -> BTreeMap<TenantId, RepairBacklog> {
+    let mut tenants = backlog::tenants_with_blobs(facts.control, region);
+    tenants.retain(|tenant| !matches!(&scope, BacklogScope::Tenant(only, _) if only != tenant));
     if tenants.is_empty() {
         return BTreeMap::new();
     }
-    let mut found = Backlog { epoch: facts.control.topology.epoch, scope }.ask(node, facts.reachable(region)).await;
-    let unknown = || Arrears { is_partial: true, ..Arrears::default() };
+    let mut found =
+        BacklogRequest { epoch: facts.control.topology.epoch, scope }.send(node, facts.reachable(region)).await;
+    let unknown = || RepairBacklog { is_partial: true, ..RepairBacklog::default() };
     tenants.into_iter().map(|tenant| (tenant, found.remove(&tenant).unwrap_or_else(unknown))).collect()
 }
 
 /// Returns the reason to wait for a region's backlog. `missing` is the part of it that the caller cares about.
-pub(crate) fn reason(facts: Facts<'_>, region: RegionId, arrears: &Arrears, lacking: Amount) -> Option<String> {
+pub(crate) fn reason(
+    facts: Facts<'_>,
+    region: RegionId,
+    arrears: &RepairBacklog,
+    lacking: FileTotals,
+) -> Option<String> {
     let name = facts.topology.region_name(region);
     if arrears.is_partial {
         return Some(format!(
@@ -49,23 +55,27 @@ pub(crate) fn reason(facts: Facts<'_>, region: RegionId, arrears: &Arrears, lack
 /// Returns the reason why a node still has files that it is to give up.
 pub(crate) async fn leftovers(node: &Node, facts: Facts<'_>, of: NodeId, counts_moving: bool) -> Option<String> {
     let name = facts.topology.node_name(of);
-    match node.call(of, &Leftovers(facts.topology.epoch)).await {
+    match node.call(of, &LeftoversRequest(facts.topology.epoch)).await {
         Err(_) => Some(format!("{name} has not reported its recordings")),
-        Ok(left) if left.slots > 0 => Some(format!("{name} goes through its recordings ({} slots left)", left.slots)),
-        Ok(left) if counts_moving && left.amount.files > 0 => Some(format!("{name} hands over {}", files(left.amount))),
+        Ok(left) if left.unchecked_slots > 0 => {
+            Some(format!("{name} goes through its recordings ({} slots left)", left.unchecked_slots))
+        }
+        Ok(left) if counts_moving && left.totals.files > 0 => Some(format!("{name} hands over {}", files(left.totals))),
         Ok(_) => None,
     }
 }
 
 /// Returns the reason why a node that is drained is still needed.
 pub(crate) async fn drain_waits(node: &Node, facts: Facts<'_>, of: NodeId) -> Option<String> {
-    let region =
-        facts.topology.node_region(of).filter(|region| !backlog::tenants(facts.control, *region).is_empty())?;
+    let region = facts
+        .topology
+        .node_region(of)
+        .filter(|region| !backlog::tenants_with_blobs(facts.control, *region).is_empty())?;
     if facts.survey.is_reachable(of) {
         return leftovers(node, facts, of, true).await;
     }
-    let mut sum = Arrears::default();
-    arrears(node, facts, region, Scope::Passed).await.values().for_each(|arrears| sum.add(arrears));
+    let mut sum = RepairBacklog::default();
+    arrears(node, facts, region, BacklogScope::FullScan).await.values().for_each(|arrears| sum.add(arrears));
     reason(facts, region, &sum, sum.repairable)
 }
 
@@ -93,11 +103,11 @@ pub(crate) async fn erasure_waits(node: &Node, facts: Facts<'_>, tenant: TenantI
     waiting
 }
 
-async fn volumes(node: &Node, facts: Facts<'_>, region: RegionId) -> BTreeMap<NodeId, Stored> {
+async fn volumes(node: &Node, facts: Facts<'_>, region: RegionId) -> BTreeMap<NodeId, RecordingUsage> {
     let nodes = facts.reachable(region);
     let mut calls = Vec::new();
     for to in &nodes {
-        calls.push(node.call(*to, &Volume));
+        calls.push(node.call(*to, &RecordingUsageRequest));
     }
     nodes.iter().zip(futures::future::join_all(calls).await).filter_map(|(id, one)| Some((*id, one.ok()?))).collect()
 }
@@ -118,10 +128,11 @@ pub(crate) async fn add_to_plan(node: &Node, facts: Facts<'_>, change: &ChangeKi
         }
         _ => return,
     };
-    let Some(from) = from.filter(|from| !backlog::tenants(facts.control, *from).is_empty()) else { return };
+    let Some(from) = from.filter(|from| !backlog::tenants_with_blobs(facts.control, *from).is_empty()) else { return };
     to.extend(tenant.is_none().then_some(from));
-    let bytes =
-        |one: &Stored| tenant.map_or_else(|| one.bytes.values().sum(), |id| one.bytes.get(&id).copied().unwrap_or(0));
+    let bytes = |one: &RecordingUsage| {
+        tenant.map_or_else(|| one.bytes.values().sum(), |id| one.bytes.get(&id).copied().unwrap_or(0))
+    };
     let sources = volumes(node, facts, from).await;
     let total = sources.values().map(bytes).sum::<u64>() / sources.len().clamp(1, REPLICATION_FACTOR) as u64;
     for region in to {
@@ -132,7 +143,7 @@ pub(crate) async fn add_to_plan(node: &Node, facts: Facts<'_>, change: &ChangeKi
             let share = total * nodes.len().min(REPLICATION_FACTOR) as u64 / nodes.len() as u64;
             let more = share.saturating_sub(known.get(id).map_or(0, bytes));
             plan.bytes += more;
-            if known.get(id).is_some_and(|one| one.room < more) {
+            if known.get(id).is_some_and(|one| one.free_bytes < more) {
                 let name = topology.node_name(*id);
                 plan.warnings
                     .push(format!("{name} lacks the room for its share of the recordings: the change will wait"));

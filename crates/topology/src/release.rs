@@ -7,7 +7,7 @@
 use crate::defects;
 use machine::draft::AuditDraft;
 use model::{GroupId, TenantId};
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -25,9 +25,9 @@ impl Call for Excludes {
     type Response = bool;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, peer: Peer, Excludes(id)| async move {
-        let group = &node.data.get(&id).filter(|data| data.group.is_leader())?.group;
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, peer: Peer, Excludes(id)| async move {
+        let group = &node.data_groups.get(&id).filter(|data| data.group.is_leader())?.group;
         // This proves that no other leader had replaced this one when the request arrived.
         group.read_index().await?;
         let members = group.members();
@@ -48,15 +48,15 @@ fn is_unwanted(node: &Node, data: &DataGroup) -> bool {
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: &Node) {
-    let mut changes = node.known.subscribe();
+    let mut changes = node.known_topology.subscribe();
     // A leader with an outdated topology may add this node after the last change.
     let idle = 20 * POLL_INTERVAL;
     loop {
         let mut is_left = false;
-        for data in node.data.values() {
+        for data in node.data_groups.values() {
             is_left |= is_unwanted(node, data) && !release(node, data).await;
         }
-        let pause = if is_left { POLL_INTERVAL } else { node.world.until_beat(idle) };
+        let pause = if is_left { POLL_INTERVAL } else { node.world.until_next_tick(idle) };
         let _ = tokio::time::timeout(pause, changes.changed()).await;
     }
 }
@@ -68,14 +68,16 @@ async fn release(node: &Node, data: &DataGroup) -> bool {
     let is_excluded = || async move {
         data.machine.has_defect(defects::DELETED_EARLY) || node.call_other_holder(id, &Excludes(id)).await == Ok(true)
     };
-    if !is_excluded().await || node.confirmed_now().await.is_none() || !is_unwanted(node, data) {
+    if !is_excluded().await || node.confirmed_now_ms().await.is_none() || !is_unwanted(node, data) {
         return false;
     }
     let resource = format!("nodes/{}/groups/{}", node.local.name, id.get());
-    let draft =
-        AuditDraft { user: None, ..replica::audit_log::record::draft(node, audit::Action::ReplicaDelete, resource) };
+    let draft = AuditDraft {
+        user: None,
+        ..replica::audit_log::record::platform_draft(node, audit::Action::ReplicaDelete, resource)
+    };
     group.set_closed(true);
-    if !is_excluded().await || node.record(TenantId::PLATFORM, draft).await.is_err() {
+    if !is_excluded().await || node.write_audit(TenantId::PLATFORM, draft).await.is_err() {
         group.set_closed(false);
         return false;
     }

@@ -17,7 +17,7 @@ use machine::control::topology::TopologyUpdate;
 use model::duration::{DAY_MS, SECOND_MS};
 use model::topology::{ChangeKind, KeyDestruction, RunningChange};
 use model::{GroupId, TenantId};
-use replica::audit_log::record::described;
+use replica::audit_log::record::with_resource_and_values;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -145,8 +145,8 @@ impl Manager {
 
     /// Returns what a change would do now.
     pub async fn plan(&self, who: &Requester, change: &TopologyChange) -> ApiResult<TopologyPlan> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(who, "topology/plans").await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(who, "topology/plans").await?;
         let control = self.confirmed_control().await?;
         let change = resolve(&control, change)?;
         let survey = Survey::for_plan(&self.node, &control.topology, &change).await;
@@ -158,9 +158,9 @@ impl Manager {
 
     /// Starts a change.
     pub async fn begin(&self, who: &Requester, request: &NewTopologyChange) -> ApiResult<TopologyView> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let begun = self.begin_permitted(who, request).await;
-        self.node.audit_refusal(who, audit::Action::TopologyChange, RESOURCE.into(), begun).await?;
+        self.node.audit_if_rejected(who, audit::Action::TopologyChange, RESOURCE.into(), begun).await?;
         Ok(self.view().await)
     }
 
@@ -186,19 +186,22 @@ impl Manager {
         if let Some(running) = facts.topology.running.as_ref().filter(|running| running.title == plan.title) {
             return Err(busy(running));
         }
-        let draft = self.node.draft(who, audit::Action::TopologyChange);
+        let draft = self.node.caller_draft(who, audit::Action::TopologyChange);
         let values = json!({"change": plan.title, "steps": plan.steps, "only_copies": plan.only_copies});
         let effects = vec![plan.title.clone()];
         let by = who.session.account().login.as_str().to_owned();
         let update = TopologyUpdate { effects, ..coordinator::begin(facts, change, plan, by) };
-        let draft =
-            described(draft, resource(update.topology.running.as_ref().map_or(0, |running| running.id)), &values);
+        let draft = with_resource_and_values(
+            draft,
+            resource(update.topology.running.as_ref().map_or(0, |running| running.id)),
+            &values,
+        );
         self.commit(update, draft).await
     }
 
     /// Cancels the running change, if it has this number.
     pub async fn cancel(&self, who: &Requester, id: u64) -> ApiResult<TopologyView> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let survey = Survey::take(&self.node, &self.node.topology(), false).await;
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
@@ -206,22 +209,26 @@ impl Manager {
         let running = facts.topology.running.as_ref().filter(|running| running.id == id);
         let running = running.ok_or_else(|| Problem::conflict(format!("change {id} is not running")))?;
         let update = coordinator::cancel(facts, running).map_err(Problem::conflict)?;
-        let draft = described(self.node.draft(who, audit::Action::TopologyCancel), resource(id), &json!(running.title));
+        let draft = with_resource_and_values(
+            self.node.caller_draft(who, audit::Action::TopologyCancel),
+            resource(id),
+            &json!(running.title),
+        );
         self.commit(update, draft).await?;
         Ok(self.view().await)
     }
 
     /// Records a person's statement that the disk of a removed node is destroyed.
     pub async fn attest(&self, who: &Requester, request: &NewDestruction) -> ApiResult<TopologyView> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let evidence = request.evidence.trim();
         if evidence.is_empty() || evidence.len() > EVIDENCE_BYTES_MAX || evidence.chars().any(char::is_control) {
             return Err(Problem::invalid("evidence", format!("one line of 1 to {EVIDENCE_BYTES_MAX} bytes")));
         }
         let by = who.session.account().login.as_str();
         let at_ms = self.node.world.clock.wall_ms();
-        let draft = self.node.draft(who, audit::Action::NodeDestroy);
-        let draft = described(draft, format!("nodes/{}", request.node), &json!(evidence));
+        let draft = self.node.caller_draft(who, audit::Action::NodeDestroy);
+        let draft = with_resource_and_values(draft, format!("nodes/{}", request.node), &json!(evidence));
         let record = |next: &mut model::Topology| {
             let former = next.former_nodes.values_mut().find(|former| former.name == request.node);
             let former = former.ok_or(Problem::not_found("removed node"))?;
@@ -237,14 +244,14 @@ impl Manager {
     }
 
     pub async fn adopt_on_request(&self, who: &Requester) -> ApiResult<TopologyView> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.adopt(who).await?;
         Ok(self.view().await)
     }
 
     pub async fn show(&self, who: &Requester) -> ApiResult<TopologyView> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(who, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(who, RESOURCE).await?;
         Ok(self.view().await)
     }
 }

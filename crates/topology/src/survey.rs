@@ -6,9 +6,9 @@ use futures::future::join_all;
 use model::topology::ChangeKind;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls};
-use replica::holdings::Volume;
-use replica::wait::aside;
+use replica::call::{Call, CallRegistry};
+use replica::holdings::RecordingUsageRequest;
+use replica::wait::run_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -100,9 +100,9 @@ impl Survey {
         let measured = survey.0.iter_mut().filter(|(_, report)| report.disk_bytes.is_some());
         for (id, report) in measured.filter(|_| matches!(change, ChangeKind::Rebalance)) {
             asked.push(async move {
-                if let Ok(stored) = node.call(*id, &Volume).await {
+                if let Ok(stored) = node.call(*id, &RecordingUsageRequest).await {
                     report.file_bytes = stored.bytes.values().sum();
-                    report.file_room = stored.room;
+                    report.file_room = stored.free_bytes;
                 }
             });
         }
@@ -147,12 +147,12 @@ impl Survey {
     }
 }
 
-pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    calls.on(manager, |manager, _: Peer, Look(with_sizes)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
+    calls.register(manager, |manager, _: Peer, Look(with_sizes)| async move {
         // Small tenants are measured by reading them.
-        if with_sizes { aside(move || report(&manager, true)).await.ok() } else { Some(report(&manager, false)) }
+        if with_sizes { run_blocking(move || report(&manager, true)).await.ok() } else { Some(report(&manager, false)) }
     });
-    calls.on(&manager.node, |node, _: Peer, _: DiskSize| async move {
+    calls.register(&manager.node, |node, _: Peer, _: DiskSize| async move {
         Some(node.metrics.disk_bytes.with_label_values(&["size"]).get() as u64)
     });
 }
@@ -162,10 +162,10 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
     let topology = node.topology();
     let control = node.control();
     let mut replicas = BTreeMap::new();
-    for data in node.data.values().filter(|data| data.group.applied_index().is_some()) {
+    for data in node.data_groups.values().filter(|data| data.group.applied_index().is_some()) {
         let mut partition_bytes = BTreeMap::<PartitionId, u64>::new();
         for tenant in control.tenants.values().filter(|tenant| with_sizes && tenant.allows_region(node.region.id)) {
-            let partition = node.partition_of(tenant.id);
+            let partition = node.tenant_partition(tenant.id);
             if data.machine.owns(partition) {
                 *partition_bytes.entry(partition).or_default() += data.machine.tenant_bytes(tenant.id);
             }
@@ -181,7 +181,7 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
     replicas.insert(GroupId::CONTROL, Replica { is_held, led, ..Replica::default() });
     // The gauge is 0 where nothing measures the disk.
     let free_bytes = node.metrics.disk_bytes.with_label_values(&["free"]).get() as u64;
-    let leases = node.home().machine.leases().unwrap_or_default();
+    let leases = node.home_group().machine.leases().unwrap_or_default();
     Report {
         epoch: topology.epoch,
         description: description(&topology),

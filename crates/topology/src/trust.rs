@@ -22,14 +22,14 @@ use crate::manager::Manager;
 use api::ApiResult;
 use model::Topology;
 use model::topology::ActiveCertificates;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::Arc;
 use std::time::Duration;
 use transport::join::JoinCredentials;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+pub(crate) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
     report::register(calls, manager);
     signatures::register(calls, manager);
     signing::register(calls, &manager.node);

@@ -27,7 +27,7 @@ use recordings::archive::FileRow;
 use recordings::keys::TenantKey;
 use recordings::row::Row;
 use recordings::types::LostEventFile;
-use replica::backlog::ARCHIVE;
+use replica::backlog::ARCHIVE_BUCKET;
 use std::io::{self, ErrorKind, Write as _};
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -117,13 +117,13 @@ impl<'a> Buckets<'a> {
         }
         let home = engine.state_store(&part_name(cluster.home_group()), &KEYSPACES)?;
         if !FileRow::page(&*home, Bound::Unbounded, 1)?.is_empty() {
-            all.push(Bucket { space: home, tenant: ARCHIVE.0, table: ARCHIVE.1, has_keys: true });
+            all.push(Bucket { space: home, tenant: ARCHIVE_BUCKET.0, table: ARCHIVE_BUCKET.1, has_keys: true });
         }
         Ok((!all.is_empty()).then_some(Self { source, chain, all, control, offload: None }))
     }
 
     pub fn has_recordings(&self) -> bool {
-        self.all.iter().any(|bucket| (bucket.tenant, bucket.table) != ARCHIVE)
+        self.all.iter().any(|bucket| (bucket.tenant, bucket.table) != ARCHIVE_BUCKET)
     }
 
     /// Sends blobs that are old enough to the region's object storage, instead of the disk.
@@ -185,7 +185,7 @@ impl Bucket {
         slots: &RangeInclusive<u8>,
         mut each: impl FnMut(&[Needed]) -> io::Result<()>,
     ) -> io::Result<()> {
-        if (self.tenant, self.table) == ARCHIVE {
+        if (self.tenant, self.table) == ARCHIVE_BUCKET {
             let mut from = Bound::Included(Id((u128::from(*slots.start()) << 120).to_be_bytes()));
             loop {
                 let mut rows = FileRow::page(&*self.space, from, PAGE_ROWS)?;

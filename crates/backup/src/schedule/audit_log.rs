@@ -23,6 +23,6 @@ pub async fn record(
     new: Option<String>,
     refused: Option<String>,
 ) -> io::Result<()> {
-    let recorded = node.record(TenantId::PLATFORM, AuditDraft { refused, ..draft(node, action, new) }).await;
+    let recorded = node.write_audit(TenantId::PLATFORM, AuditDraft { refused, ..draft(node, action, new) }).await;
     recorded.map_err(|problem| io::Error::other(format!("cannot write the audit log entry: {problem}")))
 }

@@ -317,7 +317,7 @@ impl<'a> Copier<'a> {
     }
 
     fn is_replaced(&self, name: BlobName) -> bool {
-        matches!(FileRow::read(&*self.node.home().machine.read_store(), name.id), Ok(None))
+        matches!(FileRow::read(&*self.node.home_group().machine.read_store(), name.id), Ok(None))
     }
 
     async fn copy_all(&self, entries: BTreeMap<BlobName, Entry>) {

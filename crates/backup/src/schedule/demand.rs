@@ -8,7 +8,7 @@
 use crate::manifest::Manifest;
 use model::TenantId;
 use parking_lot::Mutex;
-use replica::holdings::{BackUp, BackupState};
+use replica::holdings::{BackupState, FinalBackupRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -43,7 +43,11 @@ pub(super) struct Demand {
 }
 
 /// Returns the state of a demand, and wakes the `task` for a new one.
-pub(super) fn answer(slot: &Slot, task: &Notify, BackUp { epoch, tenant }: BackUp) -> Option<BackupState> {
+pub(super) fn answer(
+    slot: &Slot,
+    task: &Notify,
+    FinalBackupRequest { epoch, tenant }: FinalBackupRequest,
+) -> Option<BackupState> {
     let mut slot = slot.lock();
     let asked = Instant::now();
     let demands = slot.as_mut()?;
@@ -113,7 +117,7 @@ mod tests {
         let demands = Demands::accept(&slot);
         let is_done = |tenant, epoch| {
             demands.update(None, |_, _| BackupState::Done { missing_files: 0 });
-            let state = answer(&slot, &task, BackUp { epoch, tenant: TenantId::new(tenant) });
+            let state = answer(&slot, &task, FinalBackupRequest { epoch, tenant: TenantId::new(tenant) });
             matches!(state.unwrap(), BackupState::Done { .. })
         };
         assert!(!is_done(1, 5));

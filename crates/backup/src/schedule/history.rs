@@ -14,7 +14,7 @@ use machine::control::timeline::ClusterRestore;
 use machine::keys;
 use model::GroupId;
 use replica::Node;
-use replica::wait::{aside, is_current};
+use replica::wait::{run_blocking, wait_caught_up};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) struct Forked(pub(super) u64);
 pub(super) type Logs = Vec<(String, Arc<dyn StateStore>)>;
 
 pub(super) fn logs(node: &Node) -> Logs {
-    let held = node.data.iter().filter(|(group, _)| node.holds(**group));
+    let held = node.data_groups.iter().filter(|(group, _)| node.holds(**group));
     held.map(|(group, data)| (part_name(*group), data.machine.read_store())).collect()
 }
 
@@ -49,16 +49,16 @@ pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
 /// Returns whether the region's audit log has the digest of a backup, which gets there before the manifest is stored.
 /// This also covers events, which arrive without an entry.
 pub(super) async fn has_made(node: &Node, backup: &Manifest) -> io::Result<bool> {
-    let first = backup.parts.get(&part_name(node.home_id())).map_or(0, |part| part.state.audit_size);
+    let first = backup.parts.get(&part_name(node.home_group_id())).map_or(0, |part| part.state.audit_size);
     let search = async || {
-        let space = node.home().machine.read_store();
+        let space = node.home_group().machine.read_store();
         let digest = backup.digest();
-        aside(move || has_value(&*space, first, digest.as_bytes())).await.map_err(io::Error::other)?
+        run_blocking(move || has_value(&*space, first, digest.as_bytes())).await.map_err(io::Error::other)?
     };
     if search().await? {
         return Ok(true);
     }
-    if !is_current(&node.home().group).await {
+    if !wait_caught_up(&node.home_group().group).await {
         return Err(delayed("this node may lack the audit log entry of the last backup"));
     }
     search().await
@@ -80,11 +80,11 @@ impl Scheduler {
         let last = tokio::time::timeout(START_WAIT, read).await.ok()?.ok()??;
         let lacks = |group: GroupId| {
             let part = last.parts.get(&part_name(group)).filter(|_| node.holds(group) && can_continue(node, &last));
-            let space = node.data[&group].machine.read_store();
+            let space = node.data_groups[&group].machine.read_store();
             part.is_some_and(|part| has_log_of(&*space, &part.state).is_ok_and(|has| has != Some(true)))
         };
-        for group in Vec::from_iter(node.data.keys().copied()) {
-            while lacks(group) && !is_current(&node.data[&group].group).await {
+        for group in Vec::from_iter(node.data_groups.keys().copied()) {
+            while lacks(group) && !wait_caught_up(&node.data_groups[&group].group).await {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             if lacks(group) {
@@ -104,7 +104,11 @@ pub(super) struct Past {
 
 impl Past {
     pub(super) fn of(node: &Node) -> Self {
-        Self { logs: logs(node), home: part_name(node.home_id()), restores: node.control().timeline.restores.clone() }
+        Self {
+            logs: logs(node),
+            home: part_name(node.home_group_id()),
+            restores: node.control().timeline.restores.clone(),
+        }
     }
 
     /// Returns the ends of the chains after the backup `released` whose audit logs the region lacks, the newest first.

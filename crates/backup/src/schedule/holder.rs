@@ -12,8 +12,8 @@ use super::part::{PartOptions, PartWriter, Segments, Source};
 use crate::manifest::Lists;
 use model::{GroupId, NodeId, PartitionId, VersionVector};
 use parking_lot::Mutex;
-use replica::call::{Call, Calls};
-use replica::wait::is_current;
+use replica::call::{Call, CallRegistry};
+use replica::wait::wait_caught_up;
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +60,7 @@ impl Call for Look {
     type Response = Positions;
 }
 
-/// Asks for [`is_current`]. A node without a destination refuses.
+/// Asks for [`wait_caught_up`]. A node without a destination refuses.
 #[derive(Serialize, Deserialize)]
 pub(super) struct CatchUp(pub(super) GroupId);
 
@@ -175,15 +175,15 @@ impl Holder {
         Self { node, to: Mutex::new(to), jobs: Mutex::default() }
     }
 
-    pub(super) fn register(self: &Arc<Self>, calls: &mut Calls) {
-        calls.on(self, Self::look);
-        calls.on(self, Self::catch_up);
-        calls.on(self, Self::take);
-        calls.on(self, Self::write);
+    pub(super) fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
+        calls.register(self, Self::look);
+        calls.register(self, Self::catch_up);
+        calls.register(self, Self::take);
+        calls.register(self, Self::write);
     }
 
     fn held(&self, group: GroupId) -> Option<&DataGroup> {
-        self.node.data.get(&group).filter(|_| self.node.holds(group))
+        self.node.data_groups.get(&group).filter(|_| self.node.holds(group))
     }
 
     async fn look(self: Arc<Self>, _: Peer, request: Look) -> Option<Positions> {
@@ -192,7 +192,7 @@ impl Holder {
 
     async fn catch_up(self: Arc<Self>, _: Peer, request: CatchUp) -> Option<bool> {
         let data = self.held(request.0).filter(|_| self.to.lock().is_some())?;
-        Some(is_current(&data.group).await)
+        Some(wait_caught_up(&data.group).await)
     }
 
     async fn take(self: Arc<Self>, peer: Peer, request: Take) -> Option<<Take as Call>::Response> {

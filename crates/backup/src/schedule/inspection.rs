@@ -10,7 +10,7 @@ use super::prefix::has_log_of;
 use crate::{Catalog, Manifest, ManifestError};
 use parking_lot::Mutex;
 use replica::Node;
-use replica::observation::REFRESH_MS;
+use replica::observation::REFRESH_INTERVAL_MS;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -94,11 +94,15 @@ impl<'a> Inspector<'a> {
                 let region = &self.node.region.name;
                 if node
                     .observation(OBSERVATION, region)
-                    .is_none_or(|one| one.is_passed || one.at_ms + REFRESH_MS < node.now_ms())
+                    .is_none_or(|one| one.is_passed || one.at_ms + REFRESH_INTERVAL_MS < node.now_ms())
                     && !self.is_broken(&last)
                 {
                     let _ = node
-                        .observe(OBSERVATION, region, Ok("no file of the chain was found missing or damaged".into()))
+                        .store_observation(
+                            OBSERVATION,
+                            region,
+                            Ok("no file of the chain was found missing or damaged".into()),
+                        )
                         .await;
                 }
             }
@@ -113,7 +117,7 @@ impl<'a> Inspector<'a> {
         }
         let mut expected = std::mem::take(&mut *self.expected.lock());
         let manifest = last.clone();
-        let is_observed = self.node.is_observed();
+        let is_observed = self.node.has_probes();
         expected.logs = history::logs(self.node);
         let compare = move |all: Catalog| {
             let compared = expected.compare(&all, &manifest).and_then(|()| check_successors(&all, &manifest));
@@ -146,12 +150,12 @@ async fn report(node: &Node, reason: String) -> io::Result<()> {
     node.metrics.backup_failures.inc();
     record(node, audit::Action::BackupOverdue, None, Some(reason)).await?;
     let finding = Err("files were found lost or damaged within the last hour".into());
-    node.observe(OBSERVATION, &node.region.name, finding).await.map_err(io::Error::other)
+    node.store_observation(OBSERVATION, &node.region.name, finding).await.map_err(io::Error::other)
 }
 
 /// Reports the newest damaged chain that has ended after `since_ms`, unless it ends with the backup `reported`.
 pub(super) async fn inspect_earlier(node: &Node, to: &Arc<Destination>, since_ms: u64, reported: &mut u64) {
-    let scrubs = node.is_observed();
+    let scrubs = node.has_probes();
     let found = to.with(node, move |all| earlier_damage(&all, since_ms, scrubs).map_err(io::Error::other)).await;
     let found = found.inspect_err(|error| tracing::warn!(%error, "earlier backups cannot be inspected"));
     if let Ok(Some((last, damage))) = found {

@@ -30,7 +30,7 @@ use holder::Holder;
 use objectives::Objectives;
 use recordings::Recordings;
 use replica::Node;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::{Arc, OnceLock, Weak};
 use store::records::recovery_point::AnalysisCache;
 
@@ -71,12 +71,12 @@ impl Scheduler {
     }
 
     /// Registers the handlers by which this node writes parts of another node's backups, and takes demands for one.
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
         self.holder.register(calls);
-        calls.on(self, |topic, _, status::ReadStatus| async move {
+        calls.register(self, |topic, _, status::ReadStatus| async move {
             topic.destination().and_then(|_| status::Status::of(&topic.node).ok())
         });
-        calls.on(self, |topic, _, request| async move {
+        calls.register(self, |topic, _, request| async move {
             demand::answer(&topic.demand, &topic.destination()?.requested, request)
         });
     }

@@ -61,7 +61,7 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn of_group(node: &Node, group: GroupId, mut before: State, is_full: bool) -> io::Result<Self> {
-        let data = node.data.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
+        let data = node.data_groups.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
         let deletions = data.group.deletion_count();
         let mut space = data.machine.read_store();
         check_held(node, group, deletions)?;
@@ -74,13 +74,15 @@ impl Source {
             data.machine.summary(&summary_of(&before))?
         };
         let owned = match node.is_adopted() {
-            true => partitions::open_partitions(&*space, group, node.shape.partitions, node.shape.groups)?,
+            true => {
+                partitions::open_partitions(&*space, group, node.partitioning.partitions, node.partitioning.groups)?
+            }
             false => BTreeSet::new(),
         };
         let mut now = state_of(&now);
         let control = node.control();
         for (tenant, residence) in &control.topology.residences {
-            if owned.contains(&node.partition_of(*tenant))
+            if owned.contains(&node.tenant_partition(*tenant))
                 && let Some(owner) = control.tenants.get(tenant)
             {
                 now.copies.insert(
@@ -113,7 +115,7 @@ impl Source {
 
 /// Fails unless this node holds a group, and has not deleted its replica since it counted `deletions`.
 fn check_held(node: &Node, group: GroupId, deletions: u64) -> io::Result<()> {
-    if node.holds(group) && node.data.get(&group).is_none_or(|data| data.group.deletion_count() == deletions) {
+    if node.holds(group) && node.data_groups.get(&group).is_none_or(|data| data.group.deletion_count() == deletions) {
         return Ok(());
     }
     Err(delayed(format!("group {} has left node {}", group.name(), node.local.name)))

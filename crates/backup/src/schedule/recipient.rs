@@ -8,7 +8,7 @@ use machine::control::ControlState;
 use model::register::safeguard;
 use model::{RegionId, Tenant, TenantId};
 use replica::Node;
-use replica::ledger::{Amount, BACKUP};
+use replica::ledger::{BACKUP_CHANNEL_PREFIX, DeliveryAmount};
 use std::io;
 
 const OBSERVATION: &str = "backup-recipient";
@@ -27,8 +27,8 @@ pub(super) fn require(node: &Node, config: &BackupConfig) -> io::Result<()> {
 
 /// Logs a backup as a delivery.
 pub(super) fn count(node: &Node, config: &BackupConfig, bytes: u64) {
-    let way = format!("{BACKUP}{}", node.region.name);
-    let amount = Amount { records: 1, bytes, ..Amount::default() };
+    let way = format!("{BACKUP_CHANNEL_PREFIX}{}", node.region.name);
+    let amount = DeliveryAmount { records: 1, bytes, ..DeliveryAmount::default() };
     node.count_delivery(TenantId::PLATFORM, &way, config.recipient.as_deref(), amount);
 }
 
@@ -46,8 +46,8 @@ pub(super) async fn observe(node: &Node, config: &BackupConfig) {
 
         None => Ok(format!("{FINDING}{recipient}")),
     });
-    if node.is_observed()
-        && let Err(problem) = node.observe(OBSERVATION, &node.region.name, finding).await
+    if node.has_probes()
+        && let Err(problem) = node.store_observation(OBSERVATION, &node.region.name, finding).await
     {
         tracing::warn!(%problem, "the observation of the backups' recipient cannot be stored");
     }
@@ -55,7 +55,8 @@ pub(super) async fn observe(node: &Node, config: &BackupConfig) {
 
 /// Stores the time for which the recipient has the data of a backup, so that other regions can compare it with agreements.
 pub(super) async fn observe_period(node: &Node, kept_ms: u64) {
-    if let Err(problem) = node.observe(PERIOD, &node.region.name, Ok(model::duration::format(kept_ms))).await {
+    if let Err(problem) = node.store_observation(PERIOD, &node.region.name, Ok(model::duration::format(kept_ms))).await
+    {
         tracing::warn!(%problem, "the observation of the backups' period cannot be stored");
     }
 }

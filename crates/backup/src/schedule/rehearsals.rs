@@ -53,7 +53,7 @@ struct Seen {
 
 #[async_trait]
 impl LeasedTask for Rehearsals {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         TASK.into()
     }
 
@@ -61,9 +61,9 @@ impl LeasedTask for Rehearsals {
         self.to.revision
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let mut stored: Option<Seen> = lease.stored(SEEN).await.pop().and_then(|(_, row)| decode(&row).ok());
+        let mut stored: Option<Seen> = lease.load_rows(SEEN).await.pop().and_then(|(_, row)| decode(&row).ok());
         loop {
             let now_ms = node.world.clock.wall_ms();
             let mut seen = stored.clone().unwrap_or(Seen { due_ms: now_ms + OVERDUE_MS, ..Seen::default() });
@@ -78,7 +78,7 @@ impl LeasedTask for Rehearsals {
                 node.metrics.backup_seconds.with_label_values(&[what]).set(ms as f64 / 1_000.0);
             }
             let row = (SEEN.to_vec(), Some(encode(&seen)));
-            if stored.as_ref() != Some(&seen) && lease.report(vec![row], Vec::new()).await.is_err() {
+            if stored.as_ref() != Some(&seen) && lease.checkpoint(vec![row], Vec::new()).await.is_err() {
                 return LeaseLost;
             }
             stored = Some(seen);
@@ -120,7 +120,7 @@ impl Rehearsals {
 
 /// Returns the last successful test restore of this node's region.
 pub(super) fn last_success(node: &Node) -> io::Result<TestRestores> {
-    let rows = node.home().machine.task_rows(TASK, SEEN)?;
+    let rows = node.home_group().machine.task_rows(TASK, SEEN)?;
     let seen = rows.first().and_then(|(_, row)| decode::<Seen>(row).ok()).filter(|seen| seen.proven_ms > 0);
     let view = |seen: Seen| TestRestores { succeeded_ms: Some(seen.proven_ms), took_ms: Some(seen.restore_ms) };
     Ok(seen.map(view).unwrap_or_default())

@@ -31,7 +31,7 @@ impl Remote {
     /// Chooses a holder for each group that this node does not hold.
     pub(super) async fn all(node: &Node) -> io::Result<Vec<Self>> {
         let mut searches = Vec::new();
-        for group in node.data.keys() {
+        for group in node.data_groups.keys() {
             if !node.holds(*group) {
                 searches.push(Self::find(node, *group));
             }
@@ -57,7 +57,8 @@ impl Remote {
     pub(super) async fn catch_up(&mut self, node: &Node) -> io::Result<()> {
         let request = CatchUp(self.group);
         let mut response = node.call(self.holder, &request).await;
-        if matches!(response, Err(LinkError::Refused(_))) && !node.home().machine.has_defect(defects::HOLDER_KEPT) {
+        if matches!(response, Err(LinkError::Refused(_))) && !node.home_group().machine.has_defect(defects::HOLDER_KEPT)
+        {
             let voters = node.topology().voters(node.region.id, self.group).to_vec();
             for voter in voters {
                 if let Ok(is_current) = node.call(voter, &request).await {

@@ -12,20 +12,20 @@ use identity::Action;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::cluster::Region;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::time::Duration;
 
 impl Scheduler {
     /// Requests a backup of the region.
     pub async fn back_up(&self, who: &Requester, is_full: bool) -> ApiResult<Backups> {
         let resource = format!("backups/{}", self.node.region.name);
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
         let Some(to) = self.destination() else {
             return Err(Problem::conflict(
                 "the region has no backup destination: add a section [backup] to its settings",
             ));
         };
-        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ConfigUpdate) };
+        let draft = AuditDraft { resource: Some(resource), ..self.node.caller_draft(who, audit::Action::ConfigUpdate) };
         let at_ms = self.node.now_ms();
         let before = Requested::of(&self.node);
         Requested { at_ms, full_ms: if is_full { at_ms } else { before.full_ms }, ..before }
@@ -49,7 +49,7 @@ impl Scheduler {
             recovery_point_seconds: point.as_secs(),
             tenants: *tenants,
         };
-        let unreadable = |error: std::io::Error| internal("the state of backups cannot be read", &error);
+        let unreadable = |error: std::io::Error| internal_problem("the state of backups cannot be read", &error);
         let status = Status::of(&self.node).map_err(unreadable)?;
         let test_restores = to.zone.map(|_| rehearsals::last_success(&self.node)).transpose().map_err(unreadable)?;
         let lock_concern = lock.clone().and_then(|lock| match lock {
@@ -88,7 +88,7 @@ impl Scheduler {
 
     /// Returns the schedule of the region's backups, and the last one; on request also those of the other regions.
     pub async fn backups(&self, who: &Requester, with_others: bool) -> ApiResult<Backups> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "backups").await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, "backups").await?;
         let cluster = self.node.cluster();
         let mut asked = Vec::new();
         for region in &cluster.regions {

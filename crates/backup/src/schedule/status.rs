@@ -22,7 +22,7 @@ pub(super) const BLOBS_ROW: &[u8] = b"b";
 pub(super) const SUCCESSION_ROW: &[u8] = b"k";
 
 pub(super) fn succession(node: &Node) -> Option<Succession> {
-    decode(&node.home().machine.task_rows(TASK, SUCCESSION_ROW).ok()?.first()?.1).ok()
+    decode(&node.home_group().machine.task_rows(TASK, SUCCESSION_ROW).ok()?.first()?.1).ok()
 }
 
 #[derive(Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub struct Status {
 impl Status {
     /// Returns the status of this node's region.
     pub fn of(node: &Node) -> io::Result<Self> {
-        let rows = node.home().machine.task_rows(TASK, ROW)?;
+        let rows = node.home_group().machine.task_rows(TASK, ROW)?;
         Ok(rows.first().and_then(|(_, value)| decode(value).ok()).unwrap_or_default())
     }
 
@@ -84,7 +84,7 @@ pub struct BlobStatus {
 impl BlobStatus {
     /// Returns the status of this node's region; `None` until a backup has a bucket.
     pub fn of(node: &Node) -> Option<Self> {
-        decode(&node.home().machine.task_rows(TASK, BLOBS_ROW).ok()?.first()?.1).ok()
+        decode(&node.home_group().machine.task_rows(TASK, BLOBS_ROW).ok()?.first()?.1).ok()
     }
 }
 
@@ -107,7 +107,7 @@ impl Requested {
     }
 
     pub async fn store(self, node: &Node, draft: AuditDraft) -> ApiResult<()> {
-        node.keep_json(platform::BACKUPS, node.region.name.clone(), WriteCondition::Always, &self, draft).await
+        node.store_json(platform::BACKUPS, node.region.name.clone(), WriteCondition::Always, &self, draft).await
     }
 }
 

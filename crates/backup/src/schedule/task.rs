@@ -27,7 +27,7 @@ use model::codec::encode;
 use model::duration::DAY_MS;
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
-use replica::wait::is_current;
+use replica::wait::wait_caught_up;
 use replica::world::World;
 use std::io;
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl LeasedTask for BackupTask {
         true
     }
 
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         TASK.into()
     }
 
@@ -115,7 +115,7 @@ impl LeasedTask for BackupTask {
         Some(&world.background)
     }
 
-    async fn work(&self, lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
         let beside = Companions {
             copier: Copier::new(&node, &self.to, &self.topic.recordings.copies),
@@ -165,14 +165,14 @@ impl BackupTask {
                 rows.push((status::BLOBS_ROW.to_vec(), Some(encode(&now))));
                 blobs = Some(now);
             }
-            if !rows.is_empty() && lease.report(rows, Vec::new()).await.is_err() {
+            if !rows.is_empty() && lease.checkpoint(rows, Vec::new()).await.is_err() {
                 return LeaseLost;
             }
             let is_awaited = demands
                 .update(progress.status.failed.as_ref().map(|(_, reason)| reason), |backup, tenant| {
                     copier.outcome(backup, tenant)
                 });
-            let pause = if is_awaited { DEMAND_INTERVAL } else { node.world.until_beat(POLL_INTERVAL) };
+            let pause = if is_awaited { DEMAND_INTERVAL } else { node.world.until_next_tick(POLL_INTERVAL) };
             let _ = tokio::time::timeout(pause, self.to.requested.notified()).await;
         }
     }
@@ -483,15 +483,15 @@ fn damage(checked: Result<(), ManifestError>) -> io::Result<Option<ManifestError
 async fn catch_up(node: &Node, remote: &mut [Remote]) -> io::Result<u64> {
     // A region that is cut off is backed up with the control plane as it knows it.
     if node.control.group.has_live_leader() {
-        is_current(&node.control.group).await;
+        wait_caught_up(&node.control.group).await;
     }
     let mut since_ms = 0;
     // A full backup also contains writes that arrive during the wait, so a long wait is repeated with a later time.
     for _ in 0..CATCH_UP_ATTEMPTS {
         since_ms = node.world.clock.wall_ms();
-        for (group, data) in node.data.iter() {
+        for (group, data) in node.data_groups.iter() {
             let is_own = remote.iter().all(|other| other.group != *group);
-            if is_own && !is_current(&data.group).await {
+            if is_own && !wait_caught_up(&data.group).await {
                 return Err(without_leader(*group));
             }
         }

@@ -45,7 +45,7 @@ type Checked = Result<Option<(u32, bool)>, String>;
 
 /// Returns the destination's object lock, or why it cannot be read; `None` before the first check.
 pub fn lock(node: &Node) -> Option<Result<Option<Lock>, String>> {
-    let checked: Checked = decode(&node.home().machine.task_rows(TASK, ROW).ok()?.first()?.1).ok()?;
+    let checked: Checked = decode(&node.home_group().machine.task_rows(TASK, ROW).ok()?.first()?.1).ok()?;
     Some(checked.map(|lock| lock.map(|(days, is_compliance)| Lock { days, is_compliance })))
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Upkeep(pub(super) Arc<Destination>);
 
 #[async_trait]
 impl LeasedTask for Upkeep {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         TASK.into()
     }
 
@@ -77,7 +77,7 @@ impl LeasedTask for Upkeep {
         Some(&world.background)
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
         let mut last_round = (0, 0);
         let mut cleared = 0;
@@ -85,7 +85,7 @@ impl LeasedTask for Upkeep {
         let mut reported = 0;
         let mut checked_ms = 0;
         loop {
-            tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
+            tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await;
             let status = Status::of(&node).unwrap_or_default();
             let now_ms = node.world.clock.wall_ms();
             // A round runs after each new full backup, and otherwise once in each interval.
@@ -94,12 +94,14 @@ impl LeasedTask for Upkeep {
                 continue;
             }
             let is_new = std::mem::replace(&mut last_round, round) != round;
-            if is_new || node.is_observed() && now_ms.abs_diff(checked_ms) >= LOCK_EVERY_MS {
+            if is_new || node.has_probes() && now_ms.abs_diff(checked_ms) >= LOCK_EVERY_MS {
                 checked_ms = now_ms;
                 let found = self.0.with(&node, |all| all.store.lock()).await.map_err(|error| error.to_string());
                 let is_known = lock(&node).as_ref() == Some(&found);
                 let checked: Checked = found.map(|lock| lock.map(|lock| (lock.days, lock.is_compliance)));
-                if !is_known && lease.report(vec![(ROW.to_vec(), Some(encode(&checked)))], Vec::new()).await.is_err() {
+                if !is_known
+                    && lease.checkpoint(vec![(ROW.to_vec(), Some(encode(&checked)))], Vec::new()).await.is_err()
+                {
                     return LeaseLost;
                 }
             }
@@ -179,7 +181,7 @@ impl Upkeep {
 }
 
 fn stored<T: DeserializeOwned + Default>(node: &Node, row: &[u8]) -> T {
-    let rows = node.home().machine.task_rows(TASK, row).unwrap_or_default();
+    let rows = node.home_group().machine.task_rows(TASK, row).unwrap_or_default();
     rows.first().and_then(|(_, value)| decode(value).ok()).unwrap_or_default()
 }
 
@@ -191,7 +193,7 @@ where
     if stored::<T>(&lease.node, row) == value {
         return Ok(());
     }
-    lease.report(vec![(row.to_vec(), Some(encode(&value)))], Vec::new()).await.map(drop).map_err(|_| LeaseLost)
+    lease.checkpoint(vec![(row.to_vec(), Some(encode(&value)))], Vec::new()).await.map(drop).map_err(|_| LeaseLost)
 }
 
 /// Names all lost chains, of which the newest is the first, and the time that brings back the most.

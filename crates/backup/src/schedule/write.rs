@@ -23,7 +23,7 @@ use machine::compat::since;
 use machine::keys;
 use model::{GroupId, PartitionId};
 use replica::Node;
-use replica::shape::Shape;
+use replica::partitioning::Partitioning;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Delta {
             return Self::Data;
         }
         let mut most = Self::Nothing;
-        for (group, data) in node.data.iter() {
+        for (group, data) in node.data_groups.iter() {
             let now = match node.holds(*group) {
                 true => Some(Positions::of(data)),
                 false => node.call_other_holder(*group, &Look(*group)).await.ok(),
@@ -192,7 +192,8 @@ impl BackupWriter {
         let moment_ms = self.moment_ms;
         let control = node.control();
         // The previous release refuses a manifest with this member.
-        let is_unconfirmed = node.past.is_unconfirmed() && control.feature_version >= since::COMPARED_HISTORIES;
+        let is_unconfirmed =
+            node.rollback_check.is_unconfirmed() && control.feature_version >= since::COMPARED_HISTORIES;
         let earlier =
             last.filter(|last| can_continue(node, last)).map(|last| last.unconfirmed_from).filter(|from| *from > 0);
         Manifest {
@@ -225,9 +226,9 @@ impl BackupWriter {
         let last = self.last.as_ref();
         // The archive comes first, and then the group with its rows: the logs then have every event that those lack.
         let archive = self.events.as_ref().filter(|_| has_archive).map_or(Ok(None), |export| export())?;
-        let mut groups = Vec::from_iter(node.data.keys());
+        let mut groups = Vec::from_iter(node.data_groups.keys());
         let mut sources = Vec::new();
-        groups.sort_by_key(|group| **group != node.home_id() && node.control().has_shared_archive);
+        groups.sort_by_key(|group| **group != node.home_group_id() && node.control().has_shared_archive);
         for group in groups.into_iter().filter(|group| self.remote.iter().all(|remote| remote.group != **group)) {
             sources.push(Source::of_group(node, *group, self.before(*group), self.is_full)?);
         }
@@ -252,7 +253,7 @@ impl BackupWriter {
             {
                 return Err(delayed("groups are being added"));
             }
-            manifest.moved = moved(self.node.shape, states)?;
+            manifest.moved = moved(self.node.partitioning, states)?;
             // Rows have come or gone without changes in the log, so no increment leads here.
             let has_moved = last.is_some_and(|last| last.moved != manifest.moved)
                 || states.iter().any(|(group, (now, _))| now.joins != state_in(last, *group).joins);
@@ -323,7 +324,7 @@ impl BackupWriter {
 
 /// Returns the partitions that are not in their initial group. Fails unless exactly one group serves each partition,
 /// which is not so if the snapshots were taken during a move.
-fn moved(shape: Shape, states: &States) -> io::Result<BTreeMap<u16, u16>> {
+fn moved(shape: Partitioning, states: &States) -> io::Result<BTreeMap<u16, u16>> {
     let mut moved = BTreeMap::new();
     for partition in (0..shape.partitions).map(PartitionId::new) {
         let mut owners = states.iter().filter(|(_, (_, owned))| owned.contains(&partition));
@@ -346,7 +347,7 @@ mod tests {
         let check = |first: &[u16], second: &[u16]| {
             let state = |owned: &[u16]| (State::default(), owned.iter().copied().map(PartitionId::new).collect());
             let states: States = [(GroupId::new(0), state(first)), (GroupId::new(1), state(second))].into();
-            moved(Shape { partitions: 4, groups: 2 }, &states).map_err(|error| error.kind())
+            moved(Partitioning { partitions: 4, groups: 2 }, &states).map_err(|error| error.kind())
         };
         assert_eq!(check(&[0, 2], &[1, 3]), Ok(BTreeMap::new()));
         assert_eq!(check(&[0], &[1, 2, 3]), Ok(BTreeMap::from([(2, 1)])));

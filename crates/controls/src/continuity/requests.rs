@@ -15,7 +15,7 @@ use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::HOUR_MS;
 use model::limit::VALUE_BYTES_MAX;
-use replica::platform::{put, word};
+use replica::platform::{put_operation, variant_name};
 use std::collections::BTreeMap;
 use store::records::recovery_point::ANALYSIS;
 
@@ -32,13 +32,13 @@ impl Continuity {
     /// Replaces the analysis by a complete one.
     pub(super) async fn apply(&self, who: &Requester, request: NewBia) -> ApiResult<BiaView> {
         let node = &self.node;
-        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia").await?;
+        node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, "bia").await?;
         let by = who.session.account().login.as_str().to_owned();
         let applied = Applied { text: request.text, at_ms: node.world.clock.wall_ms(), by, is_binding: true };
-        let bia = node.audit_refusal(who, audit::Action::BiaApply, "bia".into(), checked(&applied)).await?;
+        let bia = node.audit_if_rejected(who, audit::Action::BiaApply, "bia".into(), checked(&applied)).await?;
         let resource = Some(format!("bia/{}", bia.sha256()));
-        let draft = AuditDraft { resource, ..node.draft(who, audit::Action::BiaApply) };
-        node.keep_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft).await?;
+        let draft = AuditDraft { resource, ..node.caller_draft(who, audit::Action::BiaApply) };
+        node.store_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft).await?;
         self.view(applied, &bia)
     }
 
@@ -52,8 +52,9 @@ impl Continuity {
         let mut all = comparison::differences(&self.node, &bia, self.node.world.clock.wall_ms())?;
         let total = all.len() as u64;
         all.truncate(DIFFERENCES_MAX);
-        self.node.viewed_tenants(who, "tables", comparison::tenants_of(&all)).await?;
-        let view = |one: Difference| BiaDifference { subject: word(&one.subject), name: one.name, detail: one.detail };
+        self.node.audit_tenant_views(who, "tables", comparison::tenants_of(&all)).await?;
+        let view =
+            |one: Difference| BiaDifference { subject: variant_name(&one.subject), name: one.name, detail: one.detail };
         Ok(BiaDiff { differences: all.into_iter().map(view).collect(), total })
     }
 
@@ -73,27 +74,33 @@ impl Continuity {
     pub(super) async fn import(&self, who: &Requester, request: NewDrills) -> ApiResult<DrillList> {
         let node = &self.node;
         let action = audit::Action::DrillImport;
-        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia/drills").await?;
+        node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, "bia/drills").await?;
         let newer = newer(&node.control(), &request.reports, stored::drills(node)?, node.world.clock.wall_ms());
-        let newer = node.audit_refusal(who, action.clone(), "bia/drills".into(), newer).await?;
+        let newer = node.audit_if_rejected(who, action.clone(), "bia/drills".into(), newer).await?;
         let mut operations = Vec::new();
         for (scenario, report) in &newer {
             let key = format!("{DRILLS}{scenario}");
-            operations.push(put(CONTINUITY, key.clone(), WriteCondition::Always, report, format!("bia/{key}"))?);
+            operations.push(put_operation(
+                CONTINUITY,
+                key.clone(),
+                WriteCondition::Always,
+                report,
+                format!("bia/{key}"),
+            )?);
         }
         if operations.is_empty() {
-            node.viewed(who, "bia/drills").await?;
+            node.audit_view(who, "bia/drills").await?;
         } else {
-            let draft = AuditDraft { resource: Some("bia/drills".into()), ..node.draft(who, action) };
-            node.keep_all(operations, draft).await?;
+            let draft = AuditDraft { resource: Some("bia/drills".into()), ..node.caller_draft(who, action) };
+            node.store_records(operations, draft).await?;
         }
         self.drill_list(stored::applied(node)?.as_ref().map(|(_, bia)| bia))
     }
 
     /// Checks and audits a read, and returns the applied analysis.
     async fn read(&self, who: &Requester, resource: &str) -> ApiResult<Option<(Applied, Bia)>> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, resource).await?;
-        self.node.viewed(who, resource).await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, resource).await?;
+        self.node.audit_view(who, resource).await?;
         stored::applied(&self.node)
     }
 

@@ -14,9 +14,9 @@ use model::duration::DAY_MS;
 use model::register::{EntryContent, kind, safeguard, split_list};
 use model::{Tenant, TenantId};
 use replica::Node;
-use replica::audit_log::record::draft;
-use replica::observation::REFRESH_MS;
-use replica::problems::internal;
+use replica::audit_log::record::platform_draft;
+use replica::observation::REFRESH_INTERVAL_MS;
+use replica::problems::internal_problem;
 use serde::{Deserialize, Serialize};
 use store::records::recovery_point::{ANALYSIS, Analysis};
 
@@ -60,7 +60,8 @@ pub fn lint(text: &str) -> Result<Bia, Vec<BiaError>> {
 
 pub(super) fn applied(node: &Node) -> ApiResult<Option<(Applied, Bia)>> {
     let Some((_, applied)) = node.json_record::<Applied>(CONTINUITY, ANALYSIS)? else { return Ok(None) };
-    let bia = Bia::parse(&applied.text).map_err(|error| internal("the applied analysis cannot be read", &error))?;
+    let bia =
+        Bia::parse(&applied.text).map_err(|error| internal_problem("the applied analysis cannot be read", &error))?;
     Ok(Some((applied, bia)))
 }
 
@@ -126,7 +127,7 @@ pub(super) fn reports(node: &Node, now_ms: u64) -> ApiResult<Vec<(String, Option
 
 /// Returns whether anything reads the reports of nodes. Until then they write none.
 pub fn is_wanted(node: &Node) -> bool {
-    node.is_observed() || matches!(node.json_record::<serde::de::IgnoredAny>(CONTINUITY, ANALYSIS), Ok(Some(_)))
+    node.has_probes() || matches!(node.json_record::<serde::de::IgnoredAny>(CONTINUITY, ANALYSIS), Ok(Some(_)))
 }
 
 /// Stores this node's listeners and the analysis of its configuration, unless the same were stored a short time ago.
@@ -139,13 +140,13 @@ pub async fn publish(node: &Node, listeners: Vec<Listener>, objectives: &Objecti
     let recovery_points = bia.recovery_points();
     let report =
         NodeReport { listeners, sha256, recovery_points, is_named, machine: backup::rehearsal::machine(), at_ms };
-    let recent = report_of(node, name)?.filter(|known| at_ms.abs_diff(known.at_ms) < REFRESH_MS);
+    let recent = report_of(node, name)?.filter(|known| at_ms.abs_diff(known.at_ms) < REFRESH_INTERVAL_MS);
     if recent.is_some_and(|known| NodeReport { at_ms, ..known } == report) {
         return Ok(());
     }
-    let draft = draft(node, audit::Action::ControlObserve, format!("nodes/{name}/listeners"));
+    let draft = platform_draft(node, audit::Action::ControlObserve, format!("nodes/{name}/listeners"));
     let draft = AuditDraft { user: None, ..draft };
-    node.keep_json(CONTINUITY, format!("nodes/{name}"), WriteCondition::Always, &report, draft).await
+    node.store_json(CONTINUITY, format!("nodes/{name}"), WriteCondition::Always, &report, draft).await
 }
 
 /// Returns whether a node has reported that it runs on this machine.

@@ -16,7 +16,7 @@ use machine::draft::AuditDraft;
 use model::cluster::Environment;
 use model::duration::HOUR_MS;
 use model::{FieldKind, MergeRule, TableId, Tenant, TenantId, UserId};
-use replica::problems::starting;
+use replica::problems::starting_problem;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl Continuity {
     /// Creates the tenant of drills unless it exists, and gives its service account a new secret.
     pub(super) async fn drill_access(&self, who: &Requester) -> ApiResult<DrillAccess> {
         let node = &self.node;
-        node.permit(who, identity::Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        node.authorize(who, identity::Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         if node.cluster().environment == Environment::Production {
             let problem = Problem::forbidden("drills never run in production: use a staging cluster");
             return Err(node.deny(who, RESOURCE.into(), "production", problem).await);
@@ -41,26 +41,27 @@ impl Continuity {
             if node.control().tenant(DRILL_TENANT).is_some() {
                 return Err(Problem::conflict(format!("drills need the name {DRILL_TENANT}, which a tenant has")));
             }
-            let draft = AuditDraft { resource: Some(RESOURCE.into()), ..node.draft(who, audit::Action::DrillSetup) };
-            node.command(&ControlCommand::CreateDrillTenant { draft }, "tenant").await?;
+            let draft =
+                AuditDraft { resource: Some(RESOURCE.into()), ..node.caller_draft(who, audit::Action::DrillSetup) };
+            node.execute_control(&ControlCommand::CreateDrillTenant { draft }, "tenant").await?;
         }
         let tenant = self.drill_tenant()?.id;
         let table = self.drill_table(who).await?;
         let owner = self.drill_owner(who, tenant).await?;
         let (secret, expires_ms) = self.drill_secret(who, tenant, table, owner).await?;
-        let group = node.group_of(tenant).get().to_string();
+        let group = node.tenant_group_id(tenant).get().to_string();
         Ok(DrillAccess { tenant: DRILL_TENANT.into(), table: TABLE.into(), group, secret, expires_ms })
     }
 
     fn drill_tenant(&self) -> ApiResult<Arc<Tenant>> {
         let control = self.node.control();
-        control.drill_tenant.and_then(|id| control.tenants.get(&id).cloned()).ok_or_else(starting)
+        control.drill_tenant.and_then(|id| control.tenants.get(&id).cloned()).ok_or_else(starting_problem)
     }
 
     /// Returns an entry that names the person, but no session: the command is the node's own, and was approved with the
     /// tenant.
     fn own_draft(&self, who: &Requester, action: audit::Action, resource: String) -> AuditDraft {
-        AuditDraft { session: None, resource: Some(resource), ..self.node.draft(who, action) }
+        AuditDraft { session: None, resource: Some(resource), ..self.node.caller_draft(who, action) }
     }
 
     async fn drill_table(&self, who: &Requester) -> ApiResult<TableId> {
@@ -70,9 +71,9 @@ impl Continuity {
                 self.own_draft(who, audit::Action::TableCreate, format!("tenants/{DRILL_TENANT}/tables/{TABLE}"));
             let fields = vec![("value".to_owned(), FieldKind::Text, MergeRule::Lww)];
             let command = ControlCommand::CreateTable { tenant: tenant.id, name: TABLE.into(), fields, draft };
-            self.node.command(&command, "table").await?;
+            self.node.execute_control(&command, "table").await?;
         }
-        self.drill_tenant()?.table(TABLE).map(|table| table.id).ok_or_else(starting)
+        self.drill_tenant()?.table(TABLE).map(|table| table.id).ok_or_else(starting_problem)
     }
 
     /// Returns the owner that strict mode demands for a service account. It has no password and no role.
@@ -134,7 +135,7 @@ impl Continuity {
     }
 
     async fn keep_drill_account(&self, account: Account, profile: Profile, draft: AuditDraft) -> ApiResult<UserId> {
-        match self.node.submit(&ControlCommand::UpsertUser { account, profile, draft }).await? {
+        match self.node.submit_control(&ControlCommand::UpsertUser { account, profile, draft }).await? {
             ControlOutcome::User(id) => Ok(id),
             ControlOutcome::Invalid(why) => Err(Problem::conflict(why)),
             _ => Err(Problem::conflict("another drill is starting: wait for its end")),

@@ -16,7 +16,7 @@ use model::NodeId;
 use model::duration::DAY_MS;
 use pipeline::sink::{Notification, Sink, Topic};
 use replica::Node;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,7 +142,7 @@ pub fn drafts(control: &ControlState, node: NodeId, now_ms: u64) -> Vec<AuditDra
 pub async fn notify(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
     while !sinks.is_empty() {
         tokio::time::sleep(NOTIFY_INTERVAL).await;
-        if node.home().group.is_leader()
+        if node.home_group().group.is_leader()
             && let Err(problem) = store(&node, &sinks).await
         {
             tracing::warn!(%problem, "the reminder of a deadline could not be stored; retrying in a minute");
@@ -153,8 +153,12 @@ pub async fn notify(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
 async fn store(node: &Arc<Node>, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
     let reader = Arc::clone(node);
     let all = node.world.background.spawn_blocking(move || notices(&reader)).await;
-    notifications::store(node, sinks, all.map_err(|error| internal("the deadlines could not be listed", &error))??)
-        .await
+    notifications::store(
+        node,
+        sinks,
+        all.map_err(|error| internal_problem("the deadlines could not be listed", &error))??,
+    )
+    .await
 }
 
 /// Returns a notification for each person, kind, day and stage. Its key says all four, so each is sent once.

@@ -11,7 +11,7 @@ use identity::Action;
 use model::TenantId;
 use model::duration::DAY_MS;
 use replica::Node;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -48,13 +48,13 @@ pub async fn inbox(node: &Arc<Node>, who: &Requester) -> ApiResult<Inbox> {
     let control = node.control();
     let reader = Arc::clone(node);
     let all = node.world.background.spawn_blocking(move || list::of_person(&reader, &control, &account, now_ms)).await;
-    let mut all = all.map_err(|error| internal("the deadlines could not be listed", &error))??;
+    let mut all = all.map_err(|error| internal_problem("the deadlines could not be listed", &error))??;
     all.sort_by_key(|one| (one.signature.is_none(), one.signature.as_ref().map(|signature| signature.act), one.due_ms));
     all.truncate(ITEMS_MAX);
     let others: BTreeSet<TenantId> =
         all.iter().map(|one| one.tenant).filter(|id| *id != who.session.tenant()).collect();
-    node.viewed(who, "inbox").await?;
-    node.viewed_tenants(who, "inbox", others.into_iter().filter_map(|id| node.tenant_name(id)).collect()).await?;
+    node.audit_view(who, "inbox").await?;
+    node.audit_tenant_views(who, "inbox", others.into_iter().filter_map(|id| node.tenant_name(id)).collect()).await?;
     let item = |one: Deadline| InboxItem {
         kind: one.kind.to_owned(),
         text: one.text(now_ms),
@@ -77,11 +77,12 @@ pub async fn lines(node: &Arc<Node>, who: &Requester) -> ApiResult<Vec<Line>> {
     let reader = Arc::clone(node);
     let only = (own != TenantId::PLATFORM || control.profile(user).service_account.is_some()).then_some(own);
     let all = node.world.background.spawn_blocking(move || list::of(&reader, &control, only, now_ms)).await;
-    let mut all = all.map_err(|error| internal("the deadlines could not be listed", &error))??;
+    let mut all = all.map_err(|error| internal_problem("the deadlines could not be listed", &error))??;
     all.retain(|one| sees_all && one.tenant == own || one.actors.contains(&user) || one.concerned.contains(&user));
     let others: BTreeSet<TenantId> = all.iter().map(|one| one.tenant).filter(|tenant| *tenant != own).collect();
-    node.viewed(who, "deadlines").await?;
-    node.viewed_tenants(who, "deadlines", others.into_iter().filter_map(|id| node.tenant_name(id)).collect()).await?;
+    node.audit_view(who, "deadlines").await?;
+    node.audit_tenant_views(who, "deadlines", others.into_iter().filter_map(|id| node.tenant_name(id)).collect())
+        .await?;
 
     let mut lines = Vec::new();
     let mut rest = BTreeMap::<_, (Line, usize)>::new();

@@ -24,7 +24,7 @@ use model::bucket::BucketSettings;
 use model::duration::DAY_MS;
 use model::{FieldKind, MergeRule, UserId};
 use replica::Node;
-use replica::problems::failed_in_control;
+use replica::problems::control_submit_problem;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub(super) fn not_set_up() -> Problem {
 
 /// Brings the tenant's accounts, tables, bucket, grants and register into the state that the probes expect.
 pub(super) async fn keep_up(node: &Node) -> ApiResult<()> {
-    if node.confirmed_now().await.is_none() {
+    if node.confirmed_now_ms().await.is_none() {
         let detail = "no majority of all nodes confirms the accounts of the probes; nothing was tried";
         return Err(Problem::unavailable(UnavailableReason::NoQuorum, detail, Duration::from_secs(1)));
     }
@@ -70,7 +70,7 @@ pub(super) async fn keep_up(node: &Node) -> ApiResult<()> {
     for _ in 0..COMMANDS_MAX {
         let fixture = Fixture { node, cast: Cast::of(node).ok_or_else(not_set_up)? };
         let Some(Mend { name, command }) = fixture.next() else { return Ok(()) };
-        let outcome = node.propose_control(&command).await.map_err(failed_in_control)?;
+        let outcome = node.propose_control(&command).await.map_err(control_submit_problem)?;
         let is_refused = matches!(
             outcome,
             ControlOutcome::Exists

@@ -22,7 +22,7 @@ pub use task::tasks;
 use api::{ApiResult, Router};
 use recordings::Recordings;
 use replica::Node;
-use replica::problems::starting;
+use replica::problems::starting_problem;
 use std::sync::{Arc, OnceLock};
 
 type MakeRouter = Box<dyn Fn() -> Option<Router> + Send + Sync>;
@@ -48,6 +48,6 @@ impl Prober {
     }
 
     fn router(&self) -> ApiResult<Router> {
-        self.make_router.get().and_then(|make| make()).ok_or_else(starting)
+        self.make_router.get().and_then(|make| make()).ok_or_else(starting_problem)
     }
 }

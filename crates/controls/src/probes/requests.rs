@@ -28,15 +28,16 @@ const NAMES_MAX: usize = 1_000;
 impl Prober {
     /// Creates the probes' tenant unless it exists, and everything in it.
     pub(super) async fn set_up(&self, who: &Requester) -> ApiResult<ProbeTenant> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::ControlSetup) };
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        let draft =
+            AuditDraft { resource: Some(RESOURCE.into()), ..self.node.caller_draft(who, audit::Action::ControlSetup) };
         let mut created = false;
-        if self.node.is_observed() {
-            self.node.record(TenantId::PLATFORM, draft).await?;
+        if self.node.has_probes() {
+            self.node.write_audit(TenantId::PLATFORM, draft).await?;
         } else {
             let command = ControlCommand::CreateProbeTenant { draft };
-            created = matches!(self.node.submit(&command).await?, ControlOutcome::Tenant(_));
-            if !created && !self.node.is_observed() {
+            created = matches!(self.node.submit_control(&command).await?, ControlOutcome::Tenant(_));
+            if !created && !self.node.has_probes() {
                 return Err(Problem::conflict(format!("the probes need the name {PROBE_TENANT}, which a tenant has")));
             }
         }
@@ -53,12 +54,13 @@ impl Prober {
         permit_reading(&self.node, who, RESOURCE).await?;
         let probes = named(&request.names)?;
         let began = self.node.world.clock.monotonic();
-        if !self.node.is_observed() {
+        if !self.node.has_probes() {
             return Err(not_set_up());
         }
-        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::ControlProbe) };
+        let draft =
+            AuditDraft { resource: Some(RESOURCE.into()), ..self.node.caller_draft(who, audit::Action::ControlProbe) };
         let fields = probes.iter().map(|probe| probe.name.clone()).collect();
-        self.node.record(TenantId::PLATFORM, AuditDraft { fields, ..draft }).await?;
+        self.node.write_audit(TenantId::PLATFORM, AuditDraft { fields, ..draft }).await?;
         let router = self.prepare().await?;
         let mut run = ProbeRun { region: self.node.region.name.clone(), results: Vec::new(), remaining: Vec::new() };
         for probe in probes {
@@ -98,7 +100,7 @@ impl Prober {
             CheckState::Failed => Err(finding.detail.clone()),
             CheckState::Missing => return Ok(finding),
         };
-        self.node.observe(&observation_of(probe), &self.node.region.name, result).await?;
+        self.node.store_observation(&observation_of(probe), &self.node.region.name, result).await?;
         Ok(finding)
     }
 

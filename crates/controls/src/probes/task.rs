@@ -7,7 +7,7 @@ use crate::types::CheckState;
 use api::ApiResult;
 use async_trait::async_trait;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
-use replica::observation::REFRESH_MS;
+use replica::observation::REFRESH_INTERVAL_MS;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,11 +24,11 @@ pub fn tasks(prober: &Arc<Prober>) -> Vec<Arc<dyn LeasedTask>> {
 
 #[async_trait]
 impl LeasedTask for Prober {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         "probes".into()
     }
 
-    async fn work(&self, _lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, _lease: LeaseHandle) -> LeaseLost {
         let regions = self.node.serving_regions();
         let position = regions.iter().position(|region| *region == self.node.region.id).unwrap_or_default();
         let offset = REGION_OFFSET * position as u32;
@@ -55,7 +55,7 @@ impl Prober {
     /// Runs the probes without a recent result in this region. Returns whether all have one now.
     async fn run_due(&self) -> ApiResult<bool> {
         let is_serving = self.node.topology().is_serving(self.node.region.id);
-        let due = if self.node.is_observed() && is_serving { self.due()? } else { Vec::new() };
+        let due = if self.node.has_probes() && is_serving { self.due()? } else { Vec::new() };
         if due.is_empty() {
             return Ok(true);
         }
@@ -74,7 +74,9 @@ impl Prober {
     fn due(&self) -> ApiResult<Vec<&'static Probe>> {
         let mut recent = self.node.observations()?;
         let now_ms = self.node.world.clock.wall_ms();
-        recent.retain(|one| one.subject == self.node.region.name && now_ms < one.at_ms.saturating_add(REFRESH_MS));
+        recent.retain(|one| {
+            one.subject == self.node.region.name && now_ms < one.at_ms.saturating_add(REFRESH_INTERVAL_MS)
+        });
         let is_due = |probe: &&Probe| {
             let name = observation_of(probe);
             recent.iter().all(|one| one.name != name)

@@ -282,7 +282,7 @@ fn transmission(facts: &Facts<'_>) -> Finding {
 }
 
 fn observed(facts: &Facts<'_>) -> Finding {
-    let uses = facts.control.probe_tenant.and_then(|tenant| facts.node.uses(tenant).ok()).unwrap_or_default();
+    let uses = facts.control.probe_tenant.and_then(|tenant| facts.node.table_uses(tenant).ok()).unwrap_or_default();
     match uses.iter().any(|(one, days)| !one.purpose.is_empty() && days.last + 1 >= facts.now_ms / DAY_MS) {
         true => Finding::passed("the record of processing shows the probes' reads and writes, with purposes"),
         false => Finding::missing("the record of processing shows no read or write of the probes since yesterday"),

@@ -10,7 +10,7 @@ use api::types::{PageBounds, Requester};
 use model::duration::DAY_MS;
 use model::register::kind::RECIPIENT;
 use model::{Tenant, TenantId};
-use replica::ledger::{Amount, BACKUP, Delivery};
+use replica::ledger::{BACKUP_CHANNEL_PREFIX, DeliveryAmount, DeliveryKey};
 use std::ops::Range;
 
 /// The most tenants that one page reads. A page that reaches the limit may be short.
@@ -26,7 +26,7 @@ impl Processing {
         page: &PageBounds,
     ) -> ApiResult<DeliveryList> {
         let only = scope(&self.node, who, tenant, "deliveries").await?;
-        let _paused = self.node.pause_ledger().await?;
+        let _paused = self.node.lock_ledger().await?;
         let control = self.node.control();
         let days = days(&period_ms);
         let (first, mut skipped) = page.after.as_deref().map_or(Ok((TenantId::PLATFORM, 0)), position)?;
@@ -59,9 +59,9 @@ impl Processing {
     }
 
     /// Returns the backups of all regions, which are deliveries of the platform.
-    pub(super) fn backups(&self, days: Range<u64>) -> ApiResult<Vec<Delivery>> {
+    pub(super) fn backups(&self, days: Range<u64>) -> ApiResult<Vec<DeliveryKey>> {
         let all = self.node.deliveries(TenantId::PLATFORM, days)?;
-        Ok(all.into_keys().filter(|delivery| delivery.way.starts_with(BACKUP)).collect())
+        Ok(all.into_keys().filter(|delivery| delivery.channel.starts_with(BACKUP_CHANNEL_PREFIX)).collect())
     }
 
     /// Returns a tenant's deliveries by day, with those of `backups` that have its data.
@@ -69,12 +69,20 @@ impl Processing {
         &self,
         tenant: &Tenant,
         days: Range<u64>,
-        backups: &[Delivery],
-    ) -> ApiResult<Vec<(Delivery, Amount)>> {
-        let ways: Vec<String> =
-            tenant.allowed_regions.iter().map(|id| BACKUP.to_owned() + &self.node.region_name(*id)).collect();
+        backups: &[DeliveryKey],
+    ) -> ApiResult<Vec<(DeliveryKey, DeliveryAmount)>> {
+        let ways: Vec<String> = tenant
+            .allowed_regions
+            .iter()
+            .map(|id| BACKUP_CHANNEL_PREFIX.to_owned() + &self.node.region_name(*id))
+            .collect();
         let mut all = Vec::from_iter(self.node.deliveries(tenant.id, days)?);
-        all.extend(backups.iter().filter(|one| ways.contains(&one.way)).map(|one| (one.clone(), Amount::default())));
+        all.extend(
+            backups
+                .iter()
+                .filter(|one| ways.contains(&one.channel))
+                .map(|one| (one.clone(), DeliveryAmount::default())),
+        );
         all.sort_by_key(|(delivery, _)| delivery.day);
         Ok(all)
     }
@@ -98,7 +106,7 @@ fn position(text: &str) -> ApiResult<(TenantId, usize)> {
     parsed().ok_or_else(|| Problem::invalid("page_token", "the token belongs to another list"))
 }
 
-fn view(tenant: &Tenant, delivery: Delivery, amount: Amount) -> DeliveryView {
+fn view(tenant: &Tenant, delivery: DeliveryKey, amount: DeliveryAmount) -> DeliveryView {
     // The size of a backup would tell a tenant about the others.
     let is_own = delivery.tenant == tenant.id;
     DeliveryView {
@@ -106,7 +114,7 @@ fn view(tenant: &Tenant, delivery: Delivery, amount: Amount) -> DeliveryView {
         day: date(delivery.day),
         recipient: delivery.recipient,
         purpose: delivery.purpose,
-        way: delivery.way,
+        way: delivery.channel,
         categories: amount.categories.into_iter().collect(),
         records: is_own.then_some(amount.records),
         bytes: is_own.then_some(amount.bytes),

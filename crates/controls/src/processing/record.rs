@@ -10,7 +10,7 @@ use machine::control::ControlState;
 use machine::inventory::Place;
 use model::register::RegisterEntry;
 use model::{Table, Tenant, TenantId, duration};
-use replica::ledger::{Amount, BACKUP, Days, Delivery, EXPORT, Use};
+use replica::ledger::{BACKUP_CHANNEL_PREFIX, DayRange, DeliveryAmount, DeliveryKey, EXPORT_CHANNEL, TableUse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ const NO_PURPOSE: &str = "no purpose was stated for it";
 struct Observed {
     categories: BTreeSet<String>,
     regions: BTreeSet<String>,
-    days: Days,
+    days: DayRange,
 }
 
 /// Builds one tenant's activities, and compares them with its agreement as it is now.
@@ -58,7 +58,7 @@ impl Processing {
             let regions: Vec<String> = tenant.allowed_regions.iter().map(|id| self.node.region_name(*id)).collect();
             let mut activities: Vec<_> =
                 tenant.tables.iter().map(|table| instructions.stored(table, &regions)).collect();
-            activities.extend(instructions.used(self.node.uses(tenant.id)?, &days));
+            activities.extend(instructions.used(self.node.table_uses(tenant.id)?, &days));
             activities.extend(instructions.delivered(self.deliveries_of(tenant, days.clone(), &backups)?));
             let mut processing = instructions.with(activities);
             let places =
@@ -113,13 +113,13 @@ impl Instructions<'_> {
     }
 
     /// Returns the reads and writes that overlap a period, by table and purpose.
-    fn used(&self, uses: BTreeMap<Use, Days>, period: &Range<u64>) -> Vec<ProcessingActivity> {
+    fn used(&self, uses: BTreeMap<TableUse, DayRange>, period: &Range<u64>) -> Vec<ProcessingActivity> {
         let mut all = BTreeMap::new();
         for (one, days) in uses.into_iter().filter(|(_, days)| days.first < period.end && period.start <= days.last) {
             let observed = all.entry((one.table, one.purpose, one.is_write)).or_insert_with(|| Observed::on(days));
             observed.categories.insert(one.category);
             observed.regions.insert(one.region);
-            observed.days = observed.days.with(days);
+            observed.days = observed.days.union(days);
         }
         let activity = |((table, purpose, is_write), observed): ((String, String, bool), Observed)| {
             let differences = match self.control.instructed_categories(self.tenant.id, &purpose, self.now_ms) {
@@ -137,21 +137,22 @@ impl Instructions<'_> {
     }
 
     /// Returns the deliveries by way, recipient and purpose. Those that were only refused are no processing.
-    fn delivered(&self, deliveries: Vec<(Delivery, Amount)>) -> Vec<ProcessingActivity> {
+    fn delivered(&self, deliveries: Vec<(DeliveryKey, DeliveryAmount)>) -> Vec<ProcessingActivity> {
         let mut all = BTreeMap::new();
         for (one, amount) in deliveries {
-            if amount.records > 0 || one.way.starts_with(BACKUP) {
-                let day = Days::of(one.day);
-                let observed = all.entry((one.way, one.recipient, one.purpose)).or_insert_with(|| Observed::on(day));
+            if amount.records > 0 || one.channel.starts_with(BACKUP_CHANNEL_PREFIX) {
+                let day = DayRange::single(one.day);
+                let observed =
+                    all.entry((one.channel, one.recipient, one.purpose)).or_insert_with(|| Observed::on(day));
                 observed.categories.extend(amount.categories);
-                observed.days = observed.days.with(day);
+                observed.days = observed.days.union(day);
             }
         }
         let activity =
             |((operation, recipient, purpose), observed): ((String, Option<String>, Option<String>), Observed)| {
                 let categories: Vec<&str> = observed.categories.iter().map(String::as_str).collect();
                 let difference = match &recipient {
-                    Some(id) if operation == EXPORT => {
+                    Some(id) if operation == EXPORT_CHANNEL => {
                         self.control.check_transfer(self.tenant.id, id, &categories, self.now_ms).err()
                     }
                     Some(id) => self.control.check_delivery(self.tenant.id, id, &categories, self.now_ms).err(),
@@ -169,7 +170,7 @@ impl Instructions<'_> {
     /// Adds a recipient to an activity, with its country and its safeguard.
     fn to(&self, id: &str, activity: ProcessingActivity) -> ProcessingActivity {
         let found = match activity.operation.as_str() {
-            EXPORT | "none" => self.control.recipient(self.tenant.id, id),
+            EXPORT_CHANNEL | "none" => self.control.recipient(self.tenant.id, id),
             _ => self.control.configured_recipient(self.tenant.id, id),
         };
         let field = |name: &str| found.map_or("", |found| found.entry.field(name));
@@ -209,7 +210,7 @@ impl Instructions<'_> {
 }
 
 impl Observed {
-    const fn on(days: Days) -> Self {
+    const fn on(days: DayRange) -> Self {
         Self { categories: BTreeSet::new(), regions: BTreeSet::new(), days }
     }
 

@@ -14,7 +14,7 @@ use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TableId, TenantId};
 use replica::Node;
 use replica::ledger::SinkSummary;
-use replica::problems::failed;
+use replica::problems::submit_problem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,12 +38,12 @@ pub async fn run(node: Arc<Node>) {
 async fn round(node: &Node, swept_day: &mut Option<u64>) -> ApiResult<()> {
     node.flush_ledger().await?;
     let sinks = node.ledger.sinks.lock().clone();
-    if let Some(sinks) = sinks.filter(|_| node.is_observed()) {
+    if let Some(sinks) = sinks.filter(|_| node.has_probes()) {
         let finding = of_sinks(&node.control(), &sinks, node.world.clock.wall_ms());
-        node.observe("sinks", &node.local.name, finding).await?;
+        node.store_observation("sinks", &node.local.name, finding).await?;
     }
     let today = Some(node.world.clock.wall_ms() / DAY_MS);
-    if *swept_day != today && node.home().group.is_leader() {
+    if *swept_day != today && node.home_group().group.is_leader() {
         sweep(node, DELIVERIES).await?;
         sweep(node, PROCESSING).await?;
         *swept_day = today;
@@ -79,7 +79,7 @@ async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
         };
         // Deleting needs a majority to confirm the time, and that this node knows every legal hold.
         if !due(node.world.clock.wall_ms()).is_empty()
-            && let Some(now_ms) = node.confirmed_now().await
+            && let Some(now_ms) = node.confirmed_now_ms().await
         {
             expire(node, table, due(now_ms), now_ms).await?;
         }
@@ -105,5 +105,8 @@ async fn expire(node: &Node, table: TableId, keys: Vec<String>, now_ms: u64) -> 
     let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordExpire) };
     let before = Hlc::new(now_ms, 0);
     let expired = ExpiredRecords { tenant: TenantId::PLATFORM, table, schema_version: 1, keys, before, draft };
-    node.propose(node.home_id(), &Command::Purge(PurgeCommand::Expire(expired))).await.map(drop).map_err(failed)
+    node.propose(node.home_group_id(), &Command::Purge(PurgeCommand::Expire(expired)))
+        .await
+        .map(drop)
+        .map_err(submit_problem)
 }

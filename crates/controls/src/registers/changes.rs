@@ -50,10 +50,10 @@ impl Registers {
             tenant: self.node.tenant_name(tenant),
             resource: Some(resource),
             values: Some((Some(old), Some(new))),
-            ..self.node.draft(who, action)
+            ..self.node.caller_draft(who, action)
         };
         let command = ControlCommand::Register { tenant, changes, draft: draft.clone() };
-        self.node.command_if(expected, (command, draft), "entry").await.map(drop)
+        self.node.execute_control_if_match(expected, (command, draft), "entry").await.map(drop)
     }
 }
 

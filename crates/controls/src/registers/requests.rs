@@ -84,7 +84,7 @@ impl Registers {
             format!("{:020}/{}/{}/{}", one.due_ms, one.kind, one.id, one.topic.as_deref().unwrap_or_default())
         };
         let (due, next_page_token) = paged(found.into_iter().map(|one| (position(&one), one)).collect(), page);
-        self.node.viewed(who, "registers/due").await?;
+        self.node.audit_view(who, "registers/due").await?;
         Ok(RegisterDueList { due, next_page_token })
     }
 
@@ -169,7 +169,7 @@ impl Registers {
         let changes = if options.is_dry { Vec::new() } else { changes };
         if changes.is_empty() {
             // The counts tell the caller which entries exist.
-            self.node.viewed(who, &format!("registers/{}", kind.name)).await?;
+            self.node.audit_view(who, &format!("registers/{}", kind.name)).await?;
         }
         self.change(who, changes).await?;
         Ok(counts)
@@ -215,8 +215,8 @@ impl Registers {
     /// Audits a read, also for each tenant whose entries the platform's staff have seen.
     async fn viewed(&self, who: &Requester, resource: &str, entries: &[RegisterEntryView]) -> ApiResult<()> {
         let tenants = entries.iter().map(|entry| entry.tenant.clone()).collect();
-        self.node.viewed(who, resource).await?;
-        self.node.viewed_tenants(who, resource, tenants).await
+        self.node.audit_view(who, resource).await?;
+        self.node.audit_tenant_views(who, resource, tenants).await
     }
 }
 

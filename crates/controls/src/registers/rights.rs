@@ -70,7 +70,7 @@ impl Registers {
                 let name: String = name.chars().take(model::limit::NAME_BYTES_MAX).collect();
                 return Err(self.node.deny(who, format!("tenants/{name}"), "another tenant", problem).await);
             }
-            Some(name) => drop(self.node.own_tenant(who, name).await?),
+            Some(name) => drop(self.node.authorize_tenant(who, name).await?),
             None => {}
         }
         if !self.reads_all(who) && (kind.is_read_by_all || self.owns_any(who, kind, id)) {
@@ -107,7 +107,7 @@ impl Registers {
             return self.enquirer(who, tenant.unwrap_or("platform")).await;
         }
         if let Some(name) = tenant {
-            self.node.own_tenant(who, name).await?;
+            self.node.authorize_tenant(who, name).await?;
         }
         if !self.owns_any(who, kind, Some(id)) {
             self.permit_writing(who, kind).await?;

@@ -6,7 +6,7 @@ use crate::types::{RegisterEntryView, RegisterEvidenceView, RegisterFieldView, R
 use machine::control::ControlState;
 use model::register::{Evidence, RegisterEntry};
 use model::{TenantId, UserId};
-use replica::platform::word;
+use replica::platform::variant_name;
 
 /// The amount of an entry that a response has.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ pub enum Depth {
 pub fn kind(kind: &Kind) -> RegisterKindView {
     let field = |field: &Field| RegisterFieldView {
         name: field.name.clone(),
-        form: word(&field.form),
+        form: variant_name(&field.form),
         required: field.is_required,
         list: field.is_list,
         choices: field.choices.clone(),
@@ -33,7 +33,7 @@ pub fn kind(kind: &Kind) -> RegisterKindView {
         name: kind.name.clone(),
         about: kind.about.clone(),
         platform_only: kind.is_platform_only,
-        expiry: word(&kind.expiry),
+        expiry: variant_name(&kind.expiry),
         fields: kind.fields.iter().map(field).collect(),
         topics: kind.topics.iter().map(|topic| (topic.name.clone(), topic.freshness_ms)).collect(),
     }

@@ -14,7 +14,7 @@ use machine::control::{ControlCommand, ControlState};
 use model::cluster::Environment;
 use model::register::{EntryContent, RegisterChange, RegisterEntry, kind};
 use model::{TenantId, UserId};
-use replica::audit_log::record::described;
+use replica::audit_log::record::with_resource_and_values;
 use std::collections::BTreeSet;
 
 const RESOURCE: &str = "releases";
@@ -24,8 +24,8 @@ const VERSION_BYTES_MAX: usize = 64;
 
 impl Releases {
     pub async fn list(&self, who: &Requester) -> ApiResult<ReleaseList> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(who, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(who, RESOURCE).await?;
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
         let all = control.register(TenantId::PLATFORM).entries_of_kind(kind::RELEASE);
@@ -65,7 +65,7 @@ impl Releases {
 
     /// Opens the proposal for a release; the same request registers it once a signer has approved that.
     pub async fn propose(&self, who: &Requester, release: NewRelease) -> ApiResult<ReleaseView> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let now_ms = self.node.world.clock.wall_ms();
         let testers = self.testers(&release, now_ms)?;
         let mut content = content(release, who.session.account().login.as_str())?;
@@ -73,11 +73,13 @@ impl Releases {
         if let Some(obstacle) = obstacle(&self.node.control(), now_ms) {
             return Err(Problem::conflict(format!("no release is signed off while {obstacle}")));
         }
-        let draft = self.node.draft(who, audit::Action::RegisterPut);
+        let draft = self.node.caller_draft(who, audit::Action::RegisterPut);
         let id = content.id.clone();
-        let draft = described(draft, format!("{RESOURCE}/{id}"), &serde_json::json!(content.fields));
+        let draft = with_resource_and_values(draft, format!("{RESOURCE}/{id}"), &serde_json::json!(content.fields));
         let changes = vec![RegisterChange::Put(content)];
-        self.node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "release").await?;
+        self.node
+            .execute_control(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "release")
+            .await?;
         let control = self.node.control();
         let stored = control.register(TenantId::PLATFORM).get(kind::RELEASE, &id);
         Ok(view(&control, stored.ok_or(Problem::not_found("release"))?, now_ms))

@@ -13,7 +13,7 @@ use model::cluster::Region;
 use model::duration::{HOUR_MS, MINUTE_MS};
 use replica::Node;
 use replica::audit_log::holder::Freshness;
-use replica::problems::starting;
+use replica::problems::starting_problem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,10 +39,10 @@ pub(super) enum Failure {
 pub async fn run(node: Arc<Node>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if node.is_observed()
-            && node.home().group.is_leader()
+        if node.has_probes()
+            && node.home_group().group.is_leader()
             && let Some(finding) = round(&node, DELAY_MS).await
-            && let Err(error) = node.observe(OBSERVED, &node.region.name, finding).await
+            && let Err(error) = node.store_observation(OBSERVED, &node.region.name, finding).await
         {
             tracing::warn!(%error, "the state of countersignatures could not be stored; retrying in a minute");
         }
@@ -79,7 +79,7 @@ pub(super) fn witnesses(node: &Node) -> Vec<Region> {
 async fn bring_up_to_date(node: &Arc<Node>, witness: &Region, delay_ms: u64) -> Result<bool, String> {
     let now_ms = node.world.clock.wall_ms();
     let name = &witness.name;
-    let groups: Vec<GroupId> = node.data.keys().copied().chain([GroupId::CONTROL]).collect();
+    let groups: Vec<GroupId> = node.data_groups.keys().copied().chain([GroupId::CONTROL]).collect();
     let mut is_available = true;
     for group in groups {
         let age_ms = match last_signed(node, group, witness) {
@@ -136,7 +136,7 @@ pub(super) async fn open_current(node: &Arc<Node>, group: GroupId) -> Option<Log
 /// Has a witness countersign a log's current checkpoint. Returns the log at that size, and the note.
 pub(super) async fn obtain(node: &Arc<Node>, group: GroupId, witness: &Region) -> Result<(LogReader, String), Failure> {
     // A node that has not learned of its region's restore yet would present the restored log as a fork.
-    node.confirmed_now().await.ok_or(Failure::Unavailable)?;
+    node.confirmed_now_ms().await.ok_or(Failure::Unavailable)?;
     let mut earlier = last_signed(node, group, witness).map_or(0, |last| last.size);
     for member in &witness.nodes {
         for _ in 0..ATTEMPTS_MAX {
@@ -159,7 +159,7 @@ async fn request(node: &Node, group: GroupId, log: &LogReader, earlier: u64) -> 
     let proof = if earlier <= log.size { log.consistency(earlier).await? } else { Vec::new() };
     Ok(Request {
         group,
-        history: history(node, node.region.id).ok_or_else(starting)?,
+        history: history(node, node.region.id).ok_or_else(starting_problem)?,
         key: own_key(node)?.to_string(),
         checkpoint: log.signed(&node.audit_signer())?,
         earlier,

@@ -103,13 +103,13 @@ impl Dossier {
                 .and_then(|tenant| control.agreement(tenant.id))
                 .map_or("", |one| one.field("controller"))
                 .to_owned(),
-            environment: replica::platform::word(&node.cluster().environment),
+            environment: replica::platform::variant_name(&node.cluster().environment),
         };
         Ok(Self {
             assessment,
             parties,
             overview: Some(Overview::gather(node, &control, tenant)),
-            is_recorded: node.is_observed(),
+            is_recorded: node.has_probes(),
             assessed_from_ms: assessor.first_ms(tenant)?.unwrap_or(period_ms.end),
             gaps,
             missed_reviews: reviews::missed(node, tenant, &period_ms)?,

@@ -16,7 +16,7 @@ use model::register::RegisterEntry;
 use model::{GroupId, Tenant, TenantId, UserId};
 use replica::Node;
 use replica::audit_log::holder::Freshness;
-use replica::problems::{RETRY_AFTER, internal};
+use replica::problems::{RETRY_AFTER, internal_problem};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -71,21 +71,22 @@ pub(super) async fn seal(
     tenant: Option<&Tenant>,
     content: String,
 ) -> ApiResult<Vec<u8>> {
-    let content = RawValue::from_string(content).map_err(|error| internal("the content is not JSON", &error))?;
+    let content =
+        RawValue::from_string(content).map_err(|error| internal_problem("the content is not JSON", &error))?;
     let own = who.session.tenant();
     let hash = commitment(&content);
-    let group = node.group_of(own);
+    let group = node.tenant_group_id(own);
     let size_before = LogReader::open(node, group, Freshness::Applied).await?.size;
     let mut draft = AuditDraft {
         resource: Some("controls/exports/evidence".into()),
         fields: vec![hash.clone()],
-        ..node.draft(who, audit::Action::AuditEvidence)
+        ..node.caller_draft(who, audit::Action::AuditEvidence)
     };
     if let Some(tenant) = tenant {
         draft.tenant = Some(tenant.name.clone());
     }
     let request_id = draft.request_id.clone();
-    node.record(own, draft).await?;
+    node.write_audit(own, draft).await?;
     let lags =
         || Problem::unavailable(UnavailableReason::Timeout, "this node lags behind its region: retry", RETRY_AFTER);
     let log = open_current(node, group).await.ok_or_else(lags)?;

@@ -32,8 +32,8 @@ use dossier::Dossier;
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
 use replica::Node;
-use replica::problems::internal;
-use replica::wait::aside;
+use replica::problems::internal_problem;
+use replica::wait::run_blocking;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -63,11 +63,11 @@ impl Reports {
         named: Option<&str>,
         (from_ms, until_ms): (Option<u64>, Option<u64>),
     ) -> ApiResult<Vec<u8>> {
-        let resource = format!("controls/exports/{}", replica::platform::word(&format));
+        let resource = format!("controls/exports/{}", replica::platform::variant_name(&format));
         let tenant = permission::scope(&self.node, who, named, &resource).await?;
         let period_ms = period(from_ms, until_ms, self.node.world.clock.wall_ms())?;
         let permit = Arc::clone(&self.exports).acquire_owned().await;
-        let permit = permit.map_err(|error| internal("export semaphore closed", &error))?;
+        let permit = permit.map_err(|error| internal_problem("export semaphore closed", &error))?;
         let reports = Arc::clone(self);
         let about = tenant.clone();
         let reader = who.session.tenant();
@@ -77,8 +77,8 @@ impl Reports {
             text
         };
         let _paused =
-            if matches!(format, ControlsExport::Article30) { Some(self.node.pause_ledger().await?) } else { None };
-        let text = aside(write).await??;
+            if matches!(format, ControlsExport::Article30) { Some(self.node.lock_ledger().await?) } else { None };
+        let text = run_blocking(write).await??;
         match format {
             ControlsExport::Evidence => evidence::seal(&self.node, who, tenant.as_deref(), text).await,
             _ => Ok(text.into_bytes()),

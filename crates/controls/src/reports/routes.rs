@@ -72,7 +72,7 @@ async fn export_controls(
     };
     // Always a download, so that no page with users' text opens at the origin of the console.
     let mut response = raw(StatusCode::OK, "application/octet-stream", file.into());
-    let disposition = format!("attachment; filename=\"{}.{extension}\"", replica::platform::word(&format));
+    let disposition = format!("attachment; filename=\"{}.{extension}\"", replica::platform::variant_name(&format));
     response.headers_mut().insert(CONTENT_DISPOSITION, header_value(&disposition)?);
     Ok(response)
 }

@@ -15,9 +15,9 @@ use model::cluster::Region;
 use model::duration::SECOND_MS;
 use model::{GroupId, RegionId, TenantId};
 use replica::Node;
-use replica::audit_log::record::draft;
+use replica::audit_log::record::platform_draft;
 use replica::call::Call;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -82,14 +82,14 @@ pub(super) fn row(region: &str, group: GroupId, witness: &str) -> String {
 /// Returns the public audit key of this node's region.
 pub(super) fn own_key(node: &Node) -> ApiResult<CosignerKey> {
     CosignerKey::new(&node.cluster().name, &node.region.name, node.audit_signer().verifying_key())
-        .map_err(|error| internal("region name is invalid for a cosigner key", &error))
+        .map_err(|error| internal_problem("region name is invalid for a cosigner key", &error))
 }
 
 /// Responds to the request of another region. Returns `None` if it is malformed, or cannot be decided now.
 pub async fn answer(node: &Node, from: RegionId, request: Request) -> Option<Response> {
     let cluster = node.cluster();
     let region = cluster.region(from).filter(|region| region.id != node.region.id)?;
-    let is_log = request.group == GroupId::CONTROL || node.data.contains_key(&request.group);
+    let is_log = request.group == GroupId::CONTROL || node.data_groups.contains_key(&request.group);
     if !is_log || Some(request.history) != history(node, from) {
         return None;
     }
@@ -108,7 +108,7 @@ async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Ch
     // With this precondition, two nodes of the region cannot sign two continuations of one checkpoint.
     let unchanged = version.map_or(WriteCondition::Absent, |version| WriteCondition::AtVersion(vec![version]));
     let resource = format!("audit/{}-{}", region.name, request.group.get());
-    let entry = |action| AuditDraft { user: None, ..draft(node, action, resource.clone()) };
+    let entry = |action| AuditDraft { user: None, ..platform_draft(node, action, resource.clone()) };
     let last = last.filter(|last| last.history == request.history);
     let signed_size = last.as_ref().map_or(0, |last| last.size);
     if request.earlier != signed_size {
@@ -120,21 +120,21 @@ async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Ch
         if !last.is_disputed {
             // The alert comes first: it may be raised twice, but never be lost.
             let alert = AuditDraft { refused: Some(why.clone()), ..entry(audit::Action::AuditVerify) };
-            node.record(TenantId::PLATFORM, alert).await?;
+            node.write_audit(TenantId::PLATFORM, alert).await?;
             let disputed = Countersigned { is_disputed: true, ..last };
             let refusal = AuditDraft { refused: Some(why.clone()), ..entry(audit::Action::AuditCountersign) };
-            node.keep_json(COUNTERSIGNATURES, key, unchanged, &disputed, refusal).await?;
+            node.store_json(COUNTERSIGNATURES, key, unchanged, &disputed, refusal).await?;
         }
         return Ok(Response::Refused(why));
     }
-    let note =
-        Note::parse(&request.checkpoint).map_err(|error| internal("cannot parse verified checkpoint", &error))?;
+    let note = Note::parse(&request.checkpoint)
+        .map_err(|error| internal_problem("cannot parse verified checkpoint", &error))?;
     let note = cosign(note, &own_key(node)?, &node.audit_signer(), node.world.clock.wall_ms() / SECOND_MS).to_string();
     let history = request.history;
     let size = checkpoint.size;
     let root = checkpoint.root;
     let signed = Countersigned { history, size, root, note, is_disputed: false };
-    node.keep_json(COUNTERSIGNATURES, key, unchanged, &signed, entry(audit::Action::AuditCountersign)).await?;
+    node.store_json(COUNTERSIGNATURES, key, unchanged, &signed, entry(audit::Action::AuditCountersign)).await?;
     Ok(Response::Signed(signed.note))
 }
 

@@ -36,7 +36,7 @@ struct Leaf {
 impl Absences {
     /// Reads the stored periods, and adds those of newer entries. Also returns the row to store, if there were any.
     pub fn read(node: &Node, control: &ControlState) -> io::Result<(Self, Option<RowUpdate>)> {
-        let stored = node.home().machine.task_rows(SITES_TASK, ROW)?;
+        let stored = node.home_group().machine.task_rows(SITES_TASK, ROW)?;
         let mut absences: Self = stored.first().and_then(|(_, row)| decode(row).ok()).unwrap_or_default();
         let first = absences.next;
         let head = streams::head(node, STREAM);

@@ -12,7 +12,7 @@ use model::TenantId;
 use model::duration::{self, DAY_MS, HOUR_MS, MINUTE_MS};
 use model::register::RegisterEntry;
 use replica::Node;
-use replica::platform::word;
+use replica::platform::variant_name;
 
 /// The shortest time for which visits are retained: four quarterly reviews. The audit log's period may be longer.
 const KEPT_MS_MIN: u64 = 400 * DAY_MS;
@@ -69,7 +69,7 @@ impl<'a> Findings<'a> {
             verdict,
             grant,
         };
-        let fault = verdict.is_mismatch().then(|| word(&verdict));
+        let fault = verdict.is_mismatch().then(|| variant_name(&verdict));
         let draft = ledger::entry(self.batch.node, action, format!("sites/{name}/badges/{shown}"), fault);
         // The key has the stated time, because a repeat has another time of receipt.
         let key = ledger::timed(&ledger::visits(id), swipe.at_ms, swipe);

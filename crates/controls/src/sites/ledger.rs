@@ -12,8 +12,8 @@ use machine::control::platform::VISITS;
 use machine::draft::AuditDraft;
 use model::RegionId;
 use replica::Node;
-use replica::audit_log::record::draft;
-use replica::platform::{put, transact};
+use replica::audit_log::record::platform_draft;
+use replica::platform::{platform_transaction, put_operation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -77,7 +77,11 @@ pub(super) fn latest(node: &Node, key: &str) -> ApiResult<Option<Latest>> {
 
 /// Returns the draft of an entry that no account has caused.
 pub(super) fn entry(node: &Node, action: audit::Action, resource: String, fault: Option<String>) -> AuditDraft {
-    AuditDraft { user: fault.is_some().then(|| ACTOR.to_owned()), refused: fault, ..draft(node, action, resource) }
+    AuditDraft {
+        user: fault.is_some().then(|| ACTOR.to_owned()),
+        refused: fault,
+        ..platform_draft(node, action, resource)
+    }
 }
 
 impl<'a> Batch<'a> {
@@ -95,8 +99,8 @@ impl<'a> Batch<'a> {
             return Ok(false);
         }
         let resource = draft.resource.clone().unwrap_or_default();
-        let operation = put(VISITS, key.clone(), WriteCondition::Absent, value, resource)?;
-        self.writes.insert(key, transact(vec![operation], draft));
+        let operation = put_operation(VISITS, key.clone(), WriteCondition::Absent, value, resource)?;
+        self.writes.insert(key, platform_transaction(vec![operation], draft));
         Ok(true)
     }
 
@@ -132,7 +136,7 @@ impl<'a> Batch<'a> {
                 resource,
                 field_names: names,
             };
-            self.writes.insert(key, transact(vec![operation], draft));
+            self.writes.insert(key, platform_transaction(vec![operation], draft));
         }
         Ok(())
     }
@@ -142,7 +146,10 @@ impl<'a> Batch<'a> {
         for (key, latest) in self.latest {
             let resource = format!("sites/{key}");
             let draft = entry(self.node, audit::Action::SiteStatus, resource.clone(), None);
-            writes.push(transact(vec![put(VISITS, key, WriteCondition::Always, &latest, resource)?], draft));
+            writes.push(platform_transaction(
+                vec![put_operation(VISITS, key, WriteCondition::Always, &latest, resource)?],
+                draft,
+            ));
         }
         Ok(writes)
     }

@@ -18,9 +18,9 @@ use machine::draft::AuditDraft;
 use model::TenantId;
 use model::register::{Evidence, RegisterChange, RegisterEntry};
 use replica::Node;
-use replica::audit_log::record::described;
+use replica::audit_log::record::with_resource_and_values;
 use replica::platform::decode_record;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ impl Sites {
             ));
         }
         let settled_ms = self.node.world.clock.wall_ms().saturating_sub(SETTLED_MS);
-        self.node.viewed(who, &resource).await?;
+        self.node.audit_view(who, &resource).await?;
         self.summarise(&site, from_ms..until_ms.unwrap_or(settled_ms).min(settled_ms).max(from_ms)).await
     }
 
@@ -106,10 +106,10 @@ impl Sites {
         let draft = AuditDraft {
             fields: vec![format!("sha256:{}", seen.hash)],
             refused: request.objects.then(|| "the reviewer objects".to_owned()),
-            ..described(node.draft(who, audit::Action::SiteReview), resource, &values)
+            ..with_resource_and_values(node.caller_draft(who, audit::Action::SiteReview), resource, &values)
         };
         let changes = vec![RegisterChange::Attest(site.content.key(), evidence)];
-        node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site").await?;
+        node.execute_control(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site").await?;
         Ok(seen)
     }
 
@@ -117,7 +117,7 @@ impl Sites {
         let node = Arc::clone(&self.node);
         let id = site.content.id.clone();
         let joined = self.node.world.background.spawn_blocking(move || summarise(&node, id, &period)).await;
-        joined.map_err(|error| internal("the visits could not be read", &error))?
+        joined.map_err(|error| internal_problem("the visits could not be read", &error))?
     }
 }
 
@@ -153,7 +153,7 @@ fn summarise(node: &Node, site: String, period: &Range<u64>) -> ApiResult<SiteRe
     let mut hash = sha256(serde_json::json!([site, period.start, period.end]).to_string().as_bytes());
     let mut summary = SiteReconciliation { site, from_ms: period.start, until_ms: period.end, ..Default::default() };
     let mut visitors = BTreeMap::<String, SiteVisitor>::new();
-    node.each_record(VISITS, &prefix, |key, record| {
+    node.for_each_record(VISITS, &prefix, |key, record| {
         let Some((_, visit)) = decode_record::<SiteVisit>(&key, &record) else { return };
         if !period.contains(&visit.at_ms) && !period.contains(&visit.recorded_ms) {
             return;

@@ -48,7 +48,7 @@ pub fn tasks(sites: &Arc<Sites>) -> Vec<Arc<dyn LeasedTask>> {
 
 #[async_trait]
 impl LeasedTask for Reconciler {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         SITES_TASK.into()
     }
 
@@ -56,7 +56,7 @@ impl LeasedTask for Reconciler {
         Some(&world.background)
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = &*self.0;
         let mut unconfirmed = 0_u32;
         loop {
@@ -66,7 +66,7 @@ impl LeasedTask for Reconciler {
             let Some(first_ms) = first_ms else { continue };
             // The end is fixed first, so that the confirmed grants are at least as new as every event.
             let end = (node.world.clock.wall_ms(), streams::head(node, &stream(node)));
-            unconfirmed = if node.confirmed_now().await.is_some() { 0 } else { unconfirmed.saturating_add(1) };
+            unconfirmed = if node.confirmed_now_ms().await.is_some() { 0 } else { unconfirmed.saturating_add(1) };
             if (1..=UNCONFIRMED_ROUNDS_MAX).contains(&unconfirmed) {
                 continue;
             }
@@ -137,7 +137,7 @@ async fn report(lease: &mut LeaseHandle, rows: Vec<RowUpdate>, findings: Finding
     if rows.is_empty() && writes.is_empty() {
         return Ok(());
     }
-    lease.report(rows, writes).await.map_err(|LeaseLost| Stop::Lost)
+    lease.checkpoint(rows, writes).await.map_err(|LeaseLost| Stop::Lost)
 }
 
 /// Returns the position after the last event that was received before a time.

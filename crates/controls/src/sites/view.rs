@@ -13,7 +13,7 @@ use machine::control::platform::VISITS;
 use model::TenantId;
 use model::register::{Evidence, RegisterEntry};
 use replica::Node;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl Sites {
     pub async fn list(&self, who: &Requester) -> ApiResult<SiteList> {
         self.require_platform(who, "sites").await?;
         permit_reading(&self.node, who, "sites").await?;
-        self.node.viewed(who, "sites").await?;
+        self.node.audit_view(who, "sites").await?;
         let sites: Vec<_> = self.node.control().register(TenantId::PLATFORM).open_entries(SITE).cloned().collect();
         Ok(SiteList { sites: if sites.is_empty() { Vec::new() } else { self.views(&sites)? } })
     }
@@ -31,7 +31,7 @@ impl Sites {
         self.require_platform(who, &resource).await?;
         permit_reading(&self.node, who, &resource).await?;
         let site = self.find(id)?;
-        self.node.viewed(who, &resource).await?;
+        self.node.audit_view(who, &resource).await?;
         Ok(self.views(&[site])?.remove(0))
     }
 
@@ -39,7 +39,7 @@ impl Sites {
         let node = &*self.node;
         let control = self.node.control();
         let read = Absences::read(node, &control);
-        let (absences, _) = read.map_err(|error| internal("the audit log cannot be read", &error))?;
+        let (absences, _) = read.map_err(|error| internal_problem("the audit log cannot be read", &error))?;
         let roster = Roster { control: &control, absences: &absences };
         sites.iter().map(|site| view(node, roster, site, node.world.clock.wall_ms())).collect()
     }

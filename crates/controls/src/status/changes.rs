@@ -10,7 +10,7 @@ use api::ApiResult;
 use machine::control::platform::ASSESSMENTS;
 use model::TenantId;
 use replica::Node;
-use replica::ledger::SET_UP_MS;
+use replica::ledger::SET_UP_GRACE_MS;
 use replica::platform::decode_record;
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ impl Snapshot {
         let at_ms = heartbeat::last_ms(node)?.unwrap_or(0);
         let is_early = node.is_cluster_being_set_up(&node.control(), at_ms);
         let mut snapshot = Self { at_ms, is_early, ..Self::default() };
-        node.each_record(ASSESSMENTS, "", |key, record| {
+        node.for_each_record(ASSESSMENTS, "", |key, record| {
             if let Some(scope) = Scope::of(&key)
                 && let Some((_, row)) = decode_record::<Row>(&key, &record)
             {
@@ -134,12 +134,12 @@ impl Snapshot {
         broken
     }
 
-    /// Returns the worst results of the customers that have been assessed for [`SET_UP_MS`], and are still in `latest`.
+    /// Returns the worst results of the customers that have been assessed for [`SET_UP_GRACE_MS`], and are still in `latest`.
     fn settled(&self, latest: &Self) -> Marks {
         let is_settled = |scope: &Scope| {
             matches!(scope, Scope::Tenant(_))
                 && latest.marks.contains_key(scope)
-                && self.first_ms.get(scope).is_some_and(|first_ms| first_ms + SET_UP_MS <= self.at_ms)
+                && self.first_ms.get(scope).is_some_and(|first_ms| first_ms + SET_UP_GRACE_MS <= self.at_ms)
         };
         let own: Vec<&Marks> = self.marks.iter().filter(|(scope, _)| is_settled(scope)).map(|(_, own)| own).collect();
         let mut worst = Marks::default();
@@ -194,7 +194,7 @@ mod tests {
         let mut marks = Marks::default();
         marks.0[..PLAN.items.len()].fill(Some(Mark::Check(state)));
         let marks = [Scope::Shared, Scope::Customers, ACME].map(|scope| (scope, marks.clone())).into();
-        Snapshot { marks, at_ms: SET_UP_MS, first_ms: [(ACME, 0)].into(), ..Snapshot::default() }
+        Snapshot { marks, at_ms: SET_UP_GRACE_MS, first_ms: [(ACME, 0)].into(), ..Snapshot::default() }
     }
 
     fn set(snapshot: &mut Snapshot, scope: Scope, slot: usize, mark: Mark) {
@@ -237,8 +237,8 @@ mod tests {
             snapshot
         };
         assert!(with_new_tenant(0).broken(&all(CheckState::Passed)).is_empty());
-        assert!(!with_new_tenant(SET_UP_MS).broken(&with_new_tenant(SET_UP_MS - 1)).is_empty());
-        assert!(with_new_tenant(SET_UP_MS + 1).broken(&with_new_tenant(SET_UP_MS)).is_empty());
+        assert!(!with_new_tenant(SET_UP_GRACE_MS).broken(&with_new_tenant(SET_UP_GRACE_MS - 1)).is_empty());
+        assert!(with_new_tenant(SET_UP_GRACE_MS + 1).broken(&with_new_tenant(SET_UP_GRACE_MS)).is_empty());
     }
 
     #[test]

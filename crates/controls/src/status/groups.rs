@@ -2,7 +2,7 @@
 
 use model::{GroupId, RegionId};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use transport::Peer;
@@ -24,13 +24,13 @@ impl Call for ReadHealth {
 }
 
 /// Registers the handler of other nodes' requests.
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, ReadHealth(group)| async move { own(&node, group) });
+pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, ReadHealth(group)| async move { own(&node, group) });
 }
 
 /// Returns the state of each group, or `None` for one of which no replica responds.
 pub(super) async fn all(node: &Node) -> Vec<(GroupId, Option<GroupHealth>)> {
-    let groups: Vec<GroupId> = node.data.keys().copied().collect();
+    let groups: Vec<GroupId> = node.data_groups.keys().copied().collect();
     let mut found = Vec::new();
     for group in groups {
         let health = match own(node, group) {
@@ -45,6 +45,6 @@ pub(super) async fn all(node: &Node) -> Vec<(GroupId, Option<GroupHealth>)> {
 fn own(node: &Node, group: GroupId) -> Option<GroupHealth> {
     node.read_held(group, |data| GroupHealth {
         is_led: data.group.has_live_leader(),
-        exposed_ms: node.exposure_ms(data),
+        exposed_ms: node.replication_lag_ms(data),
     })
 }

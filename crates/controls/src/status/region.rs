@@ -14,7 +14,7 @@ use backup::schedule::status::Status;
 use model::GroupId;
 use model::duration::{DAY_MS, HOUR_MS, MINUTE_MS};
 use replica::Node;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use siem::incidents::readiness::SILENCED;
 use std::io::{self, Read as _};
 use std::sync::Arc;
@@ -50,7 +50,8 @@ impl Assessor {
         let configured = self.backups.destination();
         let node = &*self.node;
         let to = configured.as_ref();
-        let status = Status::of(node).map_err(|error| internal("the state of backups cannot be read", &error))?;
+        let status =
+            Status::of(node).map_err(|error| internal_problem("the state of backups cannot be read", &error))?;
         let now_ms = node.world.clock.wall_ms();
         let configured = to.ok_or_else(|| NO_BACKUPS.to_owned());
         let overdue = self.incidents.overdue_reports(now_ms).await?;
@@ -84,7 +85,7 @@ impl Assessor {
             ("test-restore", report.and_then(|report| test_restore(report, now_ms))),
         ];
         for (name, finding) in found {
-            node.observe(name, &node.region.name, finding).await?;
+            node.store_observation(name, &node.region.name, finding).await?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use api::response::json;
 use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
-use replica::wait::aside;
+use replica::wait::run_blocking;
 use serde::Deserialize;
 use std::sync::Arc;
 use utoipa::IntoParams;
@@ -86,5 +86,5 @@ async fn assessed(
 ) -> ApiResult<Assessment> {
     let tenant = scope(&topic.node, who, query.tenant.as_deref(), resource).await?;
     let topic = Arc::clone(topic);
-    aside(move || topic.assess(tenant.as_deref())).await?
+    run_blocking(move || topic.assess(tenant.as_deref())).await?
 }

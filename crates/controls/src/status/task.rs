@@ -17,11 +17,11 @@ use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TenantId};
 use replica::Node;
-use replica::audit_log::record::draft;
+use replica::audit_log::record::platform_draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
-use replica::platform::{put, transact, word};
-use replica::problems::failed;
-use replica::wait::aside;
+use replica::platform::{platform_transaction, put_operation, variant_name};
+use replica::problems::submit_problem;
+use replica::wait::run_blocking;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,17 +69,17 @@ impl Drop for Gauge<'_> {
 
 #[async_trait]
 impl LeasedTask for Assessing {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         "controls/status".into()
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
         let gauge = Gauge(&node);
         let mut known = None;
         loop {
-            tokio::time::sleep(node.world.until_beat(INTERVAL)).await;
-            if !node.is_observed() {
+            tokio::time::sleep(node.world.until_next_tick(INTERVAL)).await;
+            if !node.has_probes() {
                 continue;
             }
             if let Err(error) = self.0.observe_region().await {
@@ -110,7 +110,7 @@ impl Gauge<'_> {
         let Some(scope_marks) = snapshot.scope_marks(Scope::Customers) else { return };
         for state in STATES {
             let count = (0..PLAN.measures.len()).filter(|place| scope_marks.state(*place) == state).count();
-            self.0.metrics.measures.with_label_values(&[word(&state).as_str()]).set(count as i64);
+            self.0.metrics.measures.with_label_values(&[variant_name(&state).as_str()]).set(count as i64);
         }
         let lowered = (0..PLAN.measures.len()).filter(|place| PLAN.measures[*place].measure.lowered.is_some());
         let in_part = lowered.filter(|place| scope_marks.state(*place) == MeasureState::Satisfied).count();
@@ -127,20 +127,23 @@ async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> Result<Snap
         let before = known.map_or_else(|| Snapshot::stored(&reader), Ok)?;
         Snapshot::take(&reader, &before).map(|snapshot| (before, snapshot))
     };
-    let (mut before, mut snapshot) = aside(read).await??;
+    let (mut before, mut snapshot) = run_blocking(read).await??;
     // The entries come before the rows: after a crash between them a break is reported twice, rather than never.
     for (place, state) in snapshot.broken(&before) {
         let resource = format!("controls/{}", PLAN.measures[place].measure.id);
         let user = Some(ACTOR.to_owned());
-        let refused = Some(word(&state));
+        let refused = Some(variant_name(&state));
         let entry = AuditDraft { user, refused, ..entry(&node, audit::Action::ControlBreak, resource) };
-        node.record(TenantId::PLATFORM, entry).await?;
+        node.write_audit(TenantId::PLATFORM, entry).await?;
     }
     let operations = operations(&node, &mut before, &snapshot)?;
     let assessed = entry(&node, audit::Action::ControlAssess, "assessments".into());
     for some in operations.chunks(TRANSACTION_ROWS_MAX * REPORT_TRANSACTIONS_MAX) {
-        let writes = some.chunks(TRANSACTION_ROWS_MAX).map(|rows| transact(rows.to_vec(), assessed.clone())).collect();
-        lease.report(Vec::new(), writes).await.map_err(|LeaseLost| AssessError::LeaseLost)?;
+        let writes = some
+            .chunks(TRANSACTION_ROWS_MAX)
+            .map(|rows| platform_transaction(rows.to_vec(), assessed.clone()))
+            .collect();
+        lease.checkpoint(Vec::new(), writes).await.map_err(|LeaseLost| AssessError::LeaseLost)?;
     }
     // A deleted tenant keeps its history while it can be restored.
     for (scope, marks) in before.marks {
@@ -171,11 +174,11 @@ fn operations(node: &Node, before: &mut Snapshot, snapshot: &Snapshot) -> ApiRes
 }
 
 fn write(key: &str, value: &impl Serialize) -> ApiResult<RecordOperation> {
-    put(ASSESSMENTS, key.to_owned(), WriteCondition::Always, value, format!("assessments/{key}"))
+    put_operation(ASSESSMENTS, key.to_owned(), WriteCondition::Always, value, format!("assessments/{key}"))
 }
 
 fn entry(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
-    AuditDraft { user: None, ..draft(node, action, resource) }
+    AuditDraft { user: None, ..platform_draft(node, action, resource) }
 }
 
 fn is_erased(node: &Node, scope: Scope, assessed: &Snapshot) -> bool {
@@ -188,7 +191,7 @@ fn is_erased(node: &Node, scope: Scope, assessed: &Snapshot) -> bool {
 
 async fn delete(node: &Node, scope: Scope) -> ApiResult<()> {
     let mut keys = Vec::new();
-    node.each_record(ASSESSMENTS, &scope.prefix(), |key, _| keys.push(key))?;
+    node.for_each_record(ASSESSMENTS, &scope.prefix(), |key, _| keys.push(key))?;
     for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
         let command = Command::Purge(PurgeCommand::Expire(ExpiredRecords {
             tenant: TenantId::PLATFORM,
@@ -198,7 +201,7 @@ async fn delete(node: &Node, scope: Scope) -> ApiResult<()> {
             before: Hlc::from_bits(u64::MAX),
             draft: entry(node, audit::Action::RecordExpire, format!("assessments/{}", scope.prefix())),
         }));
-        node.propose(node.home_id(), &command).await.map_err(failed)?;
+        node.propose(node.home_group_id(), &command).await.map_err(submit_problem)?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use futures::future::join_all;
 use model::Tenant;
 use model::cluster::Region;
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +24,8 @@ impl Call for Confirm {
     type Response = ();
 }
 
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, Confirm(size)| async move {
+pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, Confirm(size)| async move {
         let until = Instant::now() + Confirm::TIMEOUT;
         while node.control.machine.audit_head().0 < size {
             (Instant::now() < until).then_some(())?;

@@ -50,7 +50,7 @@ impl Subjects {
                 if !matches.person.has_values {
                     return within_limit(matches).map(Some);
                 }
-                self.node.resident(tenant)?;
+                self.node.check_residency(tenant)?;
                 matches.searched_ms = self.node.world.clock.wall_ms();
                 let decided = (matches.seeds(), matches.removed.clone());
                 let search = Search::new(&self.node, tenant, matches.person.clone(), decided, u64::MAX);
@@ -169,7 +169,7 @@ impl Subjects {
                     format!("there is no table {table}: if it is dropped, give the id of the match"),
                 ));
             }
-            let id = self.node.target(who, Action::TableRead, &tenant.name, table).await?.table.id;
+            let id = self.node.authorize_table(who, Action::TableRead, &tenant.name, table).await?.table.id;
             keys.iter().try_for_each(|key| check_key(&format!("records.{table}"), key))?;
             all.extend(keys.iter().map(|key| (id, key.clone())));
         }

@@ -14,13 +14,13 @@ mod requests;
 pub mod routes;
 
 use replica::Node;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::Arc;
 use store::records::Records;
 use store::retention::Retention;
 
 /// Registers the handlers of the requests of other nodes.
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
     confirmation::register(calls, node);
     readers::register(calls, node);
 }

@@ -22,8 +22,8 @@ use identity::Action;
 use model::register::RegisterEntry;
 use model::{GroupId, RegionId, Tenant};
 use replica::Node;
-use replica::release::Gate;
-use replica::release::entries::reads_all_tables;
+use replica::release::ReleaseGate;
+use replica::release::entries::can_read_all_tables;
 use search::Search;
 use serde::Deserialize;
 use sought::Sought;
@@ -75,7 +75,7 @@ impl Subjects {
     /// Returns a page of the readers of a request's records.
     pub async fn readers(&self, who: &Requester, id: &str, page_token: Option<&str>) -> ApiResult<SubjectReaders> {
         let node = &*self.node;
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         let (tenant, request) = permitted(node, who, id).await?;
         let keys = entry::keys(&request);
         if keys.values().all(BTreeSet::is_empty) {
@@ -100,15 +100,15 @@ impl Subjects {
 async fn permitted(node: &Node, who: &Requester, id: &str) -> ApiResult<(Arc<Tenant>, Arc<RegisterEntry>)> {
     let own = who.session.tenant();
     let resource = format!("subject-requests/{id}/readers");
-    let tenant = node.own_tenant(who, &node.tenant_name(own).unwrap_or_default()).await?;
+    let tenant = node.authorize_tenant(who, &node.tenant_name(own).unwrap_or_default()).await?;
     let request = node.control().register(own).get(entry::KIND, id).cloned();
     if request.as_ref().is_none_or(|request| request.content.owner != who.session.account().login.as_str()) {
-        let action = if reads_all_tables(node, &who.session) { Action::AuditRead } else { Action::TableManage };
-        node.permit(who, action, own, &resource).await?;
+        let action = if can_read_all_tables(node, &who.session) { Action::AuditRead } else { Action::TableManage };
+        node.authorize(who, action, own, &resource).await?;
     }
     let request = request.ok_or(Problem::not_found("request"))?;
-    node.resident(&tenant)?;
-    node.viewed(who, &resource).await?;
+    node.check_residency(&tenant)?;
+    node.audit_view(who, &resource).await?;
     Ok((tenant, request))
 }
 
@@ -130,7 +130,7 @@ fn beginning(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> Pos
             lost.push(unsearched(node, region, reason, None));
         }
         // The tenant may have been in any group.
-        positions.extend(node.data.keys().map(|group| (region, *group, 0)));
+        positions.extend(node.data_groups.keys().map(|group| (region, *group, 0)));
     }
     positions
 }

@@ -21,11 +21,11 @@ use machine::control::register::restriction_id;
 use machine::control::{ControlCommand, ControlState};
 use model::register::{EntryContent, Evidence, RegisterChange, RegisterEntry, kind};
 use model::{TableId, Tenant};
-use replica::audit_log::record::described;
-use replica::ledger::Amount;
-use replica::platform::word;
-use replica::problems::failed;
-use replica::raft::batch::ProposeFailed;
+use replica::audit_log::record::with_resource_and_values;
+use replica::ledger::DeliveryAmount;
+use replica::platform::variant_name;
+use replica::problems::submit_problem;
+use replica::raft::batch::SubmitError;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,19 +47,19 @@ impl Subjects {
         // A person who owns requests sees those, even without a role that reads the registers.
         let is_own = |request: &&Arc<RegisterEntry>| request.content.owner == who.session.account().login.as_str();
         if !self.is_administrator(who) && requests.iter().any(is_own) {
-            self.node.own_tenant(who, &tenant.name).await?;
+            self.node.authorize_tenant(who, &tenant.name).await?;
             requests.retain(is_own);
         } else {
             permission::permit_reading(&self.node, who, RESOURCE).await?;
         }
-        self.node.viewed(who, RESOURCE).await?;
+        self.node.audit_view(who, RESOURCE).await?;
         requests.sort_by_key(|one| (one.closed_ms.map(std::cmp::Reverse), one.content.expires_ms));
         requests.truncate(requests.iter().filter(|one| one.is_open()).count() + CLOSED_MAX);
         Ok(SubjectRequestList { requests: requests.iter().map(|one| self.view(who, &tenant, one)).collect() })
     }
 
     pub async fn open(&self, who: &Requester, request: NewSubjectRequest) -> ApiResult<SubjectRequest> {
-        self.node.permit(who, Action::TableManage, who.session.tenant(), RESOURCE).await?;
+        self.node.authorize(who, Action::TableManage, who.session.tenant(), RESOURCE).await?;
         let tenant = self.tenant(who)?;
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
@@ -74,11 +74,11 @@ impl Subjects {
         }
         let expires_ms = Some(received_ms.unwrap_or(now_ms)).filter(|ms| *ms <= now_ms).and_then(due_ms);
         let expires_ms = Some(expires_ms.ok_or_else(|| Problem::invalid("received_ms", "must not be in the future"))?);
-        let title = format!("Request for {}", word(&right));
-        let fields = [("right".to_owned(), word(&right))].into();
+        let title = format!("Request for {}", variant_name(&right));
+        let fields = [("right".to_owned(), variant_name(&right))].into();
         let content =
             EntryContent { kind: KIND.into(), id: id.clone(), title, owner, fields, expires_ms, is_sample: false };
-        self.store(who, &id, vec![RegisterChange::Put(content)], &format!("opened for {}", word(&right))).await
+        self.store(who, &id, vec![RegisterChange::Put(content)], &format!("opened for {}", variant_name(&right))).await
     }
 
     /// Takes a step. The request's owner may find, add, remove and export; everything else needs an administrator.
@@ -94,9 +94,9 @@ impl Subjects {
         if is_owner
             && matches!(act.step, SubjectStep::Find | SubjectStep::Add | SubjectStep::Remove | SubjectStep::Export)
         {
-            self.node.own_tenant(who, &tenant.name).await?;
+            self.node.authorize_tenant(who, &tenant.name).await?;
         } else {
-            self.node.permit(who, Action::TableManage, tenant.id, &format!("{RESOURCE}/{id}")).await?;
+            self.node.authorize(who, Action::TableManage, tenant.id, &format!("{RESOURCE}/{id}")).await?;
         }
         let request = request.ok_or(Problem::not_found("request"))?;
         if !request.is_open() && act.step != SubjectStep::Lift {
@@ -157,10 +157,10 @@ impl Subjects {
                 };
                 let count = records.values().map(Vec::len).sum::<usize>() as u64;
                 if self.node.has_budgets(tenant.id) {
-                    let amount = Amount {
+                    let amount = DeliveryAmount {
                         records: count,
                         bytes: serde_json::to_vec(records).map_or(0, |json| json.len() as u64),
-                        ..Amount::default()
+                        ..DeliveryAmount::default()
                     };
                     self.node.log_export(tenant.id, Some("data-subject"), amount).await?;
                 }
@@ -222,9 +222,11 @@ impl Subjects {
         let key = request.content.key();
         let text = self.summary(who, tenant, act, &matches).await;
         let view = if act.dry_run {
-            let draft = self.node.draft(who, audit::Action::SubjectRequest);
+            let draft = self.node.caller_draft(who, audit::Action::SubjectRequest);
             let values = serde_json::json!({"dry_run": text});
-            self.node.record(tenant.id, described(draft, format!("{RESOURCE}/{id}"), &values)).await?;
+            self.node
+                .write_audit(tenant.id, with_resource_and_values(draft, format!("{RESOURCE}/{id}"), &values))
+                .await?;
             self.view(who, tenant, request)
         } else {
             // The acknowledgement fails if the entry has changed, so that no concurrent decision is lost.
@@ -257,7 +259,8 @@ impl Subjects {
             ErasureFollowUp { person, searched_ms, spared, request, ..ErasureFollowUp::default() },
         );
         let erasure =
-            Box::pin(self.retention.carry_out(tenant, order, self.node.draft(who, audit::Action::RecordErase))).await?;
+            Box::pin(self.retention.carry_out(tenant, order, self.node.caller_draft(who, audit::Action::RecordErase)))
+                .await?;
         // `check_step` lets a step with one of these endings be repeated.
         let rest = match erasure.recordings {
             Some(found) if found.retained > 0 => format!(", but locks retain {} recordings", found.retained),
@@ -296,7 +299,7 @@ impl Subjects {
                 exported.insert(table, found.into_iter().map(recording_view).collect());
                 continue;
             }
-            if !self.node.target(who, Action::RecordRead, &tenant.name, &table).await?.mask.allows_all() {
+            if !self.node.authorize_table(who, Action::RecordRead, &tenant.name, &table).await?.mask.allows_all() {
                 return Err(Problem::forbidden(format!("the export needs all fields of the table {table}")));
             }
             for key in keys {
@@ -309,21 +312,21 @@ impl Subjects {
             }
         }
         // Records that have moved away meanwhile would look as if they did not exist.
-        if self.place(tenant)? == before { Ok(exported) } else { Err(failed(ProposeFailed::Moved)) }
+        if self.place(tenant)? == before { Ok(exported) } else { Err(submit_problem(SubmitError::Moved)) }
     }
 
     /// Returns the version of a tenant's location on this node. After the error, the request is relayed to another one.
     fn place(&self, tenant: &Tenant) -> ApiResult<(u16, u64, u64)> {
-        match self.node.place(tenant.id) {
+        match self.node.tenant_location(tenant.id) {
             TenantLocation::Here { version, .. } => Ok(version),
-            TenantLocation::Elsewhere => Err(failed(ProposeFailed::Moved)),
+            TenantLocation::Elsewhere => Err(submit_problem(SubmitError::Moved)),
         }
     }
 
     fn step(&self, who: &Requester, step: SubjectStep, text: &str) -> Evidence {
         let by = who.session.account().login.to_string();
         let dated_ms = self.node.world.clock.wall_ms();
-        let topic = word(&step);
+        let topic = variant_name(&step);
         let text = text.to_owned();
         Evidence { topic, text, is_passed: true, dated_ms, expires_ms: u64::MAX, by, ..Evidence::default() }
     }
@@ -336,10 +339,10 @@ impl Subjects {
         changes: Vec<RegisterChange>,
         text: &str,
     ) -> ApiResult<SubjectRequest> {
-        let draft = self.node.draft(who, audit::Action::SubjectRequest);
-        let draft = described(draft, format!("{RESOURCE}/{id}"), &serde_json::json!({"step": text}));
+        let draft = self.node.caller_draft(who, audit::Action::SubjectRequest);
+        let draft = with_resource_and_values(draft, format!("{RESOURCE}/{id}"), &serde_json::json!({"step": text}));
         let command = ControlCommand::Register { tenant: who.session.tenant(), changes, draft };
-        self.node.command(&command, "request").await?;
+        self.node.execute_control(&command, "request").await?;
         let tenant = self.tenant(who)?;
         let control = self.node.control();
         let stored = control.register(tenant.id).get(KIND, id).ok_or(Problem::not_found("request"))?;
@@ -481,14 +484,14 @@ fn check_step(request: &RegisterEntry, act: &SubjectAct, count: usize, is_review
     let is_same = |earlier: &Evidence| {
         earlier.arrived_ms >= request.changed_ms && earlier.text.ends_with(&format!(" of {count} records"))
     };
-    if step == SubjectStep::Erase && request.latest_evidence(&word(&step)).is_some_and(is_same) {
+    if step == SubjectStep::Erase && request.latest_evidence(&variant_name(&step)).is_some_and(is_same) {
         return Err(Problem::conflict("the erasure of these records has begun already: see `holdfast erasures list`"));
     }
     Ok(())
 }
 
 fn is_erased(request: &RegisterEntry) -> bool {
-    request.latest_evidence(&word(&SubjectStep::Erase)).is_some()
+    request.latest_evidence(&variant_name(&SubjectStep::Erase)).is_some()
 }
 
 /// Returns the restrictions that a request's records lack. The field `request` lists all requests that hold one.

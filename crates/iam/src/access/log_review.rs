@@ -16,8 +16,8 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::register::safeguard;
-use replica::audit_log::holder::unreadable;
-use replica::problems::{failed_in_control, internal};
+use replica::audit_log::holder::read_problem;
+use replica::problems::{control_submit_problem, internal_problem};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,11 +47,11 @@ impl Workflow {
         until_ms: Option<u64>,
     ) -> ApiResult<(LogReview, ReviewMarks)> {
         let resource = format!("logs/{}", kind_of(kind).name());
-        self.node.permit(who, Action::AuditRead, who.session.tenant(), &resource).await?;
+        self.node.authorize(who, Action::AuditRead, who.session.tenant(), &resource).await?;
         if matches!(kind, KindView::AccessLog) {
             self.auditor.refuse_limited(who, &resource).await?;
         }
-        self.node.viewed(who, &resource).await?;
+        self.node.audit_view(who, &resource).await?;
         let now_ms = self.node.world.clock.wall_ms();
         let settled_ms = now_ms.saturating_sub(SETTLED_MS);
         let control = self.node.control();
@@ -111,7 +111,7 @@ impl Workflow {
         let mut readers = Some(self.auditor.audit_readers(None).await?);
         loop {
             let permit = Arc::clone(&self.auditor.pages).acquire_owned().await;
-            let permit = permit.map_err(|error| internal("semaphore closed", &error))?;
+            let permit = permit.map_err(|error| internal_problem("semaphore closed", &error))?;
             let scan = Arc::clone(&scan);
             let readers = readers.take();
             let step = async move {
@@ -124,7 +124,7 @@ impl Workflow {
                 let marks = if report.read_percent.is_none() { scan.marks().await? } else { ReviewMarks::new() };
                 std::io::Result::Ok((report, marks))
             };
-            let (report, marks) = blocking::run_on(&world.background, step).await?.map_err(unreadable)?;
+            let (report, marks) = blocking::run_on(&world.background, step).await?.map_err(read_problem)?;
             if report.read_percent.is_none() || world.clock.monotonic() >= deadline {
                 return Ok((report, marks));
             }
@@ -172,13 +172,13 @@ impl Workflow {
             fields: vec![format!("sha256:{}", review.hash)],
             refused: (objections > 0).then(|| format!("{objections} of {} are not fine", review.items.len())),
             values: Some((None, Some(values.to_string()))),
-            ..self.node.draft(who, ::audit::Action::LogsReview)
+            ..self.node.caller_draft(who, ::audit::Action::LogsReview)
         };
         let tenant = who.session.tenant();
         let until_ms = review.until_ms;
         let region = self.node.region.id;
         let command = ControlCommand::SignMarkedLog { log: (tenant, kind_of(kind), region), until_ms, marks, draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.propose_control(&command).await.map_err(control_submit_problem)? {
             ControlOutcome::Done => Ok(review),
             _ => Err(Problem::conflict("somebody else has reviewed this log in the meantime")),
         }

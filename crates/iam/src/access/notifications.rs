@@ -14,7 +14,7 @@ use machine::draft::AuditDraft;
 use model::UserId;
 use pipeline::sink::{Notification, Sink, Topic};
 use replica::Node;
-use replica::audit_log::record::draft;
+use replica::audit_log::record::platform_draft;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const REGION_DELAY_MS: u64 = 2 * 60 * 1000;
 pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
     let mut changes = node.control.machine.subscribe();
     while !sinks.is_empty() {
-        if node.home().group.is_leader()
+        if node.home_group().group.is_leader()
             && let Err(problem) = store(&node, &sinks, waiting(&node.control(), node.now_ms())).await
         {
             tracing::warn!(%problem, "an access notification could not be stored; retrying in a minute");
@@ -64,9 +64,10 @@ pub async fn store(node: &Node, sinks: &[Arc<dyn Sink>], all: Vec<Notification>)
         }
         let sent = Notification { to: node.email_addresses(&notice.to), ..notice.clone() };
         if sinks.iter().any(|sink| sink.accepts(&sent)) {
-            let draft = draft(node, audit::Action::AccessNotification, notice.key.clone());
+            let draft = platform_draft(node, audit::Action::AccessNotification, notice.key.clone());
             let draft = AuditDraft { tenant: Some(notice.tenant.clone()), user: None, ..draft };
-            node.keep_json(platform::NOTIFICATIONS, notice.key.clone(), WriteCondition::Absent, &notice, draft).await?;
+            node.store_json(platform::NOTIFICATIONS, notice.key.clone(), WriteCondition::Absent, &notice, draft)
+                .await?;
         }
     }
     Ok(())

@@ -15,8 +15,8 @@ use machine::control::plan::PlanChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use replica::Node;
-use replica::audit_log::record::described;
-use replica::problems::failed_in_control;
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::control_submit_problem;
 use serde_json::json;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
@@ -39,19 +39,19 @@ pub(super) fn router() -> OpenApiRouter<Arc<Workflow>> {
 async fn propose_plan(topic: State<Workflow>, who: Requester, _: NoQuery, plan: Json<NewPlan>) -> ApiResult<Response> {
     let node = &*topic.node;
     let NewPlan { tenant: name, steps, always } = plan.value;
-    node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
+    node.authorize(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
     let is_managed = |id: &_| node.capability(&who.session).check_tenant(Action::UserManage, *id).is_ok();
     let tenant =
         node.control().tenant(&name).map(|one| one.id).filter(is_managed).ok_or(Problem::not_found("tenant"))?;
     let steps = steps.into_iter().map(step_text).collect::<ApiResult<Vec<String>>>()?;
     if !always && !node.control().has_change_control(tenant) {
-        node.viewed(&who, "proposals").await?;
+        node.audit_view(&who, "proposals").await?;
         return json(StatusCode::OK, &ApprovedPlan { proposal: None });
     } else if !(1..=STEPS_BYTES_MAX).contains(&steps.iter().map(String::len).sum()) {
         return Err(Problem::invalid("steps", format!("1 to {STEPS_BYTES_MAX} bytes: split the plan")));
     }
-    let draft = AuditDraft { tenant: Some(name), ..node.draft(&who, audit::Action::ProposalOpen) };
-    let draft = described(draft, "proposals".into(), &json!({"effects": steps}));
+    let draft = AuditDraft { tenant: Some(name), ..node.caller_draft(&who, audit::Action::ProposalOpen) };
+    let draft = with_resource_and_values(draft, "proposals".into(), &json!({"effects": steps}));
     match submit(node, &who, PlanChange::Propose(tenant, steps), draft).await? {
         ControlOutcome::Proposed(plan) if plan.stage == ProposalStage::Approved => {
             json(StatusCode::OK, &ApprovedPlan { proposal: Some(plan.id) })
@@ -73,21 +73,24 @@ fn step_text(PlanStep { method, path, body }: PlanStep) -> ApiResult<String> {
 #[utoipa::path(delete, path = "/v1/access/plans/{number}", tag = "access", params(ProposalDoc),
     responses((status = 204, description = "Its proposal is done.")))]
 async fn end_plan(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
+    topic.node.authorize(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
     topic.proposal(&who, id).await?;
-    submit(&topic.node, &who, PlanChange::Finish(id), topic.node.draft(&who, audit::Action::ProposalDone)).await?;
+    submit(&topic.node, &who, PlanChange::Finish(id), topic.node.caller_draft(&who, audit::Action::ProposalDone))
+        .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// Lets this request use the approval of a plan.
 pub async fn begin_step(node: &Node, who: &Requester, proposal: u64, step: String) -> ApiResult<()> {
-    node.permit(who, Action::UserManage, who.session.tenant(), "proposals").await?;
-    submit(node, who, PlanChange::StartStep(proposal, step), node.draft(who, audit::Action::View)).await.map(drop)
+    node.authorize(who, Action::UserManage, who.session.tenant(), "proposals").await?;
+    submit(node, who, PlanChange::StartStep(proposal, step), node.caller_draft(who, audit::Action::View))
+        .await
+        .map(drop)
 }
 
 async fn submit(node: &Node, who: &Requester, change: PlanChange, draft: AuditDraft) -> ApiResult<ControlOutcome> {
     let command = ControlCommand::Plan { actor: who.session.user(), change, draft };
-    match node.propose_control(&command).await.map_err(failed_in_control)? {
+    match node.propose_control(&command).await.map_err(control_submit_problem)? {
         ControlOutcome::Forbidden(reason) => Err(Problem::forbidden(reason)),
         outcome => Ok(outcome),
     }

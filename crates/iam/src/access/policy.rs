@@ -202,7 +202,7 @@ impl Workflow {
         let control = self.node.control();
         // Only service accounts have an owner.
         let found = control.user(login).filter(|account| {
-            account.tenant == tenant && replica::auth::session::owner_of(&control, account).is_none()
+            account.tenant == tenant && replica::auth::session::service_account_owner(&control, account).is_none()
         });
         if found.is_none() {
             faults.add(at, format!("there is no person '{login}' in the tenant"));

@@ -12,7 +12,7 @@ use machine::control::CLOSED_PROPOSALS_RETAINED;
 use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use machine::draft::AuditDraft;
 use model::UserId;
-use replica::audit_log::record::described;
+use replica::audit_log::record::with_resource_and_values;
 use std::sync::Arc;
 
 impl Workflow {
@@ -27,13 +27,13 @@ impl Workflow {
         };
         let visible = control.proposals.values().rev().filter(self.visible_to(&control, &who.session));
         let proposals = visible.filter(is_listed).map(|one| view(&control, one, who.session.user(), now_ms)).collect();
-        self.node.viewed(who, "proposals").await?;
+        self.node.audit_view(who, "proposals").await?;
         Ok(ProposalList { proposals })
     }
 
     pub async fn proposal(&self, who: &Requester, id: u64) -> ApiResult<ProposalView> {
         let found = self.find_proposal(who, id)?;
-        self.node.viewed(who, &format!("proposals/{id}")).await?;
+        self.node.audit_view(who, &format!("proposals/{id}")).await?;
         Ok(found)
     }
 
@@ -46,11 +46,15 @@ impl Workflow {
         let found = self.find_proposal(who, id)?;
         let action = if decision.approve { audit::Action::ProposalApprove } else { audit::Action::ProposalRefuse };
         let values = serde_json::json!({"author": found.author, "effects": found.effects, "why": decision.why});
-        let draft = AuditDraft { tenant: Some(found.tenant.clone()), ..self.node.draft(who, action) };
-        let draft = described(draft, format!("proposals/{id}"), &values);
+        let draft = AuditDraft { tenant: Some(found.tenant.clone()), ..self.node.caller_draft(who, action) };
+        let draft = with_resource_and_values(draft, format!("proposals/{id}"), &values);
         let by = who.session.user();
         let is_approved = decision.approve;
-        match self.node.submit(&ControlCommand::DecideProposal { proposal: id, actor: by, is_approved, draft }).await? {
+        match self
+            .node
+            .submit_control(&ControlCommand::DecideProposal { proposal: id, actor: by, is_approved, draft })
+            .await?
+        {
             ControlOutcome::Done => {
                 let control = self.node.control();
                 let decided = control.proposals.get(&id);

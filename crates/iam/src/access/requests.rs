@@ -22,8 +22,8 @@ use identity::{Account, Action, Profile, ScopeError, Session};
 use machine::control::access::AccessCommand;
 use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use model::UserId;
-use replica::audit_log::record::described;
-use replica::auth::session::owner_of;
+use replica::audit_log::record::with_resource_and_values;
+use replica::auth::session::service_account_owner;
 use std::sync::Arc;
 
 const PURPOSE_BYTES_MAX: usize = 64;
@@ -34,13 +34,13 @@ const ATTESTED_MAX: usize = 16;
 impl Workflow {
     pub async fn access_policy(&self, who: &Requester) -> ApiResult<ConceptView> {
         self.require_person(&who.session)?;
-        self.node.viewed(who, "access/concept").await?;
+        self.node.audit_view(who, "access/concept").await?;
         Ok(self.policy_view(who.session.tenant()))
     }
 
     /// Replaces the access policy, if `version` is still that of the current one.
     pub async fn set_access_policy(&self, who: &Requester, policy: ConceptView) -> ApiResult<ConceptView> {
-        self.node.permit(who, Action::UserManage, who.session.tenant(), "access/concept").await?;
+        self.node.authorize(who, Action::UserManage, who.session.tenant(), "access/concept").await?;
         let outdated =
             || Problem::conflict("the access policy has changed: read it again, and send its current version");
         let compiled = self.parse_policy(who.session.tenant(), &policy)?;
@@ -48,10 +48,10 @@ impl Workflow {
         if policy.version < self.node.control().access.policy(who.session.tenant()).version {
             return Err(outdated());
         }
-        let draft = self.node.draft(who, audit::Action::AccessPolicy);
-        let draft = described(draft, "access/concept".into(), &serde_json::json!(policy));
+        let draft = self.node.caller_draft(who, audit::Action::AccessPolicy);
+        let draft = with_resource_and_values(draft, "access/concept".into(), &serde_json::json!(policy));
         let command = ControlCommand::SetAccessPolicy { tenant: who.session.tenant(), policy: compiled, draft };
-        match self.node.submit(&command).await? {
+        match self.node.submit_control(&command).await? {
             ControlOutcome::Done => Ok(self.policy_view(who.session.tenant())),
             _ => Err(outdated()),
         }
@@ -69,7 +69,7 @@ impl Workflow {
         if let Some(name) = &request.service_account {
             let own = control
                 .user(name)
-                .filter(|one| one.tenant == who.session.tenant() && owner_of(&control, one) == Some(by));
+                .filter(|one| one.tenant == who.session.tenant() && service_account_owner(&control, one) == Some(by));
             by = own.ok_or_else(|| Problem::invalid("service_account", "you own no service account of this name"))?.id;
         }
         let request = Some(parse_request(request)?);
@@ -85,7 +85,7 @@ impl Workflow {
             && !sees_all
             && !control.approvers(who.session.tenant(), Some(now_ms)).contains(&who.session.user())
         {
-            self.node.permit(who, Action::AuditRead, who.session.tenant(), "access").await?;
+            self.node.authorize(who, Action::AuditRead, who.session.tenant(), "access").await?;
         }
         let is_listed = |access: &&Arc<AccessGrant>| {
             let is_due = || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms);
@@ -102,7 +102,7 @@ impl Workflow {
         };
         let own = control.access.grants.values().rev().filter(|access| access.tenant == who.session.tenant());
         let accesses = own.filter(is_listed).map(|access| self.access_view(&control, access, &who.session)).collect();
-        self.node.viewed(who, "access").await?;
+        self.node.audit_view(who, "access").await?;
         Ok(AccessList { accesses })
     }
 
@@ -112,7 +112,7 @@ impl Workflow {
         let control = self.node.control();
         let access = control.access.grants.get(&id).filter(|access| self.may_see(&control, access, &who.session));
         let access = access.ok_or(Problem::not_found("access"))?;
-        self.node.viewed(who, &format!("access/{id}")).await?;
+        self.node.audit_view(who, &format!("access/{id}")).await?;
         Ok(self.access_view(&control, access, &who.session))
     }
 
@@ -156,17 +156,19 @@ impl Workflow {
     /// Lists the people of the tenant with their superiors, attestations and direct roles.
     pub async fn access_people(&self, who: &Requester) -> ApiResult<AccessPeople> {
         if !self.may_see_all(&who.session) {
-            self.node.permit(who, Action::AuditRead, who.session.tenant(), "access/people").await?;
+            self.node.authorize(who, Action::AuditRead, who.session.tenant(), "access/people").await?;
         }
         self.require_person(&who.session)?;
         let control = self.node.control();
         let is_listed = |account: &&Arc<Account>| {
-            account.tenant == who.session.tenant() && !account.disabled && owner_of(&control, account).is_none()
+            account.tenant == who.session.tenant()
+                && !account.disabled
+                && service_account_owner(&control, account).is_none()
         };
         let mut people: Vec<_> =
             control.users.values().filter(is_listed).map(|account| self.access_person(&control, account)).collect();
         people.sort_by(|one, other| one.login.cmp(&other.login));
-        self.node.viewed(who, "access/people").await?;
+        self.node.audit_view(who, "access/people").await?;
         Ok(AccessPeople { people })
     }
 
@@ -178,11 +180,11 @@ impl Workflow {
         changes: AccessPersonChanges,
     ) -> ApiResult<AccessPerson> {
         let resource = format!("access/people/{login}");
-        self.node.permit(who, Action::UserManage, who.session.tenant(), &resource).await?;
+        self.node.authorize(who, Action::UserManage, who.session.tenant(), &resource).await?;
         let control = self.node.control();
         let of_tenant = |login: &str| {
             let found = control.user(login).filter(|account| account.tenant == who.session.tenant());
-            found.filter(|account| owner_of(&control, account).is_none())
+            found.filter(|account| service_account_owner(&control, account).is_none())
         };
         let known = of_tenant(login).ok_or(Problem::not_found("user"))?;
         if known.id == who.session.user() {
@@ -210,10 +212,10 @@ impl Workflow {
                 account = Account { grants: Vec::new(), epoch: account.epoch + 1, ..account };
             }
         }
-        let draft = self.node.draft(who, audit::Action::AccessPerson);
-        let draft = described(draft, resource, &serde_json::json!(changes));
+        let draft = self.node.caller_draft(who, audit::Action::AccessPerson);
+        let draft = with_resource_and_values(draft, resource, &serde_json::json!(changes));
         let ControlOutcome::User(id) =
-            self.node.submit(&ControlCommand::UpsertUser { account, profile, draft }).await?
+            self.node.submit_control(&ControlCommand::UpsertUser { account, profile, draft }).await?
         else {
             return Err(Problem::conflict("the account was changed concurrently: read it again and retry"));
         };
@@ -224,7 +226,7 @@ impl Workflow {
     /// Checks that a session is that of a person who may act in the tenant.
     pub(super) fn require_person(&self, session: &Session) -> ApiResult<()> {
         match session.scope(session.tenant()) {
-            Ok(_) if owner_of(&self.node.control(), session.account()).is_some() => {
+            Ok(_) if service_account_owner(&self.node.control(), session.account()).is_some() => {
                 Err(Problem::forbidden("access requests do not apply to service accounts"))
             }
             Ok(_) => Ok(()),
@@ -266,8 +268,8 @@ impl Workflow {
             });
         }
         let values = serde_json::json!({"wish": order.request, "act": order.act, "why": order.reason});
-        let draft = described(self.node.draft(who, action), String::new(), &values);
-        match self.node.submit(&ControlCommand::Access { access_command: order, draft }).await? {
+        let draft = with_resource_and_values(self.node.caller_draft(who, action), String::new(), &values);
+        match self.node.submit_control(&ControlCommand::Access { access_command: order, draft }).await? {
             ControlOutcome::Access(access) => Ok(self.access_view(&self.node.control(), &access, &who.session)),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("access")),

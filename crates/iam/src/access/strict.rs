@@ -11,8 +11,8 @@ use identity::{Account, Action, Role};
 use machine::control::{ControlCommand, ControlState};
 use machine::draft::AuditDraft;
 use model::{Tenant, TenantId};
-use replica::audit_log::record::described;
-use replica::auth::authorize::ABSENT;
+use replica::audit_log::record::with_resource_and_values;
+use replica::auth::authorize::NONEXISTENT_TENANT;
 use std::sync::Arc;
 
 impl Workflow {
@@ -22,9 +22,9 @@ impl Workflow {
         let is_own = self.node.tenant_name(who.session.tenant()).is_some_and(|own| own == tenant);
         let action = if is_auditor && is_own { Action::AuditRead } else { Action::UserManage };
         let tenant = self.permitted_tenant(who, action, tenant).await?;
-        let draft = self.node.draft(who, audit::Action::View);
+        let draft = self.node.caller_draft(who, audit::Action::View);
         let draft = AuditDraft { tenant: Some(tenant.name.clone()), resource: Some(resource(&tenant.name)), ..draft };
-        self.node.record(tenant.id, draft).await?;
+        self.node.write_audit(tenant.id, draft).await?;
         self.strict_view(&tenant)
     }
 
@@ -54,14 +54,20 @@ impl Workflow {
             }
             StrictChange::Delegate(..) => audit::Action::StrictDelegate,
         };
-        let draft = described(self.node.draft(who, action), resource(&tenant.name), &serde_json::json!(changes));
-        self.node.command(&ControlCommand::Strict { tenant: tenant.id, change, draft }, "tenant").await?;
+        let draft = with_resource_and_values(
+            self.node.caller_draft(who, action),
+            resource(&tenant.name),
+            &serde_json::json!(changes),
+        );
+        self.node.execute_control(&ControlCommand::Strict { tenant: tenant.id, change, draft }, "tenant").await?;
         self.strict_view(&tenant)
     }
 
     async fn permitted_tenant(&self, who: &Requester, action: Action, name: &str) -> ApiResult<Arc<Tenant>> {
         let found = self.node.control().tenant(name).cloned();
-        self.node.permit(who, action, found.as_ref().map_or(ABSENT, |tenant| tenant.id), &resource(name)).await?;
+        self.node
+            .authorize(who, action, found.as_ref().map_or(NONEXISTENT_TENANT, |tenant| tenant.id), &resource(name))
+            .await?;
         found.ok_or(Problem::not_found("tenant"))
     }
 

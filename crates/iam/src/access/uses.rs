@@ -10,9 +10,9 @@ use machine::command::WriteCondition;
 use machine::control::{ControlState, platform};
 use machine::draft::AuditDraft;
 use replica::Node;
-use replica::audit_log::record::draft;
+use replica::audit_log::record::platform_draft;
 use replica::auth::POLICY;
-use replica::auth::uses::Use;
+use replica::auth::uses::PermissionUse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,11 +29,11 @@ pub(crate) fn used_ms(node: &Node, access: &AccessGrant) -> Option<u64> {
 pub async fn run(node: Arc<Node>) {
     loop {
         tokio::time::sleep(FLUSH_INTERVAL).await;
-        let mut uses = std::mem::take(&mut *node.auth.uses.0.lock());
+        let mut uses = std::mem::take(&mut *node.auth.permission_uses.0.lock());
         while let Some(&one) = uses.first() {
             if store(&node, one).await.is_err() {
                 // The region has no quorum: the next round tries again.
-                node.auth.uses.0.lock().append(&mut uses);
+                node.auth.permission_uses.0.lock().append(&mut uses);
             }
             uses.remove(&one);
             tokio::task::yield_now().await;
@@ -41,7 +41,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn store(node: &Node, used: Use) -> ApiResult<()> {
+async fn store(node: &Node, used: PermissionUse) -> ApiResult<()> {
     let control = node.control();
     let now_ms = node.now_ms();
     let needs_update = |access: &AccessGrant| {
@@ -51,15 +51,15 @@ async fn store(node: &Node, used: Use) -> ApiResult<()> {
     let accesses: Vec<Arc<AccessGrant>> =
         control.access.for_user(used.0).filter(|access| needs_update(access)).cloned().collect();
     for access in accesses {
-        let draft = draft(node, audit::Action::AccessUse, format!("access/{}", access.id));
+        let draft = platform_draft(node, audit::Action::AccessUse, format!("access/{}", access.id));
         let draft = AuditDraft { tenant: node.tenant_name(access.tenant), user: None, ..draft };
-        node.keep_json(platform::GRANT_USES, access.id.to_string(), WriteCondition::Always, &now_ms, draft).await?;
+        node.store_json(platform::GRANT_USES, access.id.to_string(), WriteCondition::Always, &now_ms, draft).await?;
     }
     Ok(())
 }
 
 /// Returns whether the roles of this grant alone permit a use, assuming a session with a second factor.
-fn permits(control: &ControlState, access: &AccessGrant, (user, action, resource): Use, now_ms: u64) -> bool {
+fn permits(control: &ControlState, access: &AccessGrant, (user, action, resource): PermissionUse, now_ms: u64) -> bool {
     control.account(user).is_some_and(|account| {
         let roles = control.roles(account, now_ms).into_iter();
         let own =

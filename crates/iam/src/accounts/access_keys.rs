@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Requester;
 use machine::draft::AuditDraft;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,8 +26,8 @@ impl Call for Endpoint {
 }
 
 impl Accounts {
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
-        calls.on(self, |topic, _, _: Endpoint| async move { Some(topic.s3_url.get().cloned()) });
+    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
+        calls.register(self, |topic, _, _: Endpoint| async move { Some(topic.s3_url.get().cloned()) });
     }
 
     async fn s3_endpoints(&self, who: &Requester) -> BTreeMap<String, Vec<String>> {
@@ -56,9 +56,9 @@ impl Accounts {
         if who.session.account().must_change {
             return Err(Problem::MustChangePassword);
         }
-        let (access_key_id, secret_access_key) = self.node.access_key(&who.session)?;
-        let draft = self.node.draft(who, audit::Action::CredentialsCreate);
-        self.node.record(who.session.tenant(), AuditDraft { resource: Some(RESOURCE.into()), ..draft }).await?;
+        let (access_key_id, secret_access_key) = self.node.s3_credentials(&who.session)?;
+        let draft = self.node.caller_draft(who, audit::Action::CredentialsCreate);
+        self.node.write_audit(who.session.tenant(), AuditDraft { resource: Some(RESOURCE.into()), ..draft }).await?;
         Ok(S3Credentials {
             access_key_id,
             secret_access_key,

@@ -18,7 +18,7 @@ use machine::command::{Command, ReadResult, RecordSelection, WriteCondition};
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
 use model::{FieldId, FieldState, MergeRule, Record, RegionId, TenantId, UserId, Value};
-use replica::problems::{failed, failed_in_control, starting};
+use replica::problems::{control_submit_problem, starting_problem, submit_problem};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,7 +115,7 @@ impl Accounts {
 
     /// Returns the secret from which rows are derived, so that nobody can find out who shares a row with whom.
     fn row_secret(&self) -> ApiResult<Secret> {
-        Ok(self.node.control().session_keys.first().ok_or_else(starting)?.secret.derive("holdfast lockout 1"))
+        Ok(self.node.control().session_keys.first().ok_or_else(starting_problem)?.secret.derive("holdfast lockout 1"))
     }
 
     /// Returns whether the password is right. Refuses the attempt during a lockout.
@@ -164,7 +164,7 @@ impl Accounts {
     async fn record_uncounted(&self, attempt: &Attempt, why: &str) -> ApiResult<()> {
         let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
         let user = attempt.account.as_ref().map(|account| account.id);
-        self.node.record_refusal(TenantId::PLATFORM, attempt.address, user, draft).await
+        self.node.audit_repeatable_refusal(TenantId::PLATFORM, attempt.address, user, draft).await
     }
 
     /// Counts a failure for the account and for the address. Each count is committed together with its audit log entry.
@@ -172,8 +172,8 @@ impl Accounts {
         let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
         // Probes fail on purpose, and must not lock their own accounts. No client has their addresses.
         if model::probe::is_probe(attempt.address) {
-            let recorded = self.node.propose_and_apply(self.node.home_id(), &Command::Audit(draft)).await;
-            return recorded.map_or_else(failed, |_| Problem::Unauthenticated(cause));
+            let recorded = self.node.propose_and_apply(self.node.home_group_id(), &Command::Audit(draft)).await;
+            return recorded.map_or_else(submit_problem, |_| Problem::Unauthenticated(cause));
         }
         let [by_login, by_address] = &attempt.lockouts;
         // One failure gets only one entry with its own action: the second entry only records that the address was
@@ -213,13 +213,15 @@ impl Accounts {
                 .filter(|new| owner != Some(*new))
                 .map(|new| (OWNER, MergeRule::Lww, Value::Int(new))),
         );
-        self.node.keep(platform::LOGIN_FAILURES, key, WriteCondition::Always, set, vec![(FAILED, 1)], draft).await
+        self.node
+            .store_record(platform::LOGIN_FAILURES, key, WriteCondition::Always, set, vec![(FAILED, 1)], draft)
+            .await
     }
 
     /// Records an unlocking, and clears the account's failures in all regions.
     pub(super) async fn reset_lockout(&self, account: &Account, draft: AuditDraft) -> ApiResult<()> {
         self.clear_failures(account, None, &draft).await?;
-        self.node.record(TenantId::PLATFORM, draft).await
+        self.node.write_audit(TenantId::PLATFORM, draft).await
     }
 
     /// Clears the account's failures in each region, or only in those where all came from the address `only_from`.
@@ -238,7 +240,14 @@ impl Accounts {
             let set = vec![(CLEARED, MergeRule::Max, Value::Int(count.reset().cleared.cast_signed()))];
             let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
             self.node
-                .keep(platform::LOGIN_FAILURES, row_of(&key, region), WriteCondition::Always, set, Vec::new(), draft)
+                .store_record(
+                    platform::LOGIN_FAILURES,
+                    row_of(&key, region),
+                    WriteCondition::Always,
+                    set,
+                    Vec::new(),
+                    draft,
+                )
                 .await?;
         }
         Ok(())
@@ -331,7 +340,7 @@ impl Accounts {
         match self.node.propose_control(&ControlCommand::UpsertUser { account, profile, draft }).await {
             Ok(ControlOutcome::User(_)) => Ok(true),
             Ok(_) => Err(Problem::Unauthenticated(AuthFailure::CodeUsed)),
-            Err(failure) => Err(failed_in_control(failure)),
+            Err(failure) => Err(control_submit_problem(failure)),
         }
     }
 
@@ -355,7 +364,7 @@ impl Accounts {
             record.map_or(WriteCondition::Absent, |record| WriteCondition::AtVersion(vec![record.version()]));
         let set = vec![(STEP, MergeRule::Max, Value::Int(step.get().cast_signed()))];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
-        match self.node.keep(platform::TOTP_STEPS, key, condition, set, Vec::new(), draft).await {
+        match self.node.store_record(platform::TOTP_STEPS, key, condition, set, Vec::new(), draft).await {
             Err(Problem::Conflict { .. }) => Err(Problem::Unauthenticated(AuthFailure::CodeUsed)),
             done => done,
         }
@@ -372,7 +381,7 @@ impl Accounts {
             let violations = broken.iter().map(|rule| Violation { at: at.into(), message: rule.to_string() }).collect();
             Problem::Invalid { violations }
         };
-        if !broken.is_empty() && !self.node.home().machine.has_defect(crate::defects::PASSWORD_UNCHECKED) {
+        if !broken.is_empty() && !self.node.home_group().machine.has_defect(crate::defects::PASSWORD_UNCHECKED) {
             return Err(refuse(&broken));
         }
         let leaked = self.leaked.get().cloned();

@@ -4,7 +4,7 @@
 use api::ApiResult;
 use api::problem::Problem;
 use identity::password::HashCost;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -44,7 +44,7 @@ impl Hashing {
         let full = |_| Problem::TooManyRequests { retry_after: RETRY_AFTER };
         let admission = Arc::clone(&self.admissions).try_acquire_owned().map_err(full)?;
         let slot = Arc::clone(&self.slots).acquire_owned().await;
-        let slot = slot.map_err(|error| internal("semaphore closed", &error))?;
+        let slot = slot.map_err(|error| internal_problem("semaphore closed", &error))?;
         Ok(Slot { cost: self.cost, held: [admission, slot] })
     }
 }
@@ -62,7 +62,7 @@ impl Slot {
             // The work takes tens of milliseconds, too long for a thread that serves other requests.
             HashCost::Standard => tokio::task::spawn_blocking(work)
                 .await
-                .map_err(|error| internal("a password could not be hashed", &error)),
+                .map_err(|error| internal_problem("a password could not be hashed", &error)),
             HashCost::Cheap => Ok(work()),
         }
     }

@@ -3,7 +3,7 @@
 use super::provider::{MatchBy, Provider, ProviderConfig};
 use anyhow::{Context as _, ensure};
 use identity::passkey::RelyingParty;
-use replica::auth::confirmation::Honoured;
+use replica::auth::confirmation::CutOffPolicy;
 use reqwest::Url;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -93,7 +93,7 @@ pub struct Sessions {
     pub oidc: BTreeMap<String, ProviderConfig>,
     /// The sessions that this node honours without a majority of the control group: `local` (the default), `none` or
     /// `all`.
-    pub when_cut_off: Honoured,
+    pub when_cut_off: CutOffPolicy,
 }
 
 impl Default for Sessions {
@@ -104,7 +104,7 @@ impl Default for Sessions {
             passkey_domain: "localhost".into(),
             passkey_origins: Vec::new(),
             oidc: BTreeMap::new(),
-            when_cut_off: Honoured::default(),
+            when_cut_off: CutOffPolicy::default(),
         }
     }
 }

@@ -26,7 +26,7 @@ use identity::password::HashCost;
 use leaked::Leaked;
 use logins::Logins;
 use replica::Node;
-use replica::problems::starting;
+use replica::problems::starting_problem;
 use std::sync::{Arc, OnceLock};
 
 /// The handlers of requests for accounts and sessions.
@@ -46,7 +46,7 @@ pub struct Accounts {
 
 impl Accounts {
     fn logins(&self) -> ApiResult<&Logins> {
-        self.logins.get().ok_or_else(starting)
+        self.logins.get().ok_or_else(starting_problem)
     }
 
     pub fn new(node: Arc<Node>, workflow: Arc<Workflow>, session_ms: u64, cost: HashCost) -> Self {

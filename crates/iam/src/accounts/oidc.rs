@@ -10,7 +10,7 @@ use api::types::Caller;
 use identity::Account;
 use identity::challenge::ChallengePurpose;
 use identity::oidc::{self, ExpectedClaims, LoginFlow, ProviderIdentity};
-use replica::problems::{RETRY_AFTER, starting};
+use replica::problems::{RETRY_AFTER, starting_problem};
 use std::sync::Arc;
 
 impl Accounts {
@@ -37,8 +37,11 @@ impl Accounts {
 
     /// Asks the provider who has logged in, and starts a session. Failures are audited.
     pub async fn oidc_login(&self, caller: &Caller, request: OidcLogin) -> ApiResult<LoggedIn> {
-        let ticket =
-            self.node.session_keys().ok_or_else(starting)?.verify_challenge(&request.ticket, self.occasion(caller));
+        let ticket = self
+            .node
+            .session_keys()
+            .ok_or_else(starting_problem)?
+            .verify_challenge(&request.ticket, self.occasion(caller));
         let (name, redirect_uri) = match ticket.map(|ticket| ticket.purpose) {
             Ok(ChallengePurpose::Oidc { provider, redirect_uri }) => (provider, redirect_uri),
             other => {
@@ -78,7 +81,7 @@ impl Accounts {
 
     /// Derives the login's state, nonce and PKCE verifier from its ticket, so that no node has to store them.
     fn flow(&self, ticket: &str) -> ApiResult<LoginFlow> {
-        Ok(LoginFlow::derive(&self.node.control().session_keys.first().ok_or_else(starting)?.secret, ticket))
+        Ok(LoginFlow::derive(&self.node.control().session_keys.first().ok_or_else(starting_problem)?.secret, ticket))
     }
 
     /// Exchanges the code at the provider, and returns the person who has logged in.

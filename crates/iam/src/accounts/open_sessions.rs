@@ -14,7 +14,7 @@ use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, RegionId, SessionId, TenantId, UserId};
 use replica::Node;
 use replica::platform::decode_record;
-use replica::problems::failed;
+use replica::problems::submit_problem;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +74,7 @@ pub(super) async fn begin(node: &Node, account: &Account, issued: &IssuedToken, 
         address: draft.address.clone(),
     };
     let key = format!("{}/{}", node.region.id.get(), issued.session);
-    node.keep_json(platform::SESSIONS, key, WriteCondition::Always, &open, draft).await
+    node.store_json(platform::SESSIONS, key, WriteCondition::Always, &open, draft).await
 }
 
 /// Audits the ends of this region's sessions until the node stops. The first region also does so for regions that are
@@ -85,7 +85,7 @@ pub async fn run(node: Arc<Node>) {
     let mut after: Option<String> = None;
     loop {
         tokio::time::sleep(if regions.is_empty() { PASS_INTERVAL } else { PAGE_INTERVAL }).await;
-        if !node.home().group.is_leader() {
+        if !node.home_group().group.is_leader() {
             regions = Vec::new();
             after = None;
             continue;
@@ -107,7 +107,7 @@ pub async fn run(node: Arc<Node>) {
 /// Closes the ended sessions of the page after a key. Returns the key after which the next page begins, if any.
 async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResult<Option<String>> {
     // Before the first round of clock requests, this node has only its own clock, which may be wrong.
-    node.clocks.asked().await;
+    node.clocks.wait_first_poll().await;
     let region = region.get();
     // `0` is the character after `/`.
     let from = format!("{region}/");
@@ -158,7 +158,7 @@ async fn delete(node: &Node, keys: Vec<String>, draft: AuditDraft) -> ApiResult<
         before: Hlc::from_bits(u64::MAX),
         draft: AuditDraft { node: node.local.id, ..draft },
     }));
-    node.propose(node.home_id(), &command).await.map(drop).map_err(failed)
+    node.propose(node.home_group_id(), &command).await.map(drop).map_err(submit_problem)
 }
 
 #[cfg(test)]

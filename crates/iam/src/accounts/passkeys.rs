@@ -16,8 +16,8 @@ use machine::command::{RecordSelection, WriteCondition};
 use machine::control::{ControlCommand, platform};
 use machine::draft::AuditDraft;
 use model::{FieldId, MergeRule, UserId, Value};
-use replica::auth::session::owner_of;
-use replica::problems::starting;
+use replica::auth::session::service_account_owner;
+use replica::problems::starting_problem;
 
 const NAME_CHARACTERS_MAX: usize = 64;
 /// The fields of the table of used passkeys.
@@ -36,7 +36,7 @@ impl Accounts {
     pub async fn passkey_login(&self, caller: &Caller, request: PasskeyLogin) -> ApiResult<LoggedIn> {
         let control = self.node.control();
         let now = self.occasion(caller);
-        let keys = self.node.session_keys().ok_or_else(starting)?;
+        let keys = self.node.session_keys().ok_or_else(starting_problem)?;
         let account = request.credential.user().and_then(|user| control.effective_account(user, now.at_ms));
         let profile = account.as_ref().map(|account| control.profile(account.id)).unwrap_or_default();
         let verified = self.logins()?.party.verify(&request.credential, &profile.passkeys);
@@ -78,7 +78,7 @@ impl Accounts {
         if !(1..=NAME_CHARACTERS_MAX).contains(&name.chars().count()) || name.contains(char::is_control) {
             return Err(Problem::invalid("name", format!("1 to {NAME_CHARACTERS_MAX} printable characters")));
         }
-        let keys = self.node.session_keys().ok_or_else(starting)?;
+        let keys = self.node.session_keys().ok_or_else(starting_problem)?;
         let now = self.occasion(&who.caller);
         let invalid = |why: &str| Problem::invalid("credential", why);
         let VerifiedPasskey { passkey, challenge, .. } =
@@ -108,7 +108,7 @@ impl Accounts {
     }
 
     pub async fn passkeys(&self, who: &Requester) -> ApiResult<PasskeyList> {
-        self.node.viewed(who, &format!("users/{}/passkeys", who.session.account().login)).await?;
+        self.node.audit_view(who, &format!("users/{}/passkeys", who.session.account().login)).await?;
         Ok(PasskeyList {
             passkeys: self.node.control().profile(who.session.user()).passkeys.iter().map(view).collect(),
         })
@@ -136,7 +136,7 @@ impl Accounts {
     }
 
     pub(super) fn challenge(&self, caller: &Caller, purpose: ChallengePurpose) -> ApiResult<String> {
-        Ok(self.node.session_keys().ok_or_else(starting)?.issue_challenge(
+        Ok(self.node.session_keys().ok_or_else(starting_problem)?.issue_challenge(
             purpose,
             self.occasion(caller),
             &*self.node.world.entropy,
@@ -149,7 +149,7 @@ impl Accounts {
         let account: &Account = who.session.account();
         let why = if account.must_change {
             return Err(Problem::MustChangePassword);
-        } else if owner_of(&control, account).is_some() {
+        } else if service_account_owner(&control, account).is_some() {
             "service accounts have no second factor"
         } else if !self.is_recent(&who.session) {
             "a login within the last ten minutes is required: log in again"
@@ -190,7 +190,7 @@ impl Accounts {
             (COUNTER, MergeRule::Max, Value::Int(counter)),
         ];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
-        match self.node.keep(platform::PASSKEYS, key, condition, set, Vec::new(), draft).await {
+        match self.node.store_record(platform::PASSKEYS, key, condition, set, Vec::new(), draft).await {
             Err(Problem::Conflict { .. }) => Err(LoginProofError::Refused(USED)),
             done => done.map_err(LoginProofError::Failed),
         }
@@ -200,7 +200,7 @@ impl Accounts {
         AuditDraft {
             resource: Some(format!("users/{}/passkeys/{id}", who.session.account().login)),
             fields: vec![change.to_owned()],
-            ..self.node.draft(who, audit::Action::FactorChange)
+            ..self.node.caller_draft(who, audit::Action::FactorChange)
         }
     }
 }

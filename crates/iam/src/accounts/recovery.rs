@@ -10,18 +10,18 @@ use identity::totp::TotpSecret;
 use identity::{Account, Grant};
 use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use machine::draft::AuditDraft;
-use replica::auth::session::owner_of;
+use replica::auth::session::service_account_owner;
 
 impl Accounts {
     /// Replaces the password and the second factor of a tenant's only enabled administrator, ends the account's
     /// sessions and its lockout, and returns the `otpauth://` URI of the new secret. Refusals are audited too.
     pub async fn recover_administrator(&self, login: &str, password: String) -> ApiResult<String> {
         // A stale copy of the accounts may lack a second administrator.
-        if self.node.confirmed_now().await.is_none() {
+        if self.node.confirmed_now_ms().await.is_none() {
             return Err(Problem::conflict("no majority of all nodes can be reached; nothing was changed"));
         }
         let control = self.node.control();
-        let found = control.user(login).filter(|account| owner_of(&control, account).is_none()).cloned();
+        let found = control.user(login).filter(|account| service_account_owner(&control, account).is_none()).cloned();
         let draft = AuditDraft {
             tenant: found.as_ref().and_then(|account| self.node.tenant_name(account.tenant)),
             resource: Some(format!("users/{}", login.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>())),
@@ -44,7 +44,7 @@ impl Accounts {
         let epoch = known.epoch + 1;
         let mut account = Account { password, totp, must_change: true, epoch, ..Account::clone(&known) };
         account.grants.extend(lapsed);
-        match self.node.submit(&ControlCommand::UpdateUser { account, draft }).await? {
+        match self.node.submit_control(&ControlCommand::UpdateUser { account, draft }).await? {
             ControlOutcome::User(_) => Ok(uri),
             _ => Err(Problem::conflict("the account was changed concurrently: run the command again")),
         }
@@ -52,7 +52,7 @@ impl Accounts {
 
     async fn refuse_recovery(&self, draft: AuditDraft, why: &str) -> Problem {
         let entry = ControlCommand::Audit(AuditDraft { refused: Some(why.to_owned()), ..draft });
-        self.node.submit(&entry).await.err().unwrap_or_else(|| Problem::forbidden(why))
+        self.node.submit_control(&entry).await.err().unwrap_or_else(|| Problem::forbidden(why))
     }
 }
 

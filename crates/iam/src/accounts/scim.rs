@@ -16,8 +16,8 @@ use identity::scim::DirectoryUser;
 use identity::{Account, Action, Profile};
 use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use model::{TenantId, UserId};
-use replica::audit_log::record::described;
-use replica::problems::{RETRY_AFTER, internal};
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::{RETRY_AFTER, internal_problem};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl Accounts {
     /// Lists the accounts, oldest first.
     pub async fn scim_users(&self, who: &Requester) -> ApiResult<Vec<ScimUser>> {
         let (control, reach) = self.require_provisioner(who).await?;
-        self.node.viewed(who, "users").await?;
+        self.node.audit_view(who, "users").await?;
         let linked = control.linked_accounts(who.session.tenant());
         linked.map(|(account, _)| reach.view(account, &control.profile(account.id))).collect()
     }
@@ -56,7 +56,7 @@ impl Accounts {
     pub async fn scim_user(&self, who: &Requester, login: &str) -> ApiResult<ScimUser> {
         let (control, reach) = self.require_provisioner(who).await?;
         let account = self.find_or_deny(who, &control, login).await?;
-        self.node.viewed(who, &format!("users/{login}")).await?;
+        self.node.audit_view(who, &format!("users/{login}")).await?;
         reach.view(&account, &control.profile(account.id))
     }
 
@@ -172,7 +172,7 @@ impl Accounts {
         if is_exposed || control.may_only_disable(session.user(), session.id(), self.node.now_ms()) {
             return Ok((control, Reach::Leavers));
         }
-        self.node.permit(who, Action::UserProvision, session.tenant(), "users").await?;
+        self.node.authorize(who, Action::UserProvision, session.tenant(), "users").await?;
         Ok((control, Reach::All))
     }
 
@@ -202,9 +202,10 @@ impl Accounts {
         if is_login && self.node.control().duplicates_external_id(&account, &profile) {
             return Err(Problem::conflict("another account has this externalId"));
         }
-        let draft = described(self.node.draft(who, action), format!("users/{}", account.login), values);
+        let draft =
+            with_resource_and_values(self.node.caller_draft(who, action), format!("users/{}", account.login), values);
         let command = ControlCommand::UpsertUser { account, profile, draft };
-        match self.node.submit(&command).await? {
+        match self.node.submit_control(&command).await? {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             // Another change came first. A directory would take a conflict for final, and the leaver would stay.
@@ -255,7 +256,7 @@ fn view(account: &Account, profile: &Profile) -> ApiResult<ScimUser> {
         .unwrap_or_else(|| json!({"displayName": account.person, "emails": [{"value": profile.email}]}));
     attributes["userName"] = json!(profile.sso_name);
     attributes["active"] = json!(!account.disabled);
-    let user =
-        DirectoryUser::parse(&attributes).map_err(|error| internal("stored SCIM attributes are invalid", &error))?;
+    let user = DirectoryUser::parse(&attributes)
+        .map_err(|error| internal_problem("stored SCIM attributes are invalid", &error))?;
     Ok(ScimUser { login: account.login.as_str().to_owned(), user })
 }

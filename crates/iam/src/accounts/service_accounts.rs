@@ -20,10 +20,10 @@ use machine::control::{ControlCommand, ControlOutcome, ControlState};
 use machine::draft::AuditDraft;
 use model::cluster::Environment;
 use model::{TenantId, UserId};
-use replica::audit_log::record::described;
-use replica::auth::authorize::ABSENT;
-use replica::auth::session::owner_of;
-use replica::problems::starting;
+use replica::audit_log::record::with_resource_and_values;
+use replica::auth::authorize::NONEXISTENT_TENANT;
+use replica::auth::session::service_account_owner;
+use replica::problems::starting_problem;
 use std::sync::Arc;
 
 impl Accounts {
@@ -35,7 +35,7 @@ impl Accounts {
             Some(name) => control.tenant(name).map(|tenant| tenant.id),
         };
         let resource = format!("programs/{}", request.name);
-        self.node.permit(who, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
+        self.node.authorize(who, Action::UserManage, tenant.unwrap_or(NONEXISTENT_TENANT), &resource).await?;
         let tenant = tenant.ok_or(Problem::not_found("tenant"))?;
         let login = Login::parse(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
         let owner = request.owner.as_deref().unwrap_or(who.session.account().login.as_str());
@@ -63,9 +63,13 @@ impl Accounts {
         check_separation(&self.node, &account)?;
         let values = serde_json::json!({"owner": owner, "tenant": request.tenant, "grants": request.grants,
             "expires_ms": program.expires_ms, "networks": request.networks});
-        let draft = described(self.node.draft(who, audit::Action::ServiceAccountCreate), resource, &values);
+        let draft = with_resource_and_values(
+            self.node.caller_draft(who, audit::Action::ServiceAccountCreate),
+            resource,
+            &values,
+        );
         let profile = Profile { service_account: Some(program), ..Profile::default() };
-        self.node.command(&ControlCommand::UpsertUser { account, profile, draft }, "user or program").await?;
+        self.node.execute_control(&ControlCommand::UpsertUser { account, profile, draft }, "user or program").await?;
         self.secret_view(&request.name, secret)
     }
 
@@ -77,7 +81,7 @@ impl Accounts {
             [Action::UserManage, Action::AuditRead]
                 .iter()
                 .any(|action| capability.check_tenant(*action, account.tenant).is_ok())
-                || owner_of(&control, account) == Some(who.session.user())
+                || service_account_owner(&control, account) == Some(who.session.user())
         };
         let mut programs: Vec<_> = control
             .users
@@ -86,7 +90,7 @@ impl Accounts {
             .filter_map(|account| self.service_account_view(&control, account))
             .collect();
         programs.sort_by(|one, other| one.name.cmp(&other.name));
-        self.node.viewed(who, "programs").await?;
+        self.node.audit_view(who, "programs").await?;
         Ok(ProgramList { programs })
     }
 
@@ -97,12 +101,12 @@ impl Accounts {
         changes: ProgramChanges,
         conditions: &ConditionalHeaders,
     ) -> ApiResult<ProgramView> {
-        self.node.catch_up_for(conditions).await?;
+        self.node.confirm_control_if_conditional(conditions).await?;
         let control = self.node.control();
-        let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
+        let found = control.user(name).filter(|account| service_account_owner(&control, account).is_some());
         let resource = format!("programs/{name}");
         let tenant = found.map_or(TenantId::PLATFORM, |account| account.tenant);
-        self.node.permit(who, Action::UserManage, tenant, &resource).await?;
+        self.node.authorize(who, Action::UserManage, tenant, &resource).await?;
         let known = found.ok_or(Problem::not_found("program"))?;
         conditions.require(Some(&crate::view::etag(known, &control.profile(known.id))))?;
         let mut profile = next_profile(&control, known.id);
@@ -136,16 +140,20 @@ impl Accounts {
         account.disabled = changes.disabled.unwrap_or(account.disabled);
         // The epoch is the account's version. Changes of the profile alone leave it as it is.
         account.epoch += u32::from(account != **known);
-        let draft = described(self.node.draft(who, audit::Action::ServiceAccountUpdate), resource, &values);
+        let draft = with_resource_and_values(
+            self.node.caller_draft(who, audit::Action::ServiceAccountUpdate),
+            resource,
+            &values,
+        );
         self.store_service_account(account, profile, draft).await?;
         let control = self.node.control();
         let changed = control.user(name).and_then(|account| self.service_account_view(&control, account));
-        changed.ok_or_else(starting)
+        changed.ok_or_else(starting_problem)
     }
 
     fn extend_secret(&self, control: &ControlState, user: UserId, program: &mut ServiceAccount) -> ApiResult<()> {
         if control.feature_version < since::EXTENDED_SECRETS {
-            return Err(Problem::conflict(replica::control::OLD_NODES));
+            return Err(Problem::conflict(replica::control::UPGRADE_REQUIRED));
         }
         let ended = || Problem::conflict("the secret has ended, and cannot be extended: rotate it");
         let secret = program.extend_secret(self.node.world.clock.wall_ms()).ok_or_else(ended)?.session_id();
@@ -159,14 +167,14 @@ impl Accounts {
     /// `revoke_previous`, the previous secret ends at once.
     pub async fn rotate_secret(&self, who: &Requester, name: &str, revokes: bool) -> ApiResult<NewSecret> {
         let control = self.node.control();
-        let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
+        let found = control.user(name).filter(|account| service_account_owner(&control, account).is_some());
         let resource = format!("programs/{name}");
         let is_own = found.is_some_and(|account| {
-            account.id == who.session.user() || owner_of(&control, account) == Some(who.session.user())
+            account.id == who.session.user() || service_account_owner(&control, account) == Some(who.session.user())
         });
         if !is_own || who.session.scope(who.session.tenant()).is_err() {
             let tenant = found.map_or(TenantId::PLATFORM, |account| account.tenant);
-            self.node.permit(who, Action::UserManage, tenant, &resource).await?;
+            self.node.authorize(who, Action::UserManage, tenant, &resource).await?;
         }
         // Otherwise a leaver who kept the secret could renew it for as long as the service account exists.
         if found
@@ -181,7 +189,7 @@ impl Accounts {
             ));
         }
         let draft =
-            AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ServiceAccountSecret) };
+            AuditDraft { resource: Some(resource), ..self.node.caller_draft(who, audit::Action::ServiceAccountSecret) };
         let draft = AuditDraft { fields: Vec::from_iter(revokes.then(|| "revoke".to_owned())), ..draft };
         self.next_secret(name, revokes, draft).await
     }
@@ -206,11 +214,11 @@ impl Accounts {
     fn secret_view(&self, name: &str, secret: String) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let view = control.user(name).and_then(|account| self.service_account_view(&control, account));
-        Ok(NewSecret { program: view.ok_or_else(starting)?, secret })
+        Ok(NewSecret { program: view.ok_or_else(starting_problem)?, secret })
     }
 
     async fn store_service_account(&self, account: Account, profile: Profile, draft: AuditDraft) -> ApiResult<()> {
-        match self.node.submit(&ControlCommand::UpsertUser { account, profile, draft }).await? {
+        match self.node.submit_control(&ControlCommand::UpsertUser { account, profile, draft }).await? {
             ControlOutcome::User(_) => Ok(()),
             _ => Err(Problem::conflict("the service account was changed concurrently: read it again and retry")),
         }

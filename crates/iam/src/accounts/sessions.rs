@@ -17,9 +17,9 @@ use machine::command::WriteCondition;
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
 use model::{FieldId, MergeRule, TenantId, Value};
-use replica::auth::confirmation::Honoured;
-use replica::auth::session::{cut_off, owner_of};
-use replica::problems::{failed_in_control, starting};
+use replica::auth::confirmation::CutOffPolicy;
+use replica::auth::session::{cut_off_problem, service_account_owner};
+use replica::problems::{control_submit_problem, starting_problem};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl Accounts {
         let account =
             account.and_then(|account| control.effective_account(account.id, self.node.world.clock.wall_ms()));
         // Service accounts have no password: their names are answered like unknown ones.
-        let account = account.filter(|account| owner_of(&control, account).is_none());
+        let account = account.filter(|account| service_account_owner(&control, account).is_none());
         let draft = AuditDraft {
             user: Some(request.login.chars().take(model::limit::NAME_BYTES_MAX).collect()),
             ..self.login_draft(caller, account.as_deref(), "password")
@@ -63,9 +63,16 @@ impl Accounts {
         let until_ms =
             who.session.expires_ms() + if is_secret { identity::service_account::LIFETIME_MS_MAX } else { 0 };
         let set = vec![(UNTIL_MS, MergeRule::Max, Value::Int(until_ms.cast_signed()))];
-        let draft = self.node.draft(who, audit::Action::Logout);
+        let draft = self.node.caller_draft(who, audit::Action::Logout);
         self.node
-            .keep(platform::REVOCATIONS, who.session.id().to_string(), WriteCondition::Always, set, Vec::new(), draft)
+            .store_record(
+                platform::REVOCATIONS,
+                who.session.id().to_string(),
+                WriteCondition::Always,
+                set,
+                Vec::new(),
+                draft,
+            )
             .await
     }
 
@@ -73,7 +80,7 @@ impl Accounts {
     pub async fn change_password(&self, who: &Requester, request: ChangePassword) -> ApiResult<PasswordChanged> {
         let account = Arc::clone(who.session.account());
         let login = account.login.as_str();
-        let draft = self.node.draft(who, audit::Action::PasswordChange);
+        let draft = self.node.caller_draft(who, audit::Action::PasswordChange);
         // Count failures here too, so that a stolen token cannot be used to guess the password.
         let attempt = self.attempt(login, Some(Arc::clone(&account)), who.caller.address, draft.clone())?;
         if !self.is_password(&attempt, request.current.clone()).await? {
@@ -113,7 +120,7 @@ impl Accounts {
     /// Enrols a second factor for the session's own user, or replaces it. Earlier sessions become void.
     pub async fn change_second_factor(&self, who: &Requester, request: ChangeSecondFactor) -> ApiResult<RecoveryCodes> {
         let account = Arc::clone(who.session.account());
-        let draft = self.node.draft(who, audit::Action::FactorChange);
+        let draft = self.node.caller_draft(who, audit::Action::FactorChange);
         let attempt =
             self.attempt(account.login.as_str(), Some(Arc::clone(&account)), who.caller.address, draft.clone())?;
         // An account of single sign-on has no password to confirm, so a recent login is required instead.
@@ -164,7 +171,7 @@ impl Accounts {
             tenant: account.and_then(|account| self.node.tenant_name(account.tenant)),
             fields: vec![method.to_owned()],
             node: self.node.local.id,
-            ..AuditDraft::new(if self.node.home().machine.has_defect(crate::defects::LOGIN_UNRECORDED) {
+            ..AuditDraft::new(if self.node.home_group().machine.has_defect(crate::defects::LOGIN_UNRECORDED) {
                 audit::Action::Denied
             } else {
                 audit::Action::LoginFailed
@@ -183,7 +190,7 @@ impl Accounts {
         let draft = AuditDraft { refused: Some(why.into()), ..self.login_draft(caller, account, method) };
         match self
             .node
-            .record_refusal(TenantId::PLATFORM, caller.address, account.map(|account| account.id), draft)
+            .audit_repeatable_refusal(TenantId::PLATFORM, caller.address, account.map(|account| account.id), draft)
             .await
         {
             Ok(()) => Problem::Unauthenticated(AuthFailure::ProofRefused(why)),
@@ -207,7 +214,7 @@ impl Accounts {
     }
 
     pub(super) async fn update_own(&self, command: &ControlCommand) -> ApiResult<()> {
-        match self.node.propose_control(command).await.map_err(failed_in_control)? {
+        match self.node.propose_control(command).await.map_err(control_submit_problem)? {
             ControlOutcome::User(_) => Ok(()),
             _ => Err(changed_meanwhile()),
         }
@@ -234,9 +241,9 @@ impl Accounts {
         lifetime_ms: Range<u64>,
         draft: AuditDraft,
     ) -> ApiResult<LoggedIn> {
-        let keys = self.node.session_keys().ok_or_else(starting)?;
-        if self.node.honoured() == Honoured::None {
-            return Err(self.node.refuse_unconfirmed(caller, account, draft, cut_off()).await);
+        let keys = self.node.session_keys().ok_or_else(starting_problem)?;
+        if self.node.accepted_sessions() == CutOffPolicy::None {
+            return Err(self.node.refuse_unconfirmed(caller, account, draft, cut_off_problem()).await);
         }
         let id = identity::session::generate_id(self.node.region.id, &*self.node.world.entropy);
         let Range { start, end } = lifetime_ms;

@@ -22,9 +22,9 @@ use identity::{Account, AccountError, Action, Login, Profile};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::{TenantId, UserId};
-use replica::audit_log::record::described;
-use replica::auth::authorize::ABSENT;
-use replica::auth::session::owner_of;
+use replica::audit_log::record::with_resource_and_values;
+use replica::auth::authorize::NONEXISTENT_TENANT;
+use replica::auth::session::service_account_owner;
 use std::sync::Arc;
 
 /// The size limit of the name of a change request (a ticket such as `CHG-1042`), in bytes.
@@ -39,12 +39,12 @@ impl Accounts {
         changes: UserChanges,
         conditions: &ConditionalHeaders,
     ) -> ApiResult<CreatedUser> {
-        self.node.catch_up_for(conditions).await?;
+        self.node.confirm_control_if_conditional(conditions).await?;
         let control = self.node.control();
-        let found = control.user(login).filter(|account| owner_of(&control, account).is_none()).cloned();
+        let found = control.user(login).filter(|account| service_account_owner(&control, account).is_none()).cloned();
         let resource = format!("users/{}", login.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
         let tenant = found.as_ref().map_or(TenantId::PLATFORM, |account| account.tenant);
-        self.node.permit(who, Action::UserManage, tenant, &resource).await?;
+        self.node.authorize(who, Action::UserManage, tenant, &resource).await?;
         check(login, &changes)?;
         let known = found.ok_or(Problem::not_found("user"))?;
         let before = control.profile(known.id);
@@ -71,11 +71,11 @@ impl Accounts {
             Some(change) => format!("changes/{}/{resource}", change_name(change)?),
             None => resource,
         };
-        let mut draft = described(self.node.draft(who, action), resource, &values);
+        let mut draft = with_resource_and_values(self.node.caller_draft(who, action), resource, &values);
         // Planted bug: without a session, a reset passes as the system's own command, which needs no second person.
-        draft
-            .session
-            .take_if(|_| changes.password.is_some() && self.node.home().machine.has_defect(defects::RESET_UNREVIEWED));
+        draft.session.take_if(|_| {
+            changes.password.is_some() && self.node.home_group().machine.has_defect(defects::RESET_UNREVIEWED)
+        });
         let unlock = AuditDraft {
             action: audit::Action::UserUnlock,
             tenant: self.node.tenant_name(known.tenant),
@@ -107,7 +107,7 @@ impl Accounts {
     }
 
     async fn propose_user(&self, command: &ControlCommand) -> ApiResult<()> {
-        match self.node.submit(command).await? {
+        match self.node.submit_control(command).await? {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::conflict("the account was changed concurrently: read it again and retry")),
@@ -162,7 +162,7 @@ impl Accounts {
             Some(name) => self.node.control().tenant(name).map(|tenant| tenant.id),
         };
         let resource = format!("users/{}", request.login);
-        self.node.permit(who, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
+        self.node.authorize(who, Action::UserManage, tenant.unwrap_or(NONEXISTENT_TENANT), &resource).await?;
         let tenant = tenant.ok_or(Problem::not_found("tenant"))?;
         let resource = match &request.change {
             Some(change) => format!("changes/{}/{resource}", change_name(change)?),
@@ -192,8 +192,8 @@ impl Accounts {
         };
         validate_account(&account)?;
         check_separation(&self.node, &account)?;
-        let draft = described(self.node.draft(who, audit::Action::UserCreate), resource, &values);
-        self.node.command(&ControlCommand::CreateUser { account: account.clone(), draft }, "user").await?;
+        let draft = with_resource_and_values(self.node.caller_draft(who, audit::Action::UserCreate), resource, &values);
+        self.node.execute_control(&ControlCommand::CreateUser { account: account.clone(), draft }, "user").await?;
         Ok(CreatedUser { user: user_view(&self.node, &account), totp_uri })
     }
 
@@ -204,12 +204,12 @@ impl Accounts {
         let is_visible = |account: &&Arc<Account>| {
             !control.is_deleted(account.tenant)
                 && capability.check_tenant(Action::UserManage, account.tenant).is_ok()
-                && owner_of(&control, account).is_none()
+                && service_account_owner(&control, account).is_none()
         };
         let mut users: Vec<_> =
             control.users.values().filter(is_visible).map(|account| user_view(&self.node, account)).collect();
         users.sort_by(|one, other| one.login.cmp(&other.login));
-        self.node.viewed(who, "users").await?;
+        self.node.audit_view(who, "users").await?;
         Ok(UserList { users })
     }
 }

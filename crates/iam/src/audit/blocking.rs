@@ -2,7 +2,7 @@
 
 use api::ApiResult;
 use futures::FutureExt as _;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -30,7 +30,7 @@ pub(crate) async fn run_on<T: Send + 'static>(
             let polled = work.poll_unpin(&mut Context::from_waker(&waker));
             (polled, work)
         };
-        match runtime.spawn_blocking(poll).await.map_err(|error| internal("audit read task failed", &error))? {
+        match runtime.spawn_blocking(poll).await.map_err(|error| internal_problem("audit read task failed", &error))? {
             (Poll::Ready(result), _) => return Ok(result),
             (Poll::Pending, rest) => work = rest,
         }

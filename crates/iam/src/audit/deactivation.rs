@@ -6,7 +6,7 @@ use api::ApiResult;
 use audit::{Action, AuditEvent, Detail, Outcome};
 use memchr::memmem::Finder;
 use replica::Node;
-use replica::audit_log::holder::unreadable;
+use replica::audit_log::holder::read_problem;
 use std::io;
 
 const CHUNK_ENTRIES: u64 = 1_024;
@@ -16,7 +16,7 @@ const CHUNK_ENTRIES: u64 = 1_024;
 /// The last entry decides: a directory's `user.disable` is written only for an active account, an administrator's always.
 pub(crate) async fn is_by_directory(node: &Node, login: &str, directory: &str) -> ApiResult<bool> {
     let search = last_entry(LogReader::control(node), format!("/users/{login}"));
-    let Some((event, is_scim)) = blocking::run(search).await?.map_err(unreadable)? else { return Ok(false) };
+    let Some((event, is_scim)) = blocking::run(search).await?.map_err(read_problem)? else { return Ok(false) };
     // A restore keeps the blocks from after its point in time, but not their entries.
     let has_gap = node.control().timeline.restores.iter().any(|restore| restore.at_ms >= Some(event.time_ms));
     let disables = matches!(event.action, Action::UserCreate | Action::UserDisable);

@@ -13,13 +13,13 @@ use futures::future::join_all;
 use identity::Action;
 use machine::reads::page::PAGE_BYTES;
 use model::{GroupId, TenantId};
-use replica::audit_log::holder::{Freshness, unreadable};
+use replica::audit_log::holder::{Freshness, read_problem};
 use replica::audit_log::reads;
-use replica::audit_log::scan::{Part, Scan};
-use replica::problems::internal;
-use replica::release::Gate;
-use replica::release::entries::{EntryRights, Sight, reads_all_tables, release, release_leaves};
-use replica::wait::aside;
+use replica::audit_log::scan::{AuditRowKind, LogScan};
+use replica::problems::internal_problem;
+use replica::release::ReleaseGate;
+use replica::release::entries::{EntryRights, EntryVisibility, can_read_all_tables, release_entries, release_leaves};
+use replica::wait::run_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -42,18 +42,18 @@ const LIMITED: &str = "this session sees only the entries of the tables to which
 impl Auditor {
     /// Lists entries of the audit log, newest first. `filter.page.after` is the `next` of the previous page.
     pub async fn audit_entries(&self, who: &Requester, filter: &AuditFilter) -> ApiResult<AuditList> {
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         let own = self.may_audit(who, "audit").await?;
         let note = self.unknown_name(who, filter, own.as_deref());
         if own.is_some() && filter.tenant.is_some() && filter.tenant != own {
             return Ok(AuditList { entries: Vec::new(), next: None, note });
         }
         let filter = AuditFilter { tenant: own.or_else(|| filter.tenant.clone()), ..filter.clone() };
-        reads::settle(&self.node, READS_WAIT).await;
+        reads::wait_all_written(&self.node, READS_WAIT).await;
         let readers = self.audit_readers(filter.log.as_deref()).await?;
         if readers.is_empty() {
             let region = &self.node.region.name;
-            let example = log_name(&self.node, self.node.home_id());
+            let example = log_name(&self.node, self.node.home_group_id());
             let advice = format!("region {region} has no such log: name one like {example}, at a node of its region");
             return Err(Problem::invalid("log", advice));
         }
@@ -63,15 +63,15 @@ impl Auditor {
         // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
         // blocking threads.
         let permit = Arc::clone(&self.pages).acquire_owned().await;
-        let permit = permit.map_err(|error| internal("semaphore closed", &error))?;
+        let permit = permit.map_err(|error| internal_problem("semaphore closed", &error))?;
         let read = async move {
-            let sight = move |event: &AuditEvent| rights.sight(event);
+            let sight = move |event: &AuditEvent| rights.visibility(event);
             let list = list(&readers, &filter, &sight).await;
             drop(permit);
             list
         };
         let mut page = blocking::run(read).await??;
-        release(&gate, &mut page.entries, named).await?;
+        release_entries(&gate, &mut page.entries, named).await?;
         page.note = note.or(page.note).or(caveat.map(str::to_owned)).filter(|_| page.entries.is_empty());
         Ok(page)
     }
@@ -88,7 +88,7 @@ impl Auditor {
         let has_login = |login: &str| {
             control.user(login).is_some_and(|account| own.is_none() || account.tenant == who.session.tenant())
         };
-        let table = filter.table.as_deref().filter(|_| reads_all_tables(&self.node, &who.session));
+        let table = filter.table.as_deref().filter(|_| can_read_all_tables(&self.node, &who.session));
         unknown_tenant_note(filter.tenant.as_deref(), own, |name| control.tenant_ids.contains_key(name))
             .or_else(|| unknown_name_note("table or bucket", table, has_table))
             .or_else(|| unknown_name_note("login", filter.actor.as_deref(), has_login))
@@ -96,7 +96,7 @@ impl Auditor {
 
     /// Returns a reason for which a list can be empty although something has happened.
     fn caveat(&self, who: &Requester, filter: &AuditFilter) -> Option<&'static str> {
-        if !reads_all_tables(&self.node, &who.session) {
+        if !can_read_all_tables(&self.node, &who.session) {
             return Some(LIMITED);
         }
         let control = self.node.control();
@@ -142,14 +142,14 @@ impl Auditor {
                 }
                 match tile.kind() {
                     tile::TileKind::Hashes { level } => {
-                        let hashes = reader.hashes(level, first, width).await.map_err(unreadable)?;
+                        let hashes = reader.hashes(level, first, width).await.map_err(read_problem)?;
                         Ok(tile::encode_hashes(&hashes).into())
                     }
                     tile::TileKind::Entries => {
-                        let leaves = reader.leaves(first, width).await.map_err(unreadable)?;
+                        let leaves = reader.leaves(first, width).await.map_err(read_problem)?;
                         release_leaves(&self.node, who, &leaves).await?;
                         let encoded = tile::encode_entries(&leaves);
-                        encoded.map(Bytes::from).map_err(|error| internal("an entry is too long", &error))
+                        encoded.map(Bytes::from).map_err(|error| internal_problem("an entry is too long", &error))
                     }
                 }
             }
@@ -158,19 +158,19 @@ impl Auditor {
 
     /// Proves that an entry which the session may see is in its log.
     pub async fn audit_proof(&self, who: &Requester, log: &str, index: u64) -> ApiResult<AuditProof> {
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         let what = format!("audit/logs/{log}/proofs/{index}");
         self.may_audit(who, &what).await?;
         let rights = self.entry_rights(who).await?;
         let reader = self.audit_readers(Some(log)).await?.pop();
         let reader = reader.filter(|log| (log.first..log.size).contains(&index)).ok_or(Problem::not_found("entry"))?;
         let (event, leaf) = ReverseCursor::new(&reader, index + 1).await?.next.ok_or(Problem::not_found("entry"))?;
-        if !rights.sight(&event).ok_or(Problem::not_found("entry"))?.has_leaf(&event) {
+        if !rights.visibility(&event).ok_or(Problem::not_found("entry"))?.shows_whole_leaf(&event) {
             let detail = "a proof has the whole entry, and this one names fields that the session may not see: ask an \
                           auditor without a limit on fields";
             return Err(self.node.deny(who, what, "limited to fields", Problem::forbidden(detail)).await);
         }
-        self.node.viewed_tenants(who, &what, BTreeSet::from_iter(event.tenant)).await?;
+        self.node.audit_tenant_views(who, &what, BTreeSet::from_iter(event.tenant)).await?;
         gate.confirm().await?;
         let path = reader.inclusion(index).await?;
         let signer = reader.signer(&self.node.audit_signer())?;
@@ -187,7 +187,7 @@ impl Auditor {
     /// Entries stay where they were written when a tenant moves, so any log may have some of a tenant.
     pub(crate) async fn audit_readers(&self, name: Option<&str>) -> ApiResult<Vec<LogReader>> {
         let mut opening = Vec::new();
-        for group in self.node.data.keys().copied().chain([GroupId::CONTROL]) {
+        for group in self.node.data_groups.keys().copied().chain([GroupId::CONTROL]) {
             if name.is_none_or(|name| name == log_name(&self.node, group)) {
                 opening.push(LogReader::open(&self.node, group, Freshness::Applied));
             }
@@ -196,26 +196,26 @@ impl Auditor {
     }
 
     async fn entry_rights(&self, who: &Requester) -> ApiResult<EntryRights> {
-        let mut rights = EntryRights::of(&self.node, &who.session);
+        let mut rights = EntryRights::for_session(&self.node, &who.session);
         if rights.limits_fields() {
             let control = LogReader::control(&self.node);
             let permit = Arc::clone(&self.pages).acquire_owned().await;
-            let permit = permit.map_err(|error| internal("semaphore closed", &error))?;
+            let permit = permit.map_err(|error| internal_problem("semaphore closed", &error))?;
             let renames = Arc::clone(&self.renames);
             let read = move || {
                 let former = renames.lock().catch_up(&control);
                 drop(permit);
                 former
             };
-            rights.former = aside(read).await??;
+            rights.former_fields = run_blocking(read).await??;
         }
         Ok(rights)
     }
 
     /// Checks and audits access to entries. Returns the only tenant whose entries the session may see, if it has one.
     async fn may_audit(&self, who: &Requester, what: &str) -> ApiResult<Option<String>> {
-        self.node.permit(who, Action::AuditRead, who.session.tenant(), what).await?;
-        self.node.viewed(who, what).await?;
+        self.node.authorize(who, Action::AuditRead, who.session.tenant(), what).await?;
+        self.node.audit_view(who, what).await?;
         // A tenant's auditor sees the entries of its own tenant; the platform's auditor sees all.
         Ok((who.session.tenant() != TenantId::PLATFORM)
             .then(|| self.node.tenant_name(who.session.tenant()).unwrap_or_default()))
@@ -225,19 +225,19 @@ impl Auditor {
     /// have access.
     pub(super) async fn may_audit_platform(&self, who: &Requester, what: &str) -> ApiResult<()> {
         if who.session.tenant() != TenantId::PLATFORM {
-            self.node.permit(who, Action::AuditRead, who.session.tenant(), what).await?;
+            self.node.authorize(who, Action::AuditRead, who.session.tenant(), what).await?;
             let detail = "a log has the entries of all tenants, so only the platform's auditors can read and verify it \
                           as a whole: prove your tenant's entries with GET /v1/audit/logs/{log}/proofs/{index}";
             return Err(self.node.deny(who, what.to_owned(), "whole logs", Problem::forbidden(detail)).await);
         }
-        self.node.permit(who, Action::AuditRead, TenantId::PLATFORM, what).await?;
+        self.node.authorize(who, Action::AuditRead, TenantId::PLATFORM, what).await?;
         self.refuse_limited(who, what).await?;
-        self.node.viewed(who, what).await
+        self.node.audit_view(who, what).await
     }
 
     /// Refuses an auditor who is limited to tables, for a response that covers all tables.
     pub(crate) async fn refuse_limited(&self, who: &Requester, what: &str) -> ApiResult<()> {
-        if reads_all_tables(&self.node, &who.session) {
+        if can_read_all_tables(&self.node, &who.session) {
             return Ok(());
         }
         let detail = "this covers all tables, and the session's role `auditor` is limited to some: ask an auditor \
@@ -284,9 +284,10 @@ impl<'a> ReverseCursor<'a> {
         // A request for each entry would take too long.
         if index < self.details_from {
             let first = (index + 1).saturating_sub(CHUNK);
-            let scan = Scan::backwards(Part::Details, first..index + 1, CHUNK as usize);
+            let scan = LogScan::backwards(AuditRowKind::Details, first..index + 1, CHUNK as usize);
             let scanned = self.reader.scan(scan, index + 1).await?;
-            self.details_from = scanned.rows.last().filter(|_| scanned.is_full).map_or(first, |(oldest, _)| *oldest);
+            self.details_from =
+                scanned.rows.last().filter(|_| scanned.may_have_more).map_or(first, |(oldest, _)| *oldest);
             self.details = scanned.rows.into_iter().rev().collect();
         }
         self.details.retain(|(of, _)| *of <= index);
@@ -297,10 +298,11 @@ impl<'a> ReverseCursor<'a> {
     async fn read(&mut self, end: u64) -> ApiResult<Option<(AuditEvent, Vec<u8>)>> {
         if self.leaves.is_empty() && end > self.reader.first {
             let first = end.saturating_sub(CHUNK).max(self.reader.first);
-            self.leaves = self.reader.leaves_in(first..end).await.map_err(unreadable)?;
+            self.leaves = self.reader.leaves_in(first..end).await.map_err(read_problem)?;
         }
         let Some(leaf) = self.leaves.pop() else { return Ok(None) };
-        let event = AuditEvent::decode(&leaf).map_err(|error| internal("cannot decode an audit log entry", &error))?;
+        let event =
+            AuditEvent::decode(&leaf).map_err(|error| internal_problem("cannot decode an audit log entry", &error))?;
         Ok(Some((event, leaf)))
     }
 }
@@ -310,7 +312,7 @@ impl<'a> ReverseCursor<'a> {
 async fn list(
     readers: &[LogReader],
     filter: &AuditFilter,
-    sight: &(dyn Fn(&AuditEvent) -> Option<Sight> + Sync),
+    sight: &(dyn Fn(&AuditEvent) -> Option<EntryVisibility> + Sync),
 ) -> ApiResult<AuditList> {
     // The position in each log, which decreases from page to page. The page token contains these positions.
     let mut ends: BTreeMap<String, u64> = match &filter.page.after {
@@ -429,15 +431,16 @@ async fn entry(
     log: &mut ReverseCursor<'_>,
     leaf: &[u8],
     wanted: Values<'_>,
-    sight: &Sight,
+    sight: &EntryVisibility,
 ) -> ApiResult<(Option<AuditEntry>, usize)> {
-    let detail = if sight.has_values() { log.detail().await.map_err(unreadable)? } else { None };
+    let detail = if sight.has_values() { log.detail().await.map_err(read_problem)? } else { None };
     let size_bytes = leaf.len() + detail.as_ref().map_or(0, Vec::len);
     let detail = detail.and_then(|bytes| sight.mask_detail(serde_json::from_slice(&bytes).ok()?));
     if !wanted.are(detail.as_ref()) {
         return Ok((None, size_bytes));
     }
-    let json = serde_json::from_slice(leaf).map_err(|error| internal("an audit log entry is not JSON", &error))?;
+    let json =
+        serde_json::from_slice(leaf).map_err(|error| internal_problem("an audit log entry is not JSON", &error))?;
     let entry = AuditEntry { log: log.reader.name.clone(), index: log.end, event: sight.mask_event(json), detail };
     Ok((Some(entry), size_bytes))
 }
@@ -480,7 +483,7 @@ mod tests {
         let mut pages = Vec::new();
         loop {
             let AuditList { entries, next, .. } =
-                at_once(list(logs, &filter, &|_: &AuditEvent| Some(Sight::WHOLE))).unwrap();
+                at_once(list(logs, &filter, &|_: &AuditEvent| Some(EntryVisibility::FULL))).unwrap();
             pages.push(entries);
             filter.page.after = next;
             if filter.page.after.is_none() {
@@ -500,8 +503,8 @@ mod tests {
     fn a_scan_that_ends_at_its_size_limit_says_so() {
         let log = log("eu-0", &[7; 5], PAGE_BYTES);
         let scanned = |indexes| {
-            let scanned = at_once(log.scan(Scan::backwards(Part::Details, indexes, 64), 5)).unwrap();
-            (scanned.rows.iter().map(|(index, _)| *index).collect::<Vec<_>>(), scanned.is_full)
+            let scanned = at_once(log.scan(LogScan::backwards(AuditRowKind::Details, indexes, 64), 5)).unwrap();
+            (scanned.rows.iter().map(|(index, _)| *index).collect::<Vec<_>>(), scanned.may_have_more)
         };
         assert_eq!([scanned(0..5), scanned(4..9)], [(vec![4, 3], true), (vec![4], false)]);
     }

@@ -9,9 +9,9 @@ use keyring::SigningKey;
 use machine::state::log_writer::first_audit_entry;
 use model::GroupId;
 use replica::Node;
-use replica::audit_log::holder::{Freshness, GroupLog, Head, catch_up, unreached, unreadable};
-use replica::audit_log::scan::{Part, Scan, Scanned};
-use replica::problems::internal;
+use replica::audit_log::holder::{Freshness, GroupLog, LogHead, read_problem, unreachable_error, wait_committed};
+use replica::audit_log::scan::{AuditRowKind, LogScan, ScanPage};
+use replica::problems::internal_problem;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -72,11 +72,11 @@ impl LogReader {
     /// Opens the log of a data group of this region, or that of the control group.
     pub async fn open(node: &Arc<Node>, group: GroupId, freshness: Freshness) -> ApiResult<Self> {
         if group != GroupId::CONTROL {
-            let log = GroupLog::open(node, group, freshness).await.map_err(unreadable)?;
+            let log = GroupLog::open(node, group, freshness).await.map_err(read_problem)?;
             return Ok(Self::new(node, group, log.head, Source::Group(log)));
         }
-        if freshness == Freshness::Committed && !catch_up(&node.control.group).await {
-            return Err(unreadable(unreached(group)));
+        if freshness == Freshness::Committed && !wait_committed(&node.control.group).await {
+            return Err(read_problem(unreachable_error(group)));
         }
         Ok(Self::control(node))
     }
@@ -84,10 +84,10 @@ impl LogReader {
     pub fn control(node: &Node) -> Self {
         let (size, root) = node.control.machine.audit_head();
         let space = node.control.machine.read_store();
-        let head = Head { first: first_audit_entry(&*space).unwrap_or(0), size, root };
+        let head = LogHead { first_index: first_audit_entry(&*space).unwrap_or(0), size, root };
         Self::new(node, GroupId::CONTROL, head, Source::Own(space))
     }
-    fn new(node: &Node, group: GroupId, Head { first, size, root }: Head, source: Source) -> Self {
+    fn new(node: &Node, group: GroupId, LogHead { first_index: first, size, root }: LogHead, source: Source) -> Self {
         let origin = origin(&node.cluster().name, &node.region.name, group);
         Self { name: log_name(node, group), origin, source, first, size, root }
     }
@@ -95,24 +95,24 @@ impl LogReader {
     pub async fn inclusion(&self, index: u64) -> ApiResult<Vec<Hash>> {
         let mut spans = Spans::default();
         let _ = proof::prove_inclusion(index, self.size, |span| spans.want(span));
-        spans.read(self).await.map_err(unreadable)?;
+        spans.read(self).await.map_err(read_problem)?;
         let path = proof::prove_inclusion(index, self.size, |_| spans.take());
-        path.map_err(|error| internal("cannot build an inclusion proof", &error))
+        path.map_err(|error| internal_problem("cannot build an inclusion proof", &error))
     }
     /// Returns the hashes that prove that the log continues its first `earlier` entries.
     pub async fn consistency(&self, earlier: u64) -> ApiResult<Vec<Hash>> {
         let mut spans = Spans::default();
         let _ = proof::prove_consistency(earlier, self.size, |span| spans.want(span));
-        spans.read(self).await.map_err(unreadable)?;
+        spans.read(self).await.map_err(read_problem)?;
         let path = proof::prove_consistency(earlier, self.size, |_| spans.take());
-        path.map_err(|error| internal("cannot build a consistency proof", &error))
+        path.map_err(|error| internal_problem("cannot build a consistency proof", &error))
     }
     /// Returns whether the first `size` entries have this root, according to the stored hashes.
     pub async fn begins_with(&self, size: u64, root: &Hash) -> ApiResult<bool> {
         if size > self.size {
             return Ok(false);
         }
-        let stored_root = self.stored_root(size).await.map_err(unreadable)?;
+        let stored_root = self.stored_root(size).await.map_err(read_problem)?;
         Ok(matches!(stored_root, StoredRoot::Computed(found) if found == *root))
     }
     /// Returns the root of the first `size` entries according to the stored hashes.
@@ -133,7 +133,7 @@ impl LogReader {
     ) -> ApiResult<Option<T>> {
         let end = indexes.end.min(self.size);
         for first in (indexes.start.max(self.first)..end).step_by(BATCH_ENTRIES as usize) {
-            let leaves = self.leaves(first, BATCH_ENTRIES.min(end - first) as usize).await.map_err(unreadable)?;
+            let leaves = self.leaves(first, BATCH_ENTRIES.min(end - first) as usize).await.map_err(read_problem)?;
             if let Some(found) = (first..).zip(&leaves).find_map(|(index, leaf)| visit(index, leaf)) {
                 return Ok(Some(found));
             }
@@ -146,7 +146,7 @@ impl LogReader {
         let mut high = self.size;
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.time_ms(middle).await.map_err(unreadable)?.is_some_and(|found_ms| found_ms < time_ms) {
+            if self.time_ms(middle).await.map_err(read_problem)?.is_some_and(|found_ms| found_ms < time_ms) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -160,12 +160,12 @@ impl LogReader {
     }
     pub(super) fn signer(&self, key: &SigningKey) -> ApiResult<NoteSigner> {
         NoteSigner::new(self.origin.as_str(), key.clone())
-            .map_err(|error| internal("the audit log's origin is not a valid signer name", &error))
+            .map_err(|error| internal_problem("the audit log's origin is not a valid signer name", &error))
     }
     pub(super) fn checkpoint(&self, signer: &NoteSigner) -> ApiResult<String> {
         let checkpoint = Checkpoint::new(&self.origin, self.size, Hash::from_bytes(self.root));
         let note = checkpoint.with_first_index(self.first).sign(signer);
-        Ok(note.map_err(|error| internal("a checkpoint cannot be signed", &error))?.to_string())
+        Ok(note.map_err(|error| internal_problem("a checkpoint cannot be signed", &error))?.to_string())
     }
     /// Returns whether each read is a request to another node.
     pub(super) const fn is_remote(&self) -> bool {
@@ -174,42 +174,43 @@ impl LogReader {
     /// Returns entries. The first one must still be there.
     pub(crate) async fn leaves(&self, first: u64, count: usize) -> io::Result<Vec<Vec<u8>>> {
         let left = usize::try_from(self.size.saturating_sub(first)).unwrap_or(usize::MAX);
-        self.values(Scan::forwards(Part::Leaves, first..u64::MAX, count.min(left)), self.size).await
+        self.values(LogScan::forwards(AuditRowKind::Leaves, first..u64::MAX, count.min(left)), self.size).await
     }
     /// Like [`LogReader::leaves`], for indexes that may be from a replica which was further than this one.
     pub(super) async fn leaves_in(&self, indexes: Range<u64>) -> io::Result<Vec<Vec<u8>>> {
         let count = indexes.end.saturating_sub(indexes.start) as usize;
         let size_min = indexes.end;
-        self.values(Scan::forwards(Part::Leaves, indexes, count), size_min).await
+        self.values(LogScan::forwards(AuditRowKind::Leaves, indexes, count), size_min).await
     }
     /// Returns the time of an entry, or `None` if it is missing or damaged.
     pub(crate) async fn time_ms(&self, index: u64) -> io::Result<Option<u64>> {
-        let leaf = self.row(Part::Leaves, index).await?;
+        let leaf = self.row(AuditRowKind::Leaves, index).await?;
         Ok(leaf.and_then(|leaf| AuditEvent::decode(&leaf).ok()).map(|event| event.time_ms))
     }
     pub(super) async fn hashes(&self, level: u8, first: u64, count: usize) -> io::Result<Vec<Hash>> {
-        let rows = self.values(Scan::forwards(Part::Hashes(level), first..u64::MAX, count), self.size).await?;
+        let rows =
+            self.values(LogScan::forwards(AuditRowKind::Hashes(level), first..u64::MAX, count), self.size).await?;
         Ok(rows.iter().filter_map(|row| Hash::from_slice(row)).collect())
     }
     pub(super) async fn detail(&self, index: u64) -> io::Result<Option<Vec<u8>>> {
-        self.row(Part::Details, index).await
+        self.row(AuditRowKind::Details, index).await
     }
     /// Reads rows up to the size limit of one scan. Another replica serves it only if it has `size_min` entries.
-    pub(super) async fn scan(&self, scan: Scan, size_min: u64) -> io::Result<Scanned> {
+    pub(super) async fn scan(&self, scan: LogScan, size_min: u64) -> io::Result<ScanPage> {
         match &self.source {
             Source::Own(space) => scan.read(&**space),
             Source::Group(log) => log.scan(scan, size_min).await,
         }
     }
-    async fn row(&self, part: Part, index: u64) -> io::Result<Option<Vec<u8>>> {
-        let mut scanned = self.scan(Scan::forwards(part, index..index + 1, 1), index + 1).await?;
+    async fn row(&self, part: AuditRowKind, index: u64) -> io::Result<Option<Vec<u8>>> {
+        let mut scanned = self.scan(LogScan::forwards(part, index..index + 1, 1), index + 1).await?;
         Ok(scanned.rows.pop().map(|(_, value)| value))
     }
     /// Reads all values of a forward scan, whatever their size.
-    async fn values(&self, mut scan: Scan, size_min: u64) -> io::Result<Vec<Vec<u8>>> {
+    async fn values(&self, mut scan: LogScan, size_min: u64) -> io::Result<Vec<Vec<u8>>> {
         let mut values = Vec::new();
         while scan.limit > 0 {
-            let Scanned { rows, is_full } = self.scan(scan.clone(), size_min).await?;
+            let ScanPage { rows, may_have_more: is_full } = self.scan(scan.clone(), size_min).await?;
             scan.indexes.start = rows.last().map_or(u64::MAX, |(index, _)| index + 1);
             scan.limit = if is_full { scan.limit.saturating_sub(rows.len()) } else { 0 };
             values.extend(rows.into_iter().map(|(_, value)| value));

@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::problem::{Problem, UnavailableReason};
 use audit::{AuditEvent, Detail, Outcome};
 use memchr::memmem::Finder;
-use replica::problems::{RETRY_AFTER, internal};
+use replica::problems::{RETRY_AFTER, internal_problem};
 use replica::release::entries::FormerFields;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ pub(super) struct Renames {
 impl Renames {
     /// Reads the entries that were appended since the last call, and returns all former names.
     pub(super) fn catch_up(&mut self, log: &LogReader) -> ApiResult<FormerFields> {
-        self.read(log).map_err(|error| internal("the audit log cannot be read", &error))?;
+        self.read(log).map_err(|error| internal_problem("the audit log cannot be read", &error))?;
         if self.next < log.size {
             let detail = "this node is still reading the history of field names, which a limit on fields needs: retry";
             return Err(Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER));

@@ -41,8 +41,8 @@ impl Auditor {
             for log in &logs {
                 let resource = Some(format!("audit/{}", log.name));
                 let refused = problem(log);
-                let draft = AuditDraft { resource, refused, ..self.node.draft(who, audit::Action::AuditVerify) };
-                self.node.record(TenantId::PLATFORM, draft).await?;
+                let draft = AuditDraft { resource, refused, ..self.node.caller_draft(who, audit::Action::AuditVerify) };
+                self.node.write_audit(TenantId::PLATFORM, draft).await?;
             }
             run.is_reported.store(true, Ordering::Release);
         }

@@ -11,8 +11,8 @@ use audit::merkle::leaf_hash;
 use audit::{AuditEvent, Frontier};
 use model::time::Clock;
 use parking_lot::Mutex;
-use replica::audit_log::holder::is_unreached;
-use replica::audit_log::scan::{Part, Scan, Scanned};
+use replica::audit_log::holder::is_unreachable;
+use replica::audit_log::scan::{AuditRowKind, LogScan, ScanPage};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ impl Run {
                     Ok(true) => break Ok(()),
                     Ok(false) => self.progress.send_modify(|logs| logs[index].read = frontier.size()),
                     // An unreachable log is not damaged, so the run stays incomplete and retries.
-                    Err(error) if is_unreached(&error) => tokio::time::sleep(RETRY_PAUSE).await,
+                    Err(error) if is_unreachable(&error) => tokio::time::sleep(RETRY_PAUSE).await,
                     Err(error) => break Err(error.to_string()),
                 }
             };
@@ -125,7 +125,8 @@ async fn step(log: &LogReader, frontier: &mut Frontier) -> io::Result<()> {
 async fn details(log: &LogReader, mut first: u64, end: u64) -> io::Result<BTreeMap<u64, (DetailDigest, Vec<u8>)>> {
     let mut digests = BTreeMap::new();
     while first < end {
-        let Scanned { rows, is_full } = log.scan(Scan::forwards(Part::Details, first..end, BATCH_ENTRIES), end).await?;
+        let ScanPage { rows, may_have_more: is_full } =
+            log.scan(LogScan::forwards(AuditRowKind::Details, first..end, BATCH_ENTRIES), end).await?;
         first = rows.last().filter(|_| is_full).map_or(end, |(index, _)| index + 1);
         digests.extend(rows.iter().map(|(index, detail)| {
             (*index, (DetailDigest::from_encoded(detail), detail[..detail.len().min(64)].to_vec()))

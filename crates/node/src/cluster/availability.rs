@@ -38,10 +38,10 @@ impl Overview {
     pub(crate) fn observe_groups(&self) {
         let metrics = &self.node.metrics;
         let topology = self.node.topology();
-        metrics.held_groups.set(self.node.held().count() as f64);
+        metrics.held_groups.set(self.node.held_groups().count() as f64);
         metrics.topology_epoch.set(topology.epoch as f64);
         metrics.change_running.set(f64::from(topology.running.is_some()));
-        for (id, data) in self.node.data.iter() {
+        for (id, data) in self.node.data_groups.iter() {
             let name = id.get().to_string();
             if !self.node.holds(*id) {
                 // Gauges that were never set cannot be removed, which is no error.
@@ -57,15 +57,15 @@ impl Overview {
             metrics.leading.with_label_values(&[&name]).set(i64::from(data.group.is_leader()));
             metrics.audit_leaves.with_label_values(&[&name]).set(data.machine.audit_head().0.cast_signed());
         }
-        for group in self.node.data.values().map(|data| &data.group).chain([&self.node.control.group]) {
+        for group in self.node.data_groups.values().map(|data| &data.group).chain([&self.node.control.group]) {
             // A follower does not know whether its leader reaches a majority, so that only leaders report it.
             let is_led = group.is_leader() && group.has_live_leader();
-            metrics.led.with_label_values(&[&group.id().name()]).set(i64::from(is_led));
+            metrics.leading_with_quorum.with_label_values(&[&group.id().name()]).set(i64::from(is_led));
         }
         // Groups and regions may have gone.
         metrics.exposure_seconds.reset();
-        for (id, data) in self.node.data.iter() {
-            for (region, age_ms) in self.node.exposure_ms(data) {
+        for (id, data) in self.node.data_groups.iter() {
+            for (region, age_ms) in self.node.replication_lag_ms(data) {
                 let labels = [id.get().to_string(), self.node.region_name(region)];
                 metrics
                     .exposure_seconds

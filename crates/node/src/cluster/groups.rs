@@ -4,8 +4,8 @@ use api::ApiResult;
 use api::problem::{Problem, UnavailableReason};
 use futures::future::join_all;
 use model::{GroupId, PartitionId, RegionId, VersionVector};
-use replica::call::{Call, Calls};
-use replica::problems::{RETRY_AFTER, internal};
+use replica::call::{Call, CallRegistry};
+use replica::problems::{RETRY_AFTER, internal_problem};
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -42,22 +42,22 @@ impl Call for ReadDigests {
     type Response = Vec<Digest>;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, ReadGroup(group)| async move { own_report(&node, group) });
-    calls.on(node, |node, _: Peer, ReadDigests(group)| async move { node.read_held(group, own_digests)?.ok() });
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, ReadGroup(group)| async move { own_report(&node, group) });
+    calls.register(node, |node, _: Peer, ReadDigests(group)| async move { node.read_held(group, own_digests)?.ok() });
 }
 
 /// Returns a report on each data group, or `None` if no node that holds it responds.
 pub(super) async fn reports(node: &Node) -> BTreeMap<GroupId, Option<GroupReport>> {
-    let asked: Vec<_> = node.data.keys().map(|group| report(node, *group)).collect();
+    let asked: Vec<_> = node.data_groups.keys().map(|group| report(node, *group)).collect();
     let reports = join_all(asked).await;
-    node.data.keys().copied().zip(reports).collect()
+    node.data_groups.keys().copied().zip(reports).collect()
 }
 
 /// Returns the digests of the partitions that a group has.
 pub(super) async fn digests(node: &Node, group: GroupId) -> ApiResult<Vec<Digest>> {
     if let Some(own) = node.read_held(group, own_digests) {
-        return own.map_err(|error| internal("the hashes cannot be read", &error));
+        return own.map_err(|error| internal_problem("the hashes cannot be read", &error));
     }
     node.call_other_holder(group, &ReadDigests(group)).await.map_err(|_| {
         let detail = format!("no node that holds group {} can be reached: retry", group.get());
@@ -73,7 +73,7 @@ async fn report(node: &Node, group: GroupId) -> Option<GroupReport> {
 }
 
 fn own_report(node: &Node, group: GroupId) -> Option<GroupReport> {
-    node.read_held(group, |data| GroupReport { status: data.group.status(), exposed_ms: node.exposure_ms(data) })
+    node.read_held(group, |data| GroupReport { status: data.group.status(), exposed_ms: node.replication_lag_ms(data) })
 }
 
 fn own_digests(data: &DataGroup) -> io::Result<Vec<Digest>> {

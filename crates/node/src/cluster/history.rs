@@ -6,7 +6,7 @@ use super::reading::Reading;
 use crate::types::{ClusterMetrics, NodeMetrics};
 use model::NodeId;
 use model::cluster::{Cluster, Region};
-use replica::telemetry::metrics::SECONDS;
+use replica::telemetry::metrics::LATENCY_BUCKETS;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -136,7 +136,7 @@ impl Point {
 fn seconds_at(rank: f64, within: impl Iterator<Item = u64>) -> f64 {
     let mut lower = 0.0;
     let mut below = 0.0;
-    for (upper, count) in SECONDS.into_iter().zip(within.map(|count| count as f64)) {
+    for (upper, count) in LATENCY_BUCKETS.into_iter().zip(within.map(|count| count as f64)) {
         if count >= rank {
             return lower + (upper - lower) * (rank - below) / (count - below);
         }
@@ -156,7 +156,7 @@ mod tests {
     fn history(counts: impl IntoIterator<Item = Option<u64>>) -> History {
         let mut history = History::default();
         for (time_ms, requests) in (0..).zip(counts) {
-            let within = |requests| SECONDS.map(|bound| if bound > 0.01 { requests } else { 0 });
+            let within = |requests| LATENCY_BUCKETS.map(|bound| if bound > 0.01 { requests } else { 0 });
             let reading = requests.map(|requests| Reading { requests, within: within(requests), ..Reading::default() });
             history.add(time_ms, SAMPLE_INTERVAL, reading.into_iter().map(|reading| (NODE, reading)).collect());
         }

@@ -2,7 +2,7 @@
 
 use prometheus::core::Collector as _;
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ impl Call for ReadLoad {
     type Response = Load;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, ReadLoad| async move {
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, ReadLoad| async move {
         let used = clock_gettime(ClockId::ProcessCPUTime);
         let processor_seconds = used.tv_sec as f64 + used.tv_nsec as f64 / 1e9;
         Some(Load { processor_seconds, resident_bytes: resident_bytes(), errors: errors(&node) })

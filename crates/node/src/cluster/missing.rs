@@ -11,7 +11,7 @@ use machine::draft::AuditDraft;
 use model::{RegionId, Tenant, TenantId};
 use recordings::Id;
 use replica::Node;
-use replica::backlog::lost_files;
+use replica::backlog::find_lost_files;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -49,17 +49,17 @@ pub(crate) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(St
 async fn permitted(node: &Node, who: &Requester, tenant: &str) -> ApiResult<(Arc<Tenant>, String)> {
     let resource = format!("tenants/{tenant}/missing");
     if who.session.tenant() == TenantId::PLATFORM {
-        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
         return Ok((node.control().tenant(tenant).cloned().ok_or(Problem::not_found("tenant"))?, resource));
     }
-    let owner = node.own_tenant(who, tenant).await?;
-    node.permit(who, Action::TableManage, owner.id, &resource).await?;
+    let owner = node.authorize_tenant(who, tenant).await?;
+    node.authorize(who, Action::TableManage, owner.id, &resource).await?;
     Ok((owner, resource))
 }
 
 async fn find(node: &Node, owner: &Tenant) -> MissingData {
     let control = node.control();
-    let calls = Vec::from_iter(owner.allowed_regions.iter().map(|region| lost_files(node, *region, owner.id)));
+    let calls = Vec::from_iter(owner.allowed_regions.iter().map(|region| find_lost_files(node, *region, owner.id)));
     let mut found = MissingData::default();
     let mut ids = BTreeSet::new();
     for (region, lost) in owner.allowed_regions.iter().zip(futures::future::join_all(calls).await) {
@@ -77,7 +77,7 @@ async fn find(node: &Node, owner: &Tenant) -> MissingData {
 
 pub(super) async fn list(node: &Node, who: &Requester, tenant: &str) -> ApiResult<MissingData> {
     let (owner, resource) = permitted(node, who, tenant).await?;
-    node.viewed(who, &resource).await?;
+    node.audit_view(who, &resource).await?;
     Ok(find(node, &owner).await)
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn settle(
     let files: BTreeSet<_> =
         request.files.iter().filter(|id| absent.contains(id)).filter_map(|id| Id::parse(id)).map(|id| id.0).collect();
     if tables.is_empty() && files.is_empty() {
-        return node.viewed(who, &resource).await.map(|()| found);
+        return node.audit_view(who, &resource).await.map(|()| found);
     }
     let how = if request.restored_ms.is_some() { "as restored" } else { "and accept their loss" };
     let effects = vec![format!("serve [{}] and {} files of {tenant} {how}", names.join(", "), files.len())];
@@ -108,9 +108,9 @@ pub(super) async fn settle(
         tenant: Some(owner.name.clone()),
         resource: Some(resource),
         values: Some((None, Some(values.to_string()))),
-        ..node.draft(who, audit::Action::TenantRecover)
+        ..node.caller_draft(who, audit::Action::TenantRecover)
     };
     let change = GapChange::Closed { tenant: owner.id, tables, files, effects };
-    node.submit(&ControlCommand::Gaps { change, draft }).await?;
+    node.submit_control(&ControlCommand::Gaps { change, draft }).await?;
     Ok(find(node, &owner).await)
 }

@@ -4,7 +4,7 @@ use super::load::Load;
 use model::RegionId;
 use prometheus::core::Collector as _;
 use replica::Node;
-use replica::telemetry::metrics::SECONDS;
+use replica::telemetry::metrics::LATENCY_BUCKETS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 pub(crate) struct Reading {
     /// The number of requests for the data of tenants.
     pub requests: u64,
-    /// A cumulative latency histogram: the number of those requests that took at most each bound of [`SECONDS`].
-    pub within: [u64; SECONDS.len()],
+    /// A cumulative latency histogram: the number of those requests that took at most each bound of [`LATENCY_BUCKETS`].
+    pub within: [u64; LATENCY_BUCKETS.len()],
     /// The used share of the disk.
     pub disk_used_percent: Option<f64>,
     /// The age of the oldest change that another region has not made durable, in the groups that the node leads.
@@ -42,8 +42,8 @@ impl Reading {
             let totals = (histogram.get_sample_count(), histogram.get_sample_sum());
             reading.arrivals.extend(metric.get_label().first().map(|from| (from.value().to_owned(), totals)));
         }
-        let led = node.data.values().filter(|data| data.group.is_leader());
-        for (region, age_ms) in led.flat_map(|data| node.exposure_ms(data)) {
+        let led = node.data_groups.values().filter(|data| data.group.is_leader());
+        for (region, age_ms) in led.flat_map(|data| node.replication_lag_ms(data)) {
             let oldest_ms = reading.exposed_ms.entry(region).or_default();
             *oldest_ms = age_ms.max(*oldest_ms);
         }

@@ -5,23 +5,25 @@ use super::report::Probe;
 use crate::types::Stuck;
 use model::{GroupId, NodeId, RegionId, TenantId};
 use replica::Node;
-use replica::backlog::{self, Arrears, Backlog, Scope};
+use replica::backlog::{self, BacklogRequest, BacklogScope, RepairBacklog};
 use std::collections::BTreeMap;
 
 /// The repair backlog of each region, by tenant.
-pub(super) struct Backlogs(BTreeMap<RegionId, BTreeMap<TenantId, Arrears>>);
+pub(super) struct Backlogs(BTreeMap<RegionId, BTreeMap<TenantId, RepairBacklog>>);
 
 impl Backlogs {
     /// Queries the reachable nodes of the regions that have a bucket.
     pub(super) async fn read(node: &Node, peers: &BTreeMap<NodeId, Probe>) -> Self {
         let control = node.control();
-        let request = Backlog { epoch: 0, scope: Scope::All };
+        let request = BacklogRequest { epoch: 0, scope: BacklogScope::All };
         let mut all = BTreeMap::new();
         for region in &control.topology.cluster.regions {
-            if control.topology.is_replication_source(region.id) && !backlog::buckets(&control, region.id).is_empty() {
+            if control.topology.is_replication_source(region.id)
+                && !backlog::stored_buckets(&control, region.id).is_empty()
+            {
                 let mut nodes = control.topology.nodes_in(region.id);
                 nodes.retain(|id| matches!(peers.get(id), Some(Probe::Reported(_))));
-                let mut found = request.ask(node, nodes).await;
+                let mut found = request.send(node, nodes).await;
                 // A region that is being filled is not relied on yet.
                 found.retain(|id, _| control.tenants.get(id).is_some_and(|tenant| tenant.allows_region(region.id)));
                 all.insert(region.id, found);
@@ -39,7 +41,7 @@ impl Backlogs {
     ) -> Option<u64> {
         let control = node.control();
         let counts = |tenant: TenantId| {
-            group.is_none_or(|group| node.group_of(tenant) == group)
+            group.is_none_or(|group| node.tenant_group_id(tenant) == group)
                 && control
                     .tenants
                     .get(&tenant)
@@ -47,7 +49,7 @@ impl Backlogs {
         };
         let of = |region: RegionId| self.0.get(&region).into_iter().flatten().filter(|(tenant, _)| counts(**tenant));
         let unsent = of(from).filter_map(|(_, arrears)| arrears.unreplicated_since_ms);
-        let unreceived = of(to).filter_map(|(_, arrears)| arrears.lacking_since_ms.get(&from).copied());
+        let unreceived = of(to).filter_map(|(_, arrears)| arrears.below_majority_since_ms.get(&from).copied());
         unsent.chain(unreceived).min().map(|since_ms| node.world.clock.wall_ms().saturating_sub(since_ms))
     }
 
@@ -59,7 +61,7 @@ impl Backlogs {
         for ((region, all), is_archive) in self.0.iter().flat_map(|region| [(region, false), (region, true)]) {
             let tenants = Vec::from_iter(all.iter().filter(|(id, _)| (**id == TenantId::PLATFORM) == is_archive));
             let kind = if is_archive { "archived events" } else { "recordings" };
-            let mut sum = Arrears::default();
+            let mut sum = RepairBacklog::default();
             tenants.iter().for_each(|(_, arrears)| sum.add(arrears));
             let mut report = |why: String, since_ms: Option<u64>| {
                 stuck.push(Stuck { what: format!("{kind} in region {}", node.region_name(*region)), why, since_ms });
@@ -78,7 +80,7 @@ impl Backlogs {
                 );
             }
             // A change of the topology reports the files that it moves.
-            if sum.lacking_since_ms.values().any(is_late) && node.topology().running.is_none() {
+            if sum.below_majority_since_ms.values().any(is_late) && node.topology().running.is_none() {
                 report(format!("{} files are on fewer than a majority of their nodes", sum.below_majority.files), None);
             }
             if let Some(since_ms) = sum.unreplicated_since_ms.filter(is_late) {
@@ -91,20 +93,20 @@ impl Backlogs {
 
 /// Returns the reasons why this region is not known to have the files of all rows that it has applied.
 pub(super) async fn lacking(node: &Node) -> Vec<String> {
-    let tenants = backlog::tenants(&node.control(), node.region.id);
-    let request = Backlog { epoch: 0, scope: Scope::All };
+    let tenants = backlog::tenants_with_blobs(&node.control(), node.region.id);
+    let request = BacklogRequest { epoch: 0, scope: BacklogScope::All };
     if tenants.is_empty() {
         return Vec::new();
     }
-    let found = request.ask(node, node.topology().nodes_in(node.region.id)).await;
+    let found = request.send(node, node.topology().nodes_in(node.region.id)).await;
     let reason = |tenant: TenantId| {
         let state = match found.get(&tenant) {
-            Some(Arrears { absent: count @ 1.., .. }) => format!("{count} files have no copy that can be read"),
-            None | Some(Arrears { is_partial: true, .. }) => "their files are not checked yet".to_owned(),
+            Some(RepairBacklog { absent: count @ 1.., .. }) => format!("{count} files have no copy that can be read"),
+            None | Some(RepairBacklog { is_partial: true, .. }) => "their files are not checked yet".to_owned(),
             Some(arrears) if arrears.below_majority.files == 0 => return None,
             Some(arrears) => format!("{} files are not yet on a majority of their nodes", arrears.below_majority.files),
         };
-        Some(format!("{}: {state}", backlog::describe(node, tenant)))
+        Some(format!("{}: {state}", backlog::describe_blobs(node, tenant)))
     };
     tenants.into_iter().filter_map(reason).collect()
 }

@@ -15,8 +15,8 @@ use machine::draft::AuditDraft;
 use machine::log::entry::Effects;
 use model::{GroupId, NodeId};
 use replica::Node;
-use replica::call::{Call, Calls};
-use replica::past::Divergence;
+use replica::call::{Call, CallRegistry};
+use replica::rollback_check::Divergence;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -96,28 +96,28 @@ struct Outcome {
     next: Option<SliceCursor>,
 }
 
-pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
-    calls.on(&overview.node, |node, _: Peer, ReadChecksum { group, mark, from }| async move {
-        let data = node.data.get(&group)?;
-        replica::wait::reach(data, mark).await.ok()?;
+pub(crate) fn register(calls: &mut CallRegistry, overview: &Arc<Overview>) {
+    calls.register(&overview.node, |node, _: Peer, ReadChecksum { group, mark, from }| async move {
+        let data = node.data_groups.get(&group)?;
+        replica::wait::wait_for_index(data, mark).await.ok()?;
         let machine = Arc::clone(&data.machine);
-        let hashed = replica::wait::aside(move || machine.checksum(mark, from)).await.ok()?;
+        let hashed = replica::wait::run_blocking(move || machine.checksum(mark, from)).await.ok()?;
         hashed.inspect_err(|error| tracing::error!(group = group.name(), %error, "cannot hash the replica")).ok()?
     });
-    calls.on(overview, |overview, _: Peer, Differ { group, why, outvoted }| async move {
+    calls.register(overview, |overview, _: Peer, Differ { group, why, outvoted }| async move {
         overview.differences.lock().insert(group, (why, Instant::now()));
         if outvoted.contains(&overview.node.local.id) {
-            overview.node.past.diverge(Divergence::Replica(group.name()));
+            overview.node.rollback_check.mark_diverged(Divergence::Replica(group.name()));
         }
         Some(())
     });
-    calls.on(overview, |overview, _: Peer, Confirm(group)| async move {
+    calls.register(overview, |overview, _: Peer, Confirm(group)| async move {
         if overview.confirmed.lock().get(&group).is_some_and(|at| at.elapsed() < CONFIRMED_FOR) {
             return Some(Outcome::default());
         }
         overview.compare_and_note(group, SliceCursor::default()).await
     });
-    calls.on(&overview.node, |node, _: Peer, Compare(group)| async move {
+    calls.register(&overview.node, |node, _: Peer, Compare(group)| async move {
         let began = Instant::now();
         let mut all = compare_slice(&node, group, SliceCursor::default()).await?;
         while let Some(from) = all.next.clone().filter(|_| all.difference.is_none() && began.elapsed() < REQUESTED_MAX)
@@ -132,13 +132,13 @@ pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
 /// Compares the replicas of a group while this node leads it. Runs until the node stops.
 pub(crate) async fn run(overview: Arc<Overview>, group: GroupId) {
     let node = &*overview.node;
-    let data = &overview.node.data[&group];
+    let data = &overview.node.data_groups[&group];
     let mut from = SliceCursor::default();
     let mut due = Instant::now() + PASS_PAUSE;
     let mut is_recorded = false;
     loop {
         let applied = data.group.applied_index().unwrap_or(0);
-        tokio::time::sleep(node.world.until_beat(SLICE_PAUSE)).await;
+        tokio::time::sleep(node.world.until_next_tick(SLICE_PAUSE)).await;
         // Drop old marks, because nobody requests one that was replayed after a restart, or whose leader has died.
         data.machine.release_marks(applied);
         if data.group.has_lost_entries() && !is_recorded {
@@ -169,7 +169,7 @@ async fn record_refill(node: &Node, group: GroupId) -> bool {
 
 /// Compares one slice, and announces a difference. Returns `None` unless this node leads the group.
 async fn compare_slice(node: &Node, group: GroupId, from: SliceCursor) -> Option<Outcome> {
-    let raft = &node.data.get(&group).filter(|data| data.group.is_leader())?.group;
+    let raft = &node.data_groups.get(&group).filter(|data| data.group.is_leader())?.group;
     let status = raft.status();
     let mut silent = &status.voters | &status.learners;
     if silent.len() == 1 {
@@ -230,7 +230,7 @@ impl Overview {
     /// Returns whether the replicas on these nodes were compared in the last minutes, and compares them if not.
     pub(crate) async fn are_replicas_compared(&self, running: &BTreeSet<NodeId>) -> bool {
         let node = &*self.node;
-        let outcomes = join_all(node.data.keys().map(|group| ask_leader(node, *group, Confirm(*group)))).await;
+        let outcomes = join_all(node.data_groups.keys().map(|group| ask_leader(node, *group, Confirm(*group)))).await;
         outcomes.iter().all(|outcome| outcome.as_ref().is_some_and(|outcome| outcome.silent.is_disjoint(running)))
     }
 
@@ -238,8 +238,8 @@ impl Overview {
     pub(crate) async fn compare_replicas(&self) -> ReplicaComparison {
         let node = &*self.node;
         let mut all = ReplicaComparison::default();
-        let outcomes = join_all(node.data.keys().map(|group| ask_leader(node, *group, Compare(*group)))).await;
-        for (group, outcome) in node.data.keys().zip(outcomes) {
+        let outcomes = join_all(node.data_groups.keys().map(|group| ask_leader(node, *group, Compare(*group)))).await;
+        for (group, outcome) in node.data_groups.keys().zip(outcomes) {
             let about = |text: &str| format!("group {}: {text}", group.name());
             let Some(Outcome { difference, silent, next }) = outcome else {
                 all.unchecked.push(about("no leader has compared its replicas"));

@@ -112,8 +112,8 @@ async fn convergence(
 /// `GET /v1/cluster/convergence` has the result.
 #[utoipa::path(post, path = "/v1/cluster/convergence", tag = "cluster", responses((status = 204)))]
 async fn check_files(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.node.permit(&who, identity::Action::ClusterManage, model::TenantId::PLATFORM, "convergence").await?;
-    topic.node.viewed(&who, "convergence").await?;
+    topic.node.authorize(&who, identity::Action::ClusterManage, model::TenantId::PLATFORM, "convergence").await?;
+    topic.node.audit_view(&who, "convergence").await?;
     topic.recordings.repair.check_again().await;
     Ok(api::response::empty(StatusCode::NO_CONTENT))
 }

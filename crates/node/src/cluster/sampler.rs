@@ -6,7 +6,7 @@ use super::load::ReadLoad;
 use super::reading::Reading;
 use futures::future::join_all;
 use model::NodeId;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,11 +24,10 @@ impl Call for Read {
     type Response = Reading;
 }
 
-pub(crate) fn register(calls: &mut Calls, topic: &Arc<Overview>) {
-    calls.on(
-        topic,
-        |topic, _, Read| async move { Some(Reading::of(&topic.node, topic.history.lock().disk_used_percent)) },
-    );
+pub(crate) fn register(calls: &mut CallRegistry, topic: &Arc<Overview>) {
+    calls.register(topic, |topic, _, Read| async move {
+        Some(Reading::of(&topic.node, topic.history.lock().disk_used_percent))
+    });
 }
 
 /// Returns the readings of all nodes that respond.

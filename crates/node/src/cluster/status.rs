@@ -19,7 +19,7 @@ use machine::command::Lease;
 use model::cluster::Region;
 use model::topology::{NodeState, Outage};
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use replication::inbox::LinkState;
 use std::collections::{BTreeMap, BTreeSet};
 use store::replication::links::{LinkView, link_state};
@@ -32,26 +32,26 @@ const EXPOSED_MS_MAX: u64 = 30_000;
 impl Overview {
     /// Returns the state of nodes, groups and links, and everything that is stuck.
     pub async fn cluster_status(&self, who: &Requester) -> ApiResult<ClusterStatus> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "cluster").await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, "cluster").await?;
         self.whole_status().await
     }
 
     /// Returns the main metrics of all nodes for the last minutes.
     pub async fn cluster_metrics(&self, who: &Requester, minutes: u64) -> ApiResult<ClusterMetrics> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "cluster/metrics").await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, "cluster/metrics").await?;
         let from_ms = self.node.world.clock.wall_ms().saturating_sub(minutes.saturating_mul(60_000));
         Ok(self.history.lock().since(&self.node.cluster(), from_ms))
     }
 
     /// Returns the hash and version vector of each partition in this region. Equal vectors must have equal hashes.
     pub async fn convergence(&self, who: &Requester) -> ApiResult<Convergence> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "convergence").await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, "convergence").await?;
         let control = self.node.control();
         // A partition is partial if one of its tenants is not stored in this region, so its hash may differ.
         let elsewhere = control.tenants.values().filter(|tenant| !tenant.allows_region(self.node.region.id));
-        let partial: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.partition_of(tenant.id)).collect();
+        let partial: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.tenant_partition(tenant.id)).collect();
         let mut partitions = Vec::new();
-        for group in self.node.data.keys() {
+        for group in self.node.data_groups.keys() {
             for (partition, vector, hash) in groups::digests(&self.node, *group).await? {
                 partitions.push(PartitionHash {
                     partition: partition.get(),
@@ -104,7 +104,7 @@ impl Overview {
                 .filter(|((_, from), _)| !silent.contains(from) && !self.is_fenced(*from))
                 .filter_map(|(key, link)| self.stuck_link(*key, link)),
         );
-        stuck.extend(self.node.clocks.fault().map(|why| Stuck { what: "clock".into(), why, since_ms: None }));
+        stuck.extend(self.node.clocks.skew_warning().map(|why| Stuck { what: "clock".into(), why, since_ms: None }));
         let exposed = exposed(&reports);
         let cluster = self.node.cluster();
         let late = exposed.iter().filter(|((_, to), ms)| **ms > EXPOSED_MS_MAX && !self.is_fenced(*to));
@@ -117,7 +117,7 @@ impl Overview {
             cluster: cluster.name.clone(),
             region: self.node.region.name.clone(),
             node: self.node.local.name.clone(),
-            environment: Some(replica::platform::word(&cluster.environment)),
+            environment: Some(replica::platform::variant_name(&cluster.environment)),
             version: env!("CARGO_PKG_VERSION").into(),
             nodes: cluster.nodes().map(|(region, node)| node_view(region, node, peers.get(&node.id))).collect(),
             groups: raft.iter().map(|status| self.group_view(status)).collect(),
@@ -148,8 +148,12 @@ impl Overview {
     }
 
     fn tasks(&self) -> ApiResult<Vec<DutyStatus>> {
-        let leases =
-            self.node.home().machine.leases().map_err(|error| internal("the leased tasks cannot be read", &error))?;
+        let leases = self
+            .node
+            .home_group()
+            .machine
+            .leases()
+            .map_err(|error| internal_problem("the leased tasks cannot be read", &error))?;
         let view = |(task, lease): (String, Lease)| DutyStatus {
             node: self.node.node_name(lease.holder),
             epoch: lease.epoch,

@@ -35,7 +35,7 @@ impl Overview {
     /// A voter is up to date if it has, in `now`, the entries that were committed in `before`.
     fn check_majorities(&self, before: &Probes, now: &Probes) -> Result<(), String> {
         let own = self.node.local.id;
-        for group in self.node.held().map(|data| data.group.id()).chain([GroupId::CONTROL]) {
+        for group in self.node.held_groups().map(|data| data.group.id()).chain([GroupId::CONTROL]) {
             let (Some(earlier), Some(led)) = (self.led(before, group), self.led(now, group)) else {
                 return Err(format!("no leader of group {} reports a majority", group.name()));
             };

@@ -9,8 +9,8 @@ use futures::future::join_all;
 use identity::Action;
 use model::TenantId;
 use replica::Node;
-use replica::call::{Call, Calls};
-use replica::wait::aside;
+use replica::call::{Call, CallRegistry};
+use replica::wait::run_blocking;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +35,9 @@ impl Call for ReadUsage {
     type Response = (Sizes, Vec<SlowRequest>);
 }
 
-pub(crate) fn register(calls: &mut Calls, topic: &Arc<Overview>) {
-    calls.on(topic, |topic, _: Peer, ReadUsage| async move {
-        aside(move || (measure(&topic.node), Vec::from(topic.slow.lock().clone()))).await.ok()
+pub(crate) fn register(calls: &mut CallRegistry, topic: &Arc<Overview>) {
+    calls.register(topic, |topic, _: Peer, ReadUsage| async move {
+        run_blocking(move || (measure(&topic.node), Vec::from(topic.slow.lock().clone()))).await.ok()
     });
 }
 
@@ -64,8 +64,8 @@ impl Overview {
 
     pub(super) async fn usage(&self, who: &Requester) -> ApiResult<ClusterUsage> {
         let node = &*self.node;
-        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        node.viewed(who, RESOURCE).await?;
+        node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        node.audit_view(who, RESOURCE).await?;
         let cluster = node.cluster();
         let mut asked = Vec::new();
         for (_, member) in cluster.nodes() {
@@ -86,7 +86,7 @@ impl Overview {
         let tenants = join_all(counted).await;
         let named: BTreeSet<String> =
             tenants.iter().map(|size| &size.tenant).chain(slow.iter().map(|call| &call.tenant)).cloned().collect();
-        node.viewed_tenants(who, RESOURCE, named).await?;
+        node.audit_tenant_views(who, RESOURCE, named).await?;
         Ok(ClusterUsage { tenants, slow, silent })
     }
 
@@ -100,10 +100,10 @@ impl Overview {
 fn measure(node: &Node) -> Sizes {
     let control = node.control();
     let mut sizes = Sizes::new();
-    for data in node.data.values().filter(|data| data.group.applied_index().is_some()) {
+    for data in node.data_groups.values().filter(|data| data.group.applied_index().is_some()) {
         for tenant in control.tenants.values().filter(|one| one.id != TenantId::PLATFORM && !control.is_deleted(one.id))
         {
-            if tenant.allows_region(node.region.id) && data.machine.owns(node.partition_of(tenant.id)) {
+            if tenant.allows_region(node.region.id) && data.machine.owns(node.tenant_partition(tenant.id)) {
                 let tables = tenant.tables.iter().filter(|table| !table.is_bucket());
                 let tables = tables.map(|table| (table.name.clone(), data.machine.table_bytes(tenant.id, table.id)));
                 sizes.insert(tenant.name.clone(), tables.collect());

@@ -9,7 +9,7 @@ use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::{NodeId, Topology};
 use replica::Node;
-use replica::past::Divergence;
+use replica::rollback_check::Divergence;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub(super) fn runs_already(config: &Config, place: &str) -> anyhow::Error {
 /// Waits until this node must not serve any more.
 pub(super) async fn found(node: &Node) -> Divergence {
     loop {
-        let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+        let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
         let mut changes: Vec<_> = groups.map(consensus::RaftGroup::watch_leadership).collect();
         if let Some(divergence) = node.divergence() {
             return divergence;
@@ -71,9 +71,9 @@ pub(super) async fn found(node: &Node) -> Divergence {
         let any = futures::future::select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed())));
         tokio::select! {
             biased;
-            () = node.past.diverged() => {}
+            () = node.rollback_check.wait_diverged() => {}
             (Ok(()), ..) = any => {}
-            () = tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)) => {}
+            () = tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)) => {}
         }
     }
 }

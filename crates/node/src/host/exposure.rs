@@ -88,7 +88,7 @@ async fn operate(node: &Node, gate: &Gate, exposures: &[String]) {
     }
     let mut changes = node.control.machine.subscribe();
     // Strict mode may have been turned on while this node was down. Without a majority, its own state counts.
-    let _ = node.confirmed_now().await;
+    let _ = node.confirmed_now_ms().await;
     loop {
         let passage = passage(node);
         if passage != gate.state() {
@@ -131,7 +131,7 @@ async fn record_use(node: &Node, gate: &Gate, exposures: &[String]) {
         node: node.local.id,
         ..AuditDraft::new(audit::Action::AccessBypass)
     };
-    while !is_set_up(node) || node.record(TenantId::PLATFORM, draft.clone()).await.is_err() {
+    while !is_set_up(node) || node.write_audit(TenantId::PLATFORM, draft.clone()).await.is_err() {
         tokio::time::sleep(RETRY_AFTER).await;
     }
 }

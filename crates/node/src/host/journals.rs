@@ -5,7 +5,7 @@ use encryption::FileCipher;
 use futures::future::BoxFuture;
 use model::GroupId;
 use pipeline::buffer::{Buffer, BufferConfig, BufferItem, OverflowPolicy, SyncPolicy};
-use replica::audit_log::journal::{Journal, Journals};
+use replica::audit_log::journal::{Journal, JournalStore};
 use std::io;
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ pub struct DiskJournals {
     pub files: FileCipher,
 }
 
-impl Journals for DiskJournals {
+impl JournalStore for DiskJournals {
     fn open(&self, group: GroupId) -> io::Result<Box<dyn Journal>> {
         let config = BufferConfig { max_bytes: BYTES_MAX, when_full: OverflowPolicy::Block, sync: SyncPolicy::System };
         let buffer = Buffer::open_with(&self.folder.join(group.get().to_string()), config, &self.files)?;
@@ -67,14 +67,14 @@ impl Journal for DiskJournal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use replica::audit_log::journal::MemoryJournals;
+    use replica::audit_log::journal::MemoryJournalStore;
 
     #[tokio::test]
     async fn records_are_there_after_a_restart_until_they_are_removed() {
         let folder = tempfile::tempdir().unwrap();
         let disk = DiskJournals { folder: folder.path().into(), files: FileCipher::plain() };
-        let memory = MemoryJournals::default();
-        for journals in [&disk as &dyn Journals, &memory] {
+        let memory = MemoryJournalStore::default();
+        for journals in [&disk as &dyn JournalStore, &memory] {
             let open = || journals.open(GroupId::new(1)).unwrap();
             let mut journal = open();
             for record in [b"a", b"b", b"c"] {

@@ -91,11 +91,11 @@ pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
 /// topology of a restored backup may be older than the node.
 pub(super) async fn told(node: &Node) {
     let own = node.local.id;
-    let mut changes = node.known.subscribe();
+    let mut changes = node.known_topology.subscribe();
     let is_told = |topology: &Topology| {
         topology.node_state(own) == Some(NodeState::Leaving) || topology.former_nodes.contains_key(&own)
     };
-    while !node.known.with(is_told) {
+    while !node.known_topology.with(is_told) {
         let _ = changes.changed().await;
     }
     tracing::warn!("this node is being removed from the cluster: it destroys its keys and its data, and stops");
@@ -115,7 +115,7 @@ pub(super) async fn leave(
     let reported = tokio::select! {
         biased;
         () = signals.next() => Ok(()),
-        reported = report(marker, data, &*node.world.link, &node.known, node.local.id) => reported,
+        reported = report(marker, data, &*node.world.link, &node.known_topology, node.local.id) => reported,
     };
     running.stop().await;
     reported

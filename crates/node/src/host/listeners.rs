@@ -93,7 +93,7 @@ pub(crate) async fn run(
             }
             Err(error) => Err(format!("the sockets cannot be read from /proc/self: {error}")),
         };
-        let _ = node.observe("listeners", &node.local.name, finding).await;
+        let _ = node.store_observation("listeners", &node.local.name, finding).await;
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) fn spawn(tasks: &mut JoinSet<()>, manager: &Arc<Manager>, link: &Arc<
 
 /// Keeps this node's addresses in the topology.
 async fn announce(manager: Arc<Manager>) {
-    let mut changes = manager.node.known.subscribe();
+    let mut changes = manager.node.known_topology.subscribe();
     let addresses = Addresses::of(&manager.node.local);
     let mut logged = String::new();
     loop {
@@ -114,7 +114,7 @@ fn awaited(node: &Node) -> String {
         };
     }
     let lacks = |id: GroupId, is_member: bool| !is_member && topology.target_members(node.region.id, id).contains(&own);
-    let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+    let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
     let lacking: Vec<String> =
         groups.filter(|group| lacks(group.id(), group.is_member())).map(|group| group.id().name()).collect();
     match lacking.is_empty() {

@@ -144,7 +144,7 @@ impl MetricsServer {
     /// Returns why the node should get no traffic, or else its warnings, which may be empty.
     fn ready(&self, path: &[u8]) -> Result<String, String> {
         let (overview, pipeline) = self.node.get().ok_or_else(|| self.starting_message())?;
-        let health = if path == SERVING { overview.node.can_serve() } else { overview.node.readiness() };
+        let health = if path == SERVING { overview.node.serving_readiness() } else { overview.node.readiness() };
         warnings(path, health.map_err(|problem| problem.to_string())?.clock, &pipeline.down())
     }
 
@@ -156,11 +156,11 @@ impl MetricsServer {
     fn observe(&self, overview: &Overview) {
         overview.observe_groups();
         let node = &overview.node;
-        replica::telemetry::first_events::expect(node);
+        replica::telemetry::zero_series::create_missing(node);
         let metrics = &node.metrics;
         let log = node.world.engine.log().counters();
         for (what, value) in [("syncs", log.syncs), ("entries", log.entries), ("bytes", log.bytes)] {
-            metrics.log.with_label_values(&[what]).set(value as f64);
+            metrics.log_writes.with_label_values(&[what]).set(value as f64);
         }
         let control = node.control();
         for (kind, count) in [

@@ -27,14 +27,14 @@ pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
     let mut disk_checked = None::<Instant>;
     let mut is_full = false;
     loop {
-        groups.extend(node.data.values().skip(groups.len() - 1).map(|held| Leadership::of(&node, &held.group)));
+        groups.extend(node.data_groups.values().skip(groups.len() - 1).map(|held| Leadership::of(&node, &held.group)));
         groups.iter_mut().for_each(|led| led.check(&node));
         // A node or region that was removed does not respond again.
         let topology = node.topology();
         nodes.since.retain(|id, _| topology.members.contains_key(id));
         regions.since.retain(|id, _| topology.cluster.region(*id).is_some());
         // The leader of the home group sees the nodes of its region. The leader of the control group sees all others.
-        for led in groups.iter().filter(|led| [node.home_id(), GroupId::CONTROL].contains(&led.group.id())) {
+        for led in groups.iter().filter(|led| [node.home_group_id(), GroupId::CONTROL].contains(&led.group.id())) {
             let is_local = |id: &NodeId| node.region_nodes().iter().any(|local| local.id == *id);
             let is_watched = |id: &NodeId| is_local(id) == (led.group.id() != GroupId::CONTROL);
             nodes.check(led.silent(&node), is_watched, |id| node.node_name(*id), "node");
@@ -50,7 +50,7 @@ pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
                 }
             }
         }
-        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
+        tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await;
     }
 }
 

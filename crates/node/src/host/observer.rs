@@ -12,7 +12,7 @@ use ::machine::control::retention::RetentionKind;
 use pipeline::resource::Resource;
 use pipeline::topology::Topology;
 use replica::Node;
-use replica::observation::REFRESH_MS;
+use replica::observation::REFRESH_INTERVAL_MS;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -94,7 +94,9 @@ impl Check {
     /// time.
     const fn rest(self) -> Duration {
         match self {
-            Self::Encryption | Self::ApiTls | Self::LinkTls | Self::Algorithms => Duration::from_millis(REFRESH_MS),
+            Self::Encryption | Self::ApiTls | Self::LinkTls | Self::Algorithms => {
+                Duration::from_millis(REFRESH_INTERVAL_MS)
+            }
             _ => Duration::ZERO,
         }
     }
@@ -124,7 +126,7 @@ impl Observer {
         let mut changes = self.node.control.machine.subscribe();
         let mut due = Check::ALL.map(|check| (check, Instant::now()));
         loop {
-            while !self.node.is_observed() {
+            while !self.node.has_probes() {
                 if changes.changed().await.is_err() {
                     return;
                 }
@@ -189,7 +191,7 @@ impl Observer {
             Check::StrayFiles => machine::stray_files(&self.config.data)?,
         };
         let is_passed = finding.is_ok();
-        self.node.observe(check.name(), &self.node.local.name, finding).await?;
+        self.node.store_observation(check.name(), &self.node.local.name, finding).await?;
         Ok(is_passed)
     }
 
@@ -204,7 +206,7 @@ impl Observer {
         let finding = machine::firewall(address.ip()).await?;
         // A machine that is down is silent too.
         if finding.is_err() || self.node.call(peer.id, &crate::settings::nodes::Report).await.is_ok() {
-            self.node.observe(Check::Firewall.name(), &peer.name, finding).await?;
+            self.node.store_observation(Check::Firewall.name(), &peer.name, finding).await?;
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ pub(super) async fn admit(node: &Node, data: &Path) -> anyhow::Result<()> {
     let own = sha256().await?;
     if last != own {
         // The release may have been signed off while this node was down.
-        node.confirmed_now().await;
+        node.confirmed_now_ms().await;
     }
     if last == own || !is_required(node) { Ok(()) } else { require_sign_off(node, own) }
 }
@@ -47,7 +47,7 @@ async fn admit_new(node: &Node, started_ms: u64) -> anyhow::Result<()> {
         return Ok(());
     }
     // The node may still be copying the list of releases.
-    node.confirmed_now().await;
+    node.confirmed_now_ms().await;
     require_sign_off(node, sha256().await?)
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
     let mut is_noted = false;
     let mut search = SearchProgram::default();
     loop {
-        if !is_noted && (data.join(LAST).exists() || is_required(&node) && node.confirmed_now().await.is_some()) {
+        if !is_noted && (data.join(LAST).exists() || is_required(&node) && node.confirmed_now_ms().await.is_some()) {
             if !data.join(LAST).exists()
                 && let Err(refusal) = admit_new(&node, started_ms).await
             {
@@ -75,7 +75,7 @@ pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
             }
             is_noted = note(&data).await.inspect_err(|error| tracing::warn!("{error:#}")).is_ok();
         }
-        if node.is_observed() {
+        if node.has_probes() {
             let release = match sha256().await.map(|own| (own, release(&node, own))) {
                 Ok((_, Some(release))) if !is_tested(&node, &release) => {
                     Err(format!("no registered tester has signed the reports of {}", release.content.id))
@@ -88,7 +88,7 @@ pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
                 Err(error) => Err(format!("{error:#}")),
             };
             for (name, finding) in [("release", release), ("environment", environment(&node))] {
-                if let Err(error) = node.observe(name, &node.local.name, finding).await {
+                if let Err(error) = node.store_observation(name, &node.local.name, finding).await {
                     tracing::warn!(%error, name, "an observation could not be stored");
                 }
             }

@@ -64,7 +64,7 @@ pub(crate) async fn record_restore(node: Arc<Node>, data: PathBuf) {
         node: node.local.id,
         ..AuditDraft::new(audit::Action::AccessBypass)
     };
-    while had_private_key && node.record(TenantId::PLATFORM, bypass.clone()).await.is_err() {
+    while had_private_key && node.write_audit(TenantId::PLATFORM, bypass.clone()).await.is_err() {
         tokio::time::sleep(RETRY_AFTER).await;
     }
     if let Err(error) = [DONE, STARTED].into_iter().try_for_each(|name| remove(&data.join(name))) {

@@ -31,7 +31,7 @@ use model::entropy::Entropy;
 use model::time::Clock;
 use pipeline::gate::Gate;
 use pipeline::transform::enrich::CountryLookup;
-use replica::auth::confirmation::Confirmation;
+use replica::auth::confirmation::AccountConfirmation;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use siem::detection::reload;
@@ -218,7 +218,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     };
     topics.open_archive(&config.archive, Some(folders), Default::default()).await.context("the archive of events")?;
     let unconfirmed = super::last_contact::elapsed(&config.data, node.world.clock.wall_ms());
-    node.auth.confirmation.get_or_init(|| Confirmation::new(config.sessions.when_cut_off).after(unconfirmed));
+    node.auth
+        .confirmation
+        .get_or_init(|| AccountConfirmation::new(config.sessions.when_cut_off).with_age_at_start(unconfirmed));
     if let Some(socket) = &config.recordings.scanner {
         topics.recordings.scanner.get_or_init(|| config.path.with_file_name(socket));
     }
@@ -227,7 +229,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         topics.accounts.leaked.get_or_init(|| Arc::new(leaked));
     }
     if is_joining || has_lost_disk {
-        node.confirmed_now().await;
+        node.confirmed_now_ms().await;
     }
     let forecasting =
         reload::keep_forecasting(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
@@ -314,7 +316,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     tasks.spawn(observer.run());
     let domain = config.sessions.passkey_domain.clone();
     tasks.spawn(super::passkey_domain::note(Arc::clone(&node), config.data.clone(), domain));
-    tasks.spawn(replica::auth::session::confirm(Arc::clone(&node)));
+    tasks.spawn(replica::auth::session::run_confirmation(Arc::clone(&node)));
     tasks.spawn(uses::run(Arc::clone(&node)));
     tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));
     tasks.spawn(store::retention::platform::run(Arc::clone(&node)));
@@ -330,7 +332,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let (reconfigure, new_settings) = tokio::sync::mpsc::channel(1);
     tasks.spawn(follower.run(reconfigure, prepared.refused_rules));
     tasks.spawn(Arc::clone(&topics.settings).collect_offers());
-    node.metrics.start_seconds.set(node.world.clock.wall_ms() as f64 / 1_000.0);
+    node.metrics.start_time_seconds.set(node.world.clock.wall_ms() as f64 / 1_000.0);
     tasks.spawn(super::listeners::run(Arc::clone(&node), sockets, intake.topologies(), Arc::clone(&topics.backups)));
     let mut pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await?;
     let dead_letters = ::pipeline::runtime::dead_letters_folder(&config.data.join("pipeline"));

@@ -14,7 +14,7 @@ use detection::sigma::RuleError;
 use machine::command::Command;
 use machine::draft::AuditDraft;
 use replica::Node;
-use replica::leases::handle::certainly;
+use replica::leases::handle::propose_with_retry;
 use siem::config::DetectionConfig;
 use siem::detection::reload;
 use siem::ingest::intake::Reconfigure;
@@ -234,5 +234,5 @@ async fn record(node: &Node, version: u64, reason: &str) {
         node: node.local.id,
         ..AuditDraft::new(audit::Action::ConfigUpdate)
     };
-    certainly(node, &Command::Audit(draft)).await;
+    propose_with_retry(node, &Command::Audit(draft)).await;
 }

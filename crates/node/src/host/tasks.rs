@@ -26,7 +26,7 @@ const ELECTION_WAIT: Duration = Duration::from_secs(8);
 /// Waits until this node's state contains everything that its logs had. After [`RECOVERY_WAIT`] the node serves what it
 /// has, because without a quorum the wait would not end.
 pub async fn recover(node: &Node) {
-    let groups: Vec<_> = node.held().map(|data| &data.group).chain([&node.control.group]).collect();
+    let groups: Vec<_> = node.held_groups().map(|data| &data.group).chain([&node.control.group]).collect();
     let all = futures::future::join_all(groups.into_iter().map(consensus::RaftGroup::wait_recovered));
     if tokio::time::timeout(RECOVERY_WAIT, all).await.is_err() {
         tracing::warn!("not all groups have a quorum: serving the state from before the last stop");
@@ -39,7 +39,7 @@ pub async fn compare_past(node: &Node) {
     let group = &node.control.group;
     let until = tokio::time::Instant::now() + CONTROL_WAIT;
     let current = async {
-        while !node.control().session_keys.is_empty() && !replica::wait::is_current(group).await {
+        while !node.control().session_keys.is_empty() && !replica::wait::wait_caught_up(group).await {
             tokio::time::sleep(CONTROL_WAIT / 50).await;
         }
     };
@@ -50,7 +50,7 @@ pub async fn compare_past(node: &Node) {
             let _ = tokio::time::timeout(ELECTION_WAIT, current).await;
         }
     };
-    let _ = tokio::join!(biased; tokio::time::timeout(RECOVERY_WAIT, node.past.compared()), control);
+    let _ = tokio::join!(biased; tokio::time::timeout(RECOVERY_WAIT, node.rollback_check.wait_compared()), control);
 }
 
 /// Stores the notifications about access and deadlines that the current sinks want. Runs until the node stops.
@@ -121,8 +121,8 @@ pub(crate) async fn merge(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
 /// Frees the disk space of large deletions, such as that of a partition that has moved. Runs until the node stops.
 pub(crate) async fn reclaim(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
     loop {
-        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
-        for (id, data) in node.data.iter() {
+        tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await;
+        for (id, data) in node.data_groups.iter() {
             let engine = Arc::clone(&engine);
             let name = format!("data-{}", id.get());
             if tokio::task::spawn_blocking(move || engine.reclaim_deleted_range(&name)).await.unwrap_or(false) {
@@ -137,7 +137,7 @@ pub(crate) async fn reclaim(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
 /// lost changes that another region has from it.
 pub async fn fault(node: &Node, links: &Links) -> String {
     loop {
-        let groups: Vec<_> = node.data.values().map(|data| &data.group).chain([&node.control.group]).collect();
+        let groups: Vec<_> = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]).collect();
         if let Some(other) = links.forgotten.get() {
             let region = &node.region.name;
             return format!(

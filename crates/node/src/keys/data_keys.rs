@@ -106,7 +106,7 @@ async fn encrypt_all(
     let sizes = tables.iter().map(|table| table.size_bytes).chain(files.iter().map(|file| file.size_bytes));
     let count = tables.len() + files.len();
     let mut left_bytes = sizes.sum::<u64>();
-    node.metrics.plain_bytes.set(left_bytes as f64);
+    node.metrics.unencrypted_bytes.set(left_bytes as f64);
     if count > 0 {
         tracing::info!(files = count, bytes = left_bytes, "encrypting existing data in the background");
     }
@@ -115,17 +115,17 @@ async fn encrypt_all(
         left_bytes -= table.size_bytes;
         let engine = Arc::clone(engine);
         blocking(move || engine.encrypt_table(&table)).await??;
-        node.metrics.plain_bytes.set(left_bytes as f64);
+        node.metrics.unencrypted_bytes.set(left_bytes as f64);
     }
     for (file, archive) in files.into_iter().zip(archive.into_iter().cycle().cloned()) {
         left_bytes -= file.size_bytes;
         blocking(move || archive.encrypt(file)).await??;
-        node.metrics.plain_bytes.set(left_bytes as f64);
+        node.metrics.unencrypted_bytes.set(left_bytes as f64);
     }
     Ok(count)
 }
 
-/// Runs work on a blocking thread, on any runtime. Unlike [`replica::wait::aside`], which serves API requests and the
+/// Runs work on a blocking thread, on any runtime. Unlike [`replica::wait::run_blocking`], which serves API requests and the
 /// simulator, it never runs inline, and keeps the cause of a panic in its error.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> anyhow::Result<T> {
     tokio::task::spawn_blocking(work).await.context("a blocking task failed")

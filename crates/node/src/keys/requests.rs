@@ -10,28 +10,28 @@ use machine::control::rotation::{RotationChange, StoreKeyRotation};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 
 impl Rotations {
     /// Asks all nodes to replace their keys.
     pub async fn rotate_keys(&self, who: &Requester, request: NewRotation) -> ApiResult<RotationView> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let action = if request.destroy { audit::Action::KeyDestroy } else { audit::Action::KeyRotate };
-        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, action) };
+        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.caller_draft(who, action) };
         let command = ControlCommand::RotateKeys { change: RotationChange::Start { destroys: request.destroy }, draft };
-        match self.node.submit(&command).await? {
+        match self.node.submit_control(&command).await? {
             ControlOutcome::Rotation(id) => {
                 let begun = self.node.control().rotations.get(&id).map(|begun| self.rotation_view(id, begun));
-                begun.ok_or_else(|| internal("a rotation has not been applied on this node yet", &id))
+                begun.ok_or_else(|| internal_problem("a rotation has not been applied on this node yet", &id))
             }
-            other => Err(internal("a rotation had an unexpected result", &format!("{other:?}"))),
+            other => Err(internal_problem("a rotation had an unexpected result", &format!("{other:?}"))),
         }
     }
 
     /// Lists the rotations, newest first.
     pub async fn rotations(&self, who: &Requester) -> ApiResult<RotationList> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(who, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(who, RESOURCE).await?;
         let rotations =
             self.node.control().rotations.iter().rev().map(|(id, one)| self.rotation_view(*id, one)).collect();
         Ok(RotationList { rotations })

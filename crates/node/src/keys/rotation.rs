@@ -125,7 +125,7 @@ impl Keys {
         let control = &self.node.control.group;
         let mut groups = vec![(control, control.applied_index().unwrap_or(0))];
         // Once a node has applied its own marker, it has also applied every deletion that was committed before.
-        for (id, data) in self.node.data.iter() {
+        for (id, data) in self.node.data_groups.iter() {
             if !self.node.holds(*id) {
                 ensure!(data.group.status().last_log_index.is_none(), "group {} is being copied or deleted", id.name());
                 continue;

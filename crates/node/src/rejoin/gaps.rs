@@ -27,7 +27,7 @@ pub(crate) async fn run(node: Arc<Node>) {
             .is_some_and(|own| node.control().incarnation(own) < node.region.incarnation)
     };
     while is_outdated() || !node.control().gaps_in(node.region.id).is_empty() {
-        if node.home().group.is_leader() {
+        if node.home_group().group.is_leader() {
             fill(&node).await;
         }
         tokio::time::sleep(PAUSE).await;
@@ -92,7 +92,7 @@ async fn filled(
     if tables.is_empty() {
         return Vec::new();
     }
-    let group = node.group_of(tenant);
+    let group = node.tenant_group_id(tenant);
     let mut request = Inspect { tenant, wanted: VersionVector::new(), order: None };
     let is_whole = |report: &Report| matches!(report.state, State::Unmoved | State::Serving);
     let mut changes = VersionVector::new();

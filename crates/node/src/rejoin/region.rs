@@ -134,7 +134,7 @@ pub async fn catch_up(node: &Node, links: &Links) {
         let links = links.views.lock().clone();
         let of = |region: RegionId| links.iter().filter(move |((_, from), _)| *from == region).map(|(_, link)| link);
         let is_caught_up =
-            |region: &&RegionId| of(**region).filter(|link| link.has_caught_up).count() == node.data.count();
+            |region: &&RegionId| of(**region).filter(|link| link.has_caught_up).count() == node.data_groups.count();
         let is_connected = |region: &&RegionId| of(**region).any(|link| link.connected);
         let missing: Vec<&RegionId> = others.iter().filter(|region| !is_caught_up(region)).collect();
         let are_missing_silent = missing.iter().all(|region| !is_connected(region)) && began.elapsed() >= SILENT_AFTER;

@@ -7,7 +7,7 @@ use model::NodeId;
 use model::codec::{decode, encode};
 use parking_lot::Mutex;
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,8 +61,8 @@ impl Remainders {
     }
 }
 
-pub(super) fn register(calls: &mut Calls, remainders: &Arc<Remainders>) {
-    calls.on(remainders, |all, _: Peer, next: NextPiece| async move { all.take_piece(next.request) });
+pub(super) fn register(calls: &mut CallRegistry, remainders: &Arc<Remainders>) {
+    calls.register(remainders, |all, _: Peer, next: NextPiece| async move { all.take_piece(next.request) });
 }
 
 /// Fetches the remainder of a response, if it has one.

@@ -23,7 +23,7 @@ pub(crate) use requests::first_version;
 use crate::config::Config;
 use parking_lot::Mutex;
 use replica::Node;
-use replica::leases::assign::Offers;
+use replica::leases::assign::TaskOffers;
 use siem::ingest::Ingestion;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, watch};
@@ -38,7 +38,7 @@ pub struct StoredSettings {
     /// The settings that this node runs, once it has applied them.
     pub(crate) applied: Mutex<Option<applied::Applied>>,
     /// The tasks of the region's nodes, while this node assigns them.
-    pub(crate) offers: watch::Sender<Offers>,
+    pub(crate) offers: watch::Sender<TaskOffers>,
     /// Wakes the list of leased tasks, which depends on the settings.
     pub(crate) reconfigured: Notify,
 }

@@ -8,7 +8,7 @@ use super::own::{self, Parts};
 use bytes::Bytes;
 use futures::future::join_all;
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,9 +47,9 @@ impl Call for OwnFiles {
     type Response = Result<Parts, String>;
 }
 
-pub(crate) fn register(calls: &mut Calls, topic: &Arc<StoredSettings>) {
-    calls.on(topic, |topic, _: Peer, Report| async move { topic.report() });
-    calls.on(topic, |topic, _: Peer, Check(packed)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, topic: &Arc<StoredSettings>) {
+    calls.register(topic, |topic, _: Peer, Report| async move { topic.report() });
+    calls.register(topic, |topic, _: Peer, Check(packed)| async move {
         // A real node that is still starting has not checked anything.
         (topic.is_simulated || topic.own.get().is_some()).then_some(())?;
         let (Some(own), node) = (topic.own.get().cloned(), Arc::clone(&topic.node)) else { return Some(Vec::new()) };
@@ -67,7 +67,7 @@ pub(crate) fn register(calls: &mut Calls, topic: &Arc<StoredSettings>) {
         };
         topic.node.world.background.spawn_blocking(check).await.ok()
     });
-    calls.on(topic, |topic, _: Peer, OwnFiles| async move {
+    calls.register(topic, |topic, _: Peer, OwnFiles| async move {
         let own = topic.own.get()?.clone();
         topic
             .node
@@ -110,7 +110,7 @@ impl StoredSettings {
     pub(crate) async fn collect_offers(self: Arc<Self>) {
         let node = &*self.node;
         loop {
-            let members = if node.home().group.is_leader() { node.region_nodes() } else { Vec::new() };
+            let members = if node.home_group().group.is_leader() { node.region_nodes() } else { Vec::new() };
             self.offers.send_modify(|offers| offers.retain(|id, _| members.iter().any(|one| one.id == *id)));
             let offers = &self.offers;
             let mut asked = Vec::new();
@@ -124,7 +124,7 @@ impl StoredSettings {
                 });
             }
             join_all(asked).await;
-            tokio::time::sleep(node.world.until_beat(OFFERS_INTERVAL)).await;
+            tokio::time::sleep(node.world.until_next_tick(OFFERS_INTERVAL)).await;
         }
     }
 }

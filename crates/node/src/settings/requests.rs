@@ -13,9 +13,9 @@ use identity::Action;
 use machine::control::{ControlCommand, ControlOutcome, SettingsVersion};
 use machine::draft::AuditDraft;
 use model::TenantId;
-use replica::audit_log::record::described;
-use replica::problems::internal;
-use replica::wait::aside;
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::internal_problem;
+use replica::wait::run_blocking;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ const REASON_BYTES_MAX: usize = 1_000;
 
 impl StoredSettings {
     pub(super) async fn status(&self, who: &Requester) -> ApiResult<SettingsStatus> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(who, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(who, RESOURCE).await?;
         let nodes = ask_all(&self.node, &Report).await.into_iter().map(|(_, node, applied)| NodeSettings {
             node,
             version: applied.as_ref().map(|applied| applied.version),
@@ -46,23 +46,23 @@ impl StoredSettings {
 
     pub(super) async fn version(&self, who: &Requester, number: u64) -> ApiResult<Files> {
         let resource = format!("{RESOURCE}/{number}");
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, &resource).await?;
-        self.node.viewed(who, &resource).await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, &resource).await?;
+        self.node.audit_view(who, &resource).await?;
         self.files(number).await?.ok_or(Problem::not_found("version of the settings"))
     }
 
     async fn files(&self, number: u64) -> ApiResult<Option<Files>> {
         let Some(version) = self.node.control().settings.get(&number).cloned() else { return Ok(None) };
-        aside(move || files::unpack(&version.compressed))
+        run_blocking(move || files::unpack(&version.compressed))
             .await?
             .map(Some)
-            .map_err(|error| internal("the settings cannot be read", &error))
+            .map_err(|error| internal_problem("the settings cannot be read", &error))
     }
 
     /// Returns the settings in the nodes' own files.
     pub(super) async fn of_nodes(&self, who: &Requester, winners: &[&str]) -> ApiResult<Files> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(who, &format!("{RESOURCE}/nodes")).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(who, &format!("{RESOURCE}/nodes")).await?;
         if winners.iter().any(|name| self.node.cluster().node_by_name(name).is_none()) {
             return Err(Problem::invalid("from", "the cluster has no such node"));
         }
@@ -80,7 +80,7 @@ impl StoredSettings {
         let is_analyst =
             self.node.capability(&who.session).check_tenant(Action::IncidentManage, TenantId::PLATFORM).is_ok();
         let action = if is_analyst { Action::IncidentManage } else { Action::ClusterManage };
-        self.node.permit(who, action, TenantId::PLATFORM, RESOURCE).await.map(drop)
+        self.node.authorize(who, action, TenantId::PLATFORM, RESOURCE).await.map(drop)
     }
 
     pub(super) async fn change(&self, who: &Requester, change: SettingsChange) -> ApiResult<SettingsChanged> {
@@ -100,7 +100,7 @@ impl StoredSettings {
         new.extend(files);
         let before = Document::of(&old).ok();
         if !files::changed(&old, &new).into_iter().all(|path| is_rule(before.as_ref(), Path::new(path))) {
-            node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+            node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         }
         let invalid = |error: anyhow::Error| Problem::invalid("files", format!("{error:#}"));
         let document = Document::of(&new).map_err(invalid)?;
@@ -108,8 +108,8 @@ impl StoredSettings {
         self.check_names(&document, before.as_ref())?;
         self.check_recipients(&document, before.as_ref())?;
         let (packed, (changes, diff)) =
-            aside(move || Ok((files::pack(&new)?, files::describe(&old, &new)))).await?.map_err(invalid)?;
-        node.viewed(who, RESOURCE).await?;
+            run_blocking(move || Ok((files::pack(&new)?, files::describe(&old, &new)))).await?.map_err(invalid)?;
+        node.audit_view(who, RESOURCE).await?;
         let unchecked = if changes.is_empty() { Vec::new() } else { self.check_on_nodes(&packed).await? };
         let result = SettingsChanged { version: number, changes: changes.clone(), diff: diff.clone(), unchecked };
         if dry_run || changes.is_empty() {
@@ -123,7 +123,7 @@ impl StoredSettings {
             changes,
             compressed: packed,
         };
-        match node.submit(&command(version, diff, node.draft(who, audit::Action::ConfigUpdate))).await? {
+        match node.submit_control(&command(version, diff, node.caller_draft(who, audit::Action::ConfigUpdate))).await? {
             ControlOutcome::Done => Ok(SettingsChanged { version: number + 1, ..result }),
             _ => Err(outdated()),
         }
@@ -183,7 +183,9 @@ impl StoredSettings {
             }
         }
         // The previous release may not know a setting that all others have accepted.
-        if let Some(old) = replica::raft::edition::awaited(&self.node).iter().find(|old| silent.contains(old)) {
+        if let Some(old) =
+            replica::raft::feature_version::nodes_pending_upgrade(&self.node).iter().find(|old| silent.contains(old))
+        {
             let why = format!("{old} is not upgraded yet, and cannot check the settings: start or remove it");
             return Err(Problem::conflict(why));
         }
@@ -217,7 +219,7 @@ fn is_rule(document: Option<&Document>, path: &Path) -> bool {
 fn command(version: SettingsVersion, diff: String, draft: AuditDraft) -> ControlCommand {
     let values = serde_json::json!({"changes": version.changes, "reason": version.reason, "diff": diff, "blake3": blake3::hash(&version.compressed).to_hex().as_str()});
     ControlCommand::Settings {
-        draft: described(draft, format!("{RESOURCE}/{}", version.number), &values),
+        draft: with_resource_and_values(draft, format!("{RESOURCE}/{}", version.number), &values),
         version: version.into(),
         diff,
     }

@@ -15,13 +15,13 @@ use machine::state::known_topology::KnownTopology;
 use machine::state::log_writer::AuditLogWriter;
 use model::cluster::Region;
 use model::{GroupId, NodeId};
-use replica::audit_log::journal::Journals;
+use replica::audit_log::journal::JournalStore;
 use replica::audit_log::pending::PendingReads;
-use replica::locate::Locator;
-use replica::past::Past;
-use replica::raft::clocks::Clocks;
+use replica::locate::GroupLocator;
+use replica::raft::clocks::ClusterClock;
 use replica::raft::proposer::{BatchSender, Proposer};
-use replica::wait::aside;
+use replica::rollback_check::RollbackCheck;
+use replica::wait::run_blocking;
 use replica::world::World;
 use replica::{ControlGroup, DataGroup, Node};
 use std::collections::BTreeSet;
@@ -38,14 +38,14 @@ pub(super) struct Opener {
     pub world: World,
     pub topology: KnownTopology,
     pub timing: Timing,
-    pub journals: Arc<dyn Journals>,
+    pub journals: Arc<dyn JournalStore>,
     pub defect: model::PlantedDefect,
     pub sizes: machine::ChunkSizes,
     pub region: Region,
     pub local: NodeId,
-    pub clocks: Arc<Clocks>,
-    pub past: Arc<Past>,
-    pub locator: Arc<Locator>,
+    pub clocks: Arc<ClusterClock>,
+    pub past: Arc<RollbackCheck>,
+    pub locator: Arc<GroupLocator>,
     pub observer: Arc<dyn MachineObserver>,
     pub gates: Arc<Gates>,
     /// Whether this node has lost the logs of the groups that are opened next.
@@ -75,7 +75,8 @@ impl Opener {
         let world = &self.world;
         let options = GroupOptions {
             timing,
-            first_heartbeat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
+            first_heartbeat: tokio::time::Instant::now()
+                + world.until_next_tick(Duration::from_millis(timing.heartbeat_ms)),
             has_lost_log: self.has_lost_log,
             waits_to_be_added,
             syncs_commits: id == GroupId::CONTROL,
@@ -99,10 +100,10 @@ impl Opener {
             control: Arc::clone(control),
             local: self.local,
             region: (id != GroupId::CONTROL).then_some(self.region.id),
-            known: self.topology.clone(),
+            known_topology: self.topology.clone(),
             locator: Arc::clone(&self.locator),
             clocks: Arc::clone(&self.clocks),
-            past: Arc::clone(&self.past),
+            rollback_check: Arc::clone(&self.past),
             world: self.world.clone(),
             defect: self.defect,
         };
@@ -147,7 +148,7 @@ impl Opener {
         let reads = PendingReads::new(&*self.world.entropy, self.journals.open(id)?)?;
         // Creating a database syncs dozens of files, and the node may be serving.
         let engine = Arc::clone(&self.world.engine);
-        let space = aside(move || engine.state_store(&format!("data-{}", id.get()), &KEYSPACES)).await;
+        let space = run_blocking(move || engine.state_store(&format!("data-{}", id.get()), &KEYSPACES)).await;
         let space = space.map_err(|problem| std::io::Error::other(problem.to_string()))??;
         let log_writer = AuditLogWriter::new(self.topology.clone(), self.region.name.as_str(), id);
         let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
@@ -172,12 +173,12 @@ impl Opener {
         self.is_alone = false;
         let mut epochs = self.topology.subscribe();
         loop {
-            let Some(id) = self.topology.get().group_ids().nth(node.data.count()) else {
+            let Some(id) = self.topology.get().group_ids().nth(node.data_groups.count()) else {
                 let _ = epochs.changed().await;
                 continue;
             };
             match self.data(id, &node.control).await {
-                Ok(group) => node.data.push(id, group),
+                Ok(group) => node.data_groups.push(id, group),
                 Err(error) => {
                     tracing::error!(%error, group = id.name(), "an added group cannot be opened; retrying");
                     tokio::time::sleep(RETRY_PAUSE).await;

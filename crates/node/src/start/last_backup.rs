@@ -4,7 +4,7 @@
 //! check ends, unless the operator has accepted exactly that divergence.
 
 use crate::topics::Topics;
-use replica::past::Divergence;
+use replica::rollback_check::Divergence;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,8 @@ pub(super) async fn compare(topics: Arc<Topics>, folder: Option<PathBuf>) {
         if accepted.is_some_and(|text| text.trim() == divergence.to_string()) {
             tracing::warn!("{divergence}, and the operator has accepted that");
         } else {
-            node.past.diverge(divergence);
+            node.rollback_check.mark_diverged(divergence);
         }
     }
-    node.past.await_backups(false);
+    node.rollback_check.set_backup_check_pending(false);
 }

@@ -24,16 +24,16 @@ use model::time::Clock;
 use model::topology::RegionState;
 use parameters::Recovery;
 use recordings::Recordings;
-use replica::audit_log::refusals::Refusals;
+use replica::audit_log::refusals::RefusalCounter;
 use replica::audit_log::{anchor, reads, record};
-use replica::groups::Groups;
-use replica::locate::Locator;
-use replica::raft::clocks::Clocks;
-use replica::raft::edition;
+use replica::groups::GroupTable;
+use replica::locate::GroupLocator;
+use replica::partitioning::{LocalRegion, Partitioning};
+use replica::raft::clocks::ClusterClock;
+use replica::raft::feature_version;
 use replica::raft::log_clock::LogClock;
-use replica::shape::{OwnRegion, Shape};
 use replica::telemetry::metrics::Metrics;
-use replica::telemetry::watcher::Watcher;
+use replica::telemetry::observer::MetricsObserver;
 use replica::{ControlGroup, DataGroup, Node, leases};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -84,23 +84,23 @@ impl Running {
             gates.set_incarnation(region.incarnation);
         }
         // From here on the node's clock is the agreed time: the median of all nodes' clocks.
-        let clocks = Arc::new(Clocks::new(Arc::clone(&start.world.clock)));
+        let clocks = Arc::new(ClusterClock::new(Arc::clone(&start.world.clock)));
         start.world.clock = Arc::clone(&clocks) as Arc<dyn Clock>;
         link.serve(Arc::clone(&router) as Arc<dyn transport::LinkHandler>);
         let metrics = Arc::new(Metrics::new());
         let clock = Arc::clone(&start.world.clock);
         let log_clock = Arc::new(LogClock::default());
-        let watcher = Arc::new(Watcher {
+        let watcher = Arc::new(MetricsObserver {
             metrics: Arc::clone(&metrics),
             clock,
             log_clock: Arc::clone(&log_clock),
-            known: start.topology.clone(),
+            known_topology: start.topology.clone(),
         });
         let mut tasks = JoinSet::new();
 
         let region = region.clone();
         let has_lost_log = rejoin.is_some();
-        let locator = Arc::new(Locator::new(link, start.topology.clone(), region.id, member.id));
+        let locator = Arc::new(GroupLocator::new(link, start.topology.clone(), region.id, member.id));
         let topology = start.topology.get();
         let founds_region = topology.regions.get(&region.id) == Some(&RegionState::Joining { founder: member.id });
         let waits_to_be_added = topology.is_adopted() && matches!(disk, Disk::New);
@@ -124,7 +124,7 @@ impl Running {
             tasks: JoinSet::new(),
         };
         let may_be_rolled_back = matches!(disk, Disk::Kept) && !start.defect.has(replica::defects::BACKUPS_UNCOMPARED);
-        groups.past.await_backups(may_be_rolled_back);
+        groups.past.set_backup_check_pending(may_be_rolled_back);
         let control = groups.control().await?;
         gates.add(control.group.clone());
         tasks.spawn(Arc::clone(&clocks).run(
@@ -140,7 +140,7 @@ impl Running {
         let region = groups.region.clone();
         groups.has_lost_log = matches!(recovery, Recovery::Rejoining(_));
         groups.is_alone = matches!(recovery, Recovery::CatchingUp) || founds_region && waits_to_be_added;
-        let data = Groups::default();
+        let data = GroupTable::default();
         for id in start.topology.get().group_ids() {
             if matches!(recovery, Recovery::CatchingUp) {
                 // The other nodes of the region rejoin from this node, once it has all data.
@@ -157,25 +157,25 @@ impl Running {
         let bootstrap = start.bootstrap.take();
         let node = Arc::new(Node {
             write_delay: replica::write_delay::WriteDelay::default(),
-            known: start.topology.clone(),
-            described: Default::default(),
-            shape: Shape { partitions: described.partitions, groups: described.groups },
-            region: OwnRegion { id: region.id, name: region.name, incarnation: region.incarnation },
+            known_topology: start.topology.clone(),
+            cluster_cache: Default::default(),
+            partitioning: Partitioning { partitions: described.partitions, groups: described.groups },
+            region: LocalRegion { id: region.id, name: region.name, incarnation: region.incarnation },
             locator,
             calls: Default::default(),
             local: member.clone(),
             world: start.world.clone(),
             control,
-            data,
+            data_groups: data,
             metrics,
             audit_key: Arc::new(start.audit_key),
-            refusals: Refusals::default(),
+            refusals: RefusalCounter::default(),
             stopping: Arc::new(AtomicBool::new(false)),
             auth: Default::default(),
             ledger: Default::default(),
             sql_dialect: Default::default(),
             clocks,
-            past: Arc::clone(&groups.past),
+            rollback_check: Arc::clone(&groups.past),
             log_clock,
         });
         let topics = Topics::new(&node, &start.settings);
@@ -201,9 +201,11 @@ impl Running {
         self.tasks.spawn(topology::run(Arc::clone(&self.topics.topology)));
         self.tasks.spawn(lineage::compare_at_start(Arc::clone(node)));
         let own = Arc::clone(&self.topics.overview);
-        self.tasks.spawn(async move { own.node.data.run_each(|group| replicas::run(Arc::clone(&own), group)).await });
+        self.tasks
+            .spawn(async move { own.node.data_groups.run_each(|group| replicas::run(Arc::clone(&own), group)).await });
         let reader = Arc::clone(node);
-        self.tasks.spawn(async move { reader.data.run_each(|group| reads::run(Arc::clone(&reader), group)).await });
+        self.tasks
+            .spawn(async move { reader.data_groups.run_each(|group| reads::run(Arc::clone(&reader), group)).await });
         if let Some((key, account)) = bootstrap {
             self.tasks.spawn(bootstrap::set_up(Arc::clone(node), key, account));
         }
@@ -214,7 +216,7 @@ impl Running {
         let node = &self.node;
         self.tasks.spawn(anchor::run(Arc::clone(node)));
         self.tasks.spawn(crate::rejoin::gaps::run(Arc::clone(node)));
-        self.tasks.spawn(edition::run(Arc::clone(node)));
+        self.tasks.spawn(feature_version::run(Arc::clone(node)));
         self.tasks.spawn(silence::run(Arc::clone(node), Arc::clone(&self.topics.links)));
         self.tasks.spawn(record::run(Arc::clone(node)));
         self.tasks.spawn(siem::sources::watch::run(Arc::clone(&self.topics.ingestion.sources)));
@@ -228,7 +230,7 @@ impl Running {
         self.tasks.spawn(controls::reports::countersign::run(Arc::clone(node)));
         let (tasks, following) = Arc::clone(&self.topics).follow_leased_tasks(settings);
         self.tasks.spawn(following);
-        self.tasks.spawn(leases::assign::run_changing(
+        self.tasks.spawn(leases::assign::run_dynamic(
             Arc::clone(node),
             tasks,
             self.topics.settings.offers.subscribe(),
@@ -242,7 +244,7 @@ impl Running {
             Recovery::Complete => return,
             Recovery::Joining => topology::admitted(&self.node).await,
             Recovery::Rejoining(rejoin) => {
-                for data in self.node.data.values() {
+                for data in self.node.data_groups.values() {
                     if self.gates.has_lost(data.group.id()) {
                         rejoin.data(&data.group).await;
                     }
@@ -255,7 +257,7 @@ impl Running {
                 store::partitions::aligned(&self.node).await;
                 region::catch_up(&self.node, &self.topics.links).await;
                 erasure::task::raise_fences(&self.node).await;
-                self.node.data.keys().for_each(|group| self.gates.set(*group, Gate::Open));
+                self.node.data_groups.keys().for_each(|group| self.gates.set(*group, Gate::Open));
             }
         }
         let has_lost_disk = matches!(self.recovery, Recovery::Rejoining(_));
@@ -271,11 +273,16 @@ impl Running {
     pub async fn stop(mut self) {
         self.node.stopping.store(true, Ordering::Release);
         // Writes the pending counts of refusals and the served reads to the audit log while the groups still run.
-        let _ = tokio::time::timeout(HANDOVER_WAIT, record::close(&self.node)).await;
+        let _ = tokio::time::timeout(HANDOVER_WAIT, record::flush_on_shutdown(&self.node)).await;
         let _ = tokio::time::timeout(HANDOVER_WAIT, self.node.flush_ledger()).await;
-        reads::settle(&self.node, HANDOVER_WAIT).await;
-        let groups: Vec<RaftGroup> =
-            self.node.data.values().map(|data| data.group.clone()).chain([self.node.control.group.clone()]).collect();
+        reads::wait_all_written(&self.node, HANDOVER_WAIT).await;
+        let groups: Vec<RaftGroup> = self
+            .node
+            .data_groups
+            .values()
+            .map(|data| data.group.clone())
+            .chain([self.node.control.group.clone()])
+            .collect();
         for group in &groups {
             if group.is_leader() {
                 let others = group.status().voters.into_iter().find(|voter| *voter != self.node.local.id);
@@ -316,14 +323,14 @@ async fn run_indexes_and_recordings(recordings: Arc<Recordings>) {
 }
 
 /// Initialises all groups at the first start. Every node proposes the same members, so any of them may be first.
-async fn initialize(cluster: &Cluster, region: &Region, control: &ControlGroup, data: &Groups<DataGroup>) {
+async fn initialize(cluster: &Cluster, region: &Region, control: &ControlGroup, data: &GroupTable<DataGroup>) {
     let all: BTreeSet<NodeId> = cluster.nodes().map(|(_, node)| node.id).collect();
     initialize_data(data, &region.nodes.iter().map(|node| node.id).collect()).await;
     initialize_group(&control.group, &all).await;
 }
 
 /// Initialises the data groups of a region with these voters, unless they exist already.
-async fn initialize_data(data_groups: &Groups<DataGroup>, voters: &BTreeSet<NodeId>) {
+async fn initialize_data(data_groups: &GroupTable<DataGroup>, voters: &BTreeSet<NodeId>) {
     for data_group in data_groups.values() {
         initialize_group(&data_group.group, voters).await;
     }

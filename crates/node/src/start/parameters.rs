@@ -13,7 +13,7 @@ use keyring::SigningKey;
 use machine::state::known_topology::KnownTopology;
 use model::cluster::{Cluster, Region};
 use replica::ControlGroup;
-use replica::audit_log::journal::Journals;
+use replica::audit_log::journal::JournalStore;
 use replica::world::World;
 use std::io;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ pub struct Start {
     pub audit_key: SigningKey,
     pub settings: Settings,
     /// The journals of served reads.
-    pub journals: Arc<dyn Journals>,
+    pub journals: Arc<dyn JournalStore>,
     pub disk: Disk,
     /// The first session key and administrator. Only set at the first start of a cluster.
     pub bootstrap: Option<(SessionKey, Account)>,

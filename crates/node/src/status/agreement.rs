@@ -48,8 +48,8 @@ pub(super) async fn hashes(node: Arc<Node>) -> Option<Vec<(Subject, [u8; 32])>> 
             !tenant.allows_region(node.region.id) || control.topology.residences.contains_key(&tenant.id)
         };
         let partial =
-            BTreeSet::from_iter(control.tenants.values().filter(is_partial).map(|one| node.partition_of(one.id)));
-        for data in node.held().filter(|data| data.group.is_leader()) {
+            BTreeSet::from_iter(control.tenants.values().filter(is_partial).map(|one| node.tenant_partition(one.id)));
+        for data in node.held_groups().filter(|data| data.group.is_leader()) {
             for (partition, origins) in data.machine.positions() {
                 let changes = |(origin, last): (Origin, replication::AppliedPosition)| {
                     (Subject::Changes(partition, origin, last.sequence), *last.chain.bytes())
@@ -63,7 +63,7 @@ pub(super) async fn hashes(node: Arc<Node>) -> Option<Vec<(Subject, [u8; 32])>> 
         }
         std::io::Result::Ok(all)
     };
-    replica::wait::aside(read).await.ok()?.ok()
+    replica::wait::run_blocking(read).await.ok()?.ok()
 }
 
 /// Compares the hashes of the nodes that respond. The others have findings of their own.
@@ -86,7 +86,7 @@ pub(super) async fn examine(node: &Node, found: &mut Findings) {
             }));
         }
     }
-    if !node.home().machine.has_defect(defects::REGIONS_UNCOMPARED) {
+    if !node.home_group().machine.has_defect(defects::REGIONS_UNCOMPARED) {
         differences.iter().for_each(|text| found.add(Critical, "copies", text, NEXT));
     }
 }

@@ -9,7 +9,7 @@ use machine::compat::since;
 use model::GroupId;
 use model::topology::{HEALING_AUTHOR, NodeState, REPLICATION_FACTOR};
 use recordings::repair::{ObjectsReport, OwnFiles};
-use replica::backlog::{self, Backlog, Scope};
+use replica::backlog::{self, BacklogRequest, BacklogScope};
 
 const NODES: &str = "holdfast cluster nodes";
 
@@ -37,7 +37,7 @@ impl Examiner {
         let exposed = groups.iter().filter(|group| {
             running.iter().filter(|one| group.voters.contains(&one.name)).count() <= group.voters.len() / 2 + 1
         });
-        if groups.len() < node.data.keys().count() {
+        if groups.len() < node.data_groups.keys().count() {
             found.add(Unknown, "copies", "some groups do not respond", "holdfast cluster status");
         } else if !is_single && exposed.count() > 0 {
             let next = match members.len() < REPLICATION_FACTOR {
@@ -56,12 +56,12 @@ impl Examiner {
         for item in self.overview.stuck_replicas() {
             found.add(Critical, "copies", format!("the replicas of {} differ", item.what), "holdfast cluster compare");
         }
-        let mut tenants = backlog::tenants(&control, node.region.id);
+        let mut tenants = backlog::tenants_with_blobs(&control, node.region.id);
         // A region that is being filled is not relied on yet.
         tenants.retain(|id| control.tenants.get(id).is_some_and(|tenant| tenant.allows_region(node.region.id)));
         if !tenants.is_empty() {
-            let request = Backlog { epoch: 0, scope: Scope::All };
-            let all = request.ask(node, running.iter().map(|one| one.id).collect()).await;
+            let request = BacklogRequest { epoch: 0, scope: BacklogScope::All };
+            let all = request.send(node, running.iter().map(|one| one.id).collect()).await;
             if tenants.iter().any(|id| all.get(id).is_none_or(|arrears| arrears.is_partial)) {
                 found.add(
                     Unknown,

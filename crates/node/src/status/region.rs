@@ -57,7 +57,7 @@ impl Examiner {
         if !is_late(last_ms) || node.control().feature_version < since::COMPARED_HISTORIES {
             return Some(false);
         }
-        let holder = node.home().machine.leases().ok()?.get(TASK)?.holder;
+        let holder = node.home_group().machine.leases().ok()?.get(TASK)?.holder;
         let [covered_ms, interval_ms] = node.call(holder, &ReadCoverage).await.ok()?;
         Some(is_late(covered_ms.max(last_ms) + 3 * interval_ms))
     }
@@ -66,7 +66,7 @@ impl Examiner {
         let found = &mut Findings::about(Some(&self.node.region.name));
         self.data(found).await;
         // Without a leader, this node's copy of the region's state may be of any age.
-        if self.node.home().group.has_live_leader() {
+        if self.node.home_group().group.has_live_leader() {
             let results = [self.backups(found).await, self.paging(found), self.detection(found).await];
             for (area, result) in AREAS[DATA_AREAS..].iter().zip(results) {
                 match result {

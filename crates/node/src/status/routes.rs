@@ -20,8 +20,8 @@ use identity::Action;
 use model::TenantId;
 use model::cluster::Region;
 use model::register::safeguard;
-use replica::call::Calls;
-use replica::raft::edition;
+use replica::call::CallRegistry;
+use replica::raft::feature_version;
 use std::sync::Arc;
 use transport::Peer;
 use utoipa_axum::router::OpenApiRouter;
@@ -50,7 +50,7 @@ async fn status_report(topic: State<Examiner>, who: Requester, _: NoQuery) -> Ap
     let mut found = Findings::about(None);
     let mut scope = if deadlines::sees_tenant(node, &who) { StatusScope::Tenant } else { StatusScope::Own };
     let lines = if node.capability(&who.session).check_tenant(Action::ClusterRead, TenantId::PLATFORM).is_ok() {
-        node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
+        node.authorize(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
         scope = StatusScope::Cluster;
         // A region without a quorum cannot audit the read, and its state is needed most then.
         let assessment = own_assessment(&topic.assessor, &who);
@@ -94,7 +94,7 @@ async fn examine(topic: &Examiner, found: &mut Findings) {
     let (machines, mismatches, ()) = join3(machines, mismatches, agreement::examine(node, found)).await;
     mismatches.iter().for_each(|why| found.add(Critical, UPGRADE, why, "see 'Upgrades' in the manual"));
     let cluster = node.cluster();
-    let awaited = edition::awaited(node);
+    let awaited = feature_version::nodes_pending_upgrade(node);
     let mut asked = Vec::new();
     if !awaited.is_empty() {
         let next = "upgrade them; the last one ends the way back to the old release";
@@ -161,11 +161,11 @@ fn measures(found: &mut Findings, assessment: ApiResult<Assessment>) {
 }
 
 impl Examiner {
-    pub(crate) fn register(self: &Arc<Self>, calls: &mut Calls) {
-        calls.on(self, |topic, _: Peer, machine::Examine| async move { topic.machine().await });
-        calls.on(self, |topic, _: Peer, region::Examine| async move { Some(topic.region().await) });
-        calls.on(&self.node, |node, _: Peer, agreement::ReadHashes| agreement::hashes(node));
-        calls.on(&self.node, |node, _: Peer, region::ReadCoverage| async move { Some(region::coverage(&node)) });
+    pub(crate) fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
+        calls.register(self, |topic, _: Peer, machine::Examine| async move { topic.machine().await });
+        calls.register(self, |topic, _: Peer, region::Examine| async move { Some(topic.region().await) });
+        calls.register(&self.node, |node, _: Peer, agreement::ReadHashes| agreement::hashes(node));
+        calls.register(&self.node, |node, _: Peer, region::ReadCoverage| async move { Some(region::coverage(&node)) });
     }
 
     /// Returns the findings about the cluster, apart from the measures and deadlines, which depend on a login.

@@ -30,10 +30,10 @@ impl Examiner {
             let mut shown = Conditions::new();
             let mut due = Instant::now();
             loop {
-                sleep(node.world.until_beat(POLL_INTERVAL)).await;
+                sleep(node.world.until_next_tick(POLL_INTERVAL)).await;
                 let flow = Arc::clone(&flow);
                 let _ = node.world.background.spawn_blocking(move || flow.sample()).await;
-                if !node.home().group.is_leader() {
+                if !node.home_group().group.is_leader() {
                     shown = self.show(&shown, Conditions::new());
                     due = Instant::now();
                 } else if due <= Instant::now() {

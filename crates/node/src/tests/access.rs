@@ -115,7 +115,7 @@ async fn a_use_counts_for_the_access_that_permits_it() {
     fixture.organise().await;
     let reader = fixture.ask_for("reader", true).await;
     let soc = fixture.ask_for("soc", true).await;
-    fixture.node.permit(&fixture.who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await.unwrap();
+    fixture.node.authorize(&fixture.who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await.unwrap();
     let used_ms = async |id| fixture.topics.workflow.access(&fixture.who, id).await.unwrap().used_ms;
     until("the use is stored", async || used_ms(soc.id).await).await;
     assert_eq!(used_ms(reader.id).await, None);

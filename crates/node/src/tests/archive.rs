@@ -104,8 +104,8 @@ impl Region {
         let events = times.into_iter().map(|ms| encode(&Taken { raw: event(ms), tenant: Some("acme".into()) }));
         let command = Command::Ingest(IngestCommand { events: events.collect(), ..super::fixture::ingest() });
         let node = &self.nodes[index].node;
-        until("a leader", async || node.home().group.read_index().await).await;
-        node.propose(node.home_id(), &command).await.unwrap();
+        until("a leader", async || node.home_group().group.read_index().await).await;
+        node.propose(node.home_group_id(), &command).await.unwrap();
     }
 
     async fn await_files(&self, index: usize, end: u64) {
@@ -138,7 +138,7 @@ impl Region {
     }
 
     fn writer(&self, index: usize) -> usize {
-        self.nodes[index].node.home().machine.leases().unwrap()["archive"].holder.get() as usize - 1
+        self.nodes[index].node.home_group().machine.leases().unwrap()["archive"].holder.get() as usize - 1
     }
 
     /// Gives a node an archive of an earlier release, with a file for each range of sequences.

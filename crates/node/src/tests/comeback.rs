@@ -63,7 +63,7 @@ async fn a_node_that_lost_its_disk_is_taken_in_again_by_its_region() {
     assert_eq!(machines.node(2).region.incarnation, 0, "the region kept its incarnation");
     machines.write(2, "acme", "after").await;
     machines.everywhere(&["before", "after"]).await;
-    for group in machines.node(1).data.values() {
+    for group in machines.node(1).data_groups.values() {
         let voters: Vec<u64> = group.group.status().voters.iter().map(|id| id.get()).collect();
         assert_eq!(voters, [1, 2, 3]);
     }
@@ -88,7 +88,10 @@ async fn a_region_that_has_forgotten_its_own_changes_is_found_out() {
     // Simulates `--first` on a disk that is not new, or a disk restored from an old copy.
     machines.begin(2, MemoryEngine::auto_sync(), Disk::New).await.unwrap();
     let found = until("the hashes are compared", async || machines.node(2).divergence()).await;
-    assert_eq!((found, machines.node(1).divergence()), (replica::past::Divergence::Region("r1".into()), None));
+    assert_eq!(
+        (found, machines.node(1).divergence()),
+        (replica::rollback_check::Divergence::Region("r1".into()), None)
+    );
     // The previous release sends no hashes, so the sequence numbers must reveal the loss too.
     let knows = until("the loss is detected", async || machines.topics(2).links.forgotten.get().cloned()).await;
     assert_eq!(knows, "r1");
@@ -113,7 +116,7 @@ async fn nodes_that_come_back_together_are_all_voters() {
     machines.write(1, "acme", "before").await;
     machines.finish_rejoin(&[4, 5]).await;
     let node = machines.node(1);
-    for group in node.data.values().map(|data| &data.group).chain([&node.control.group]) {
+    for group in node.data_groups.values().map(|data| &data.group).chain([&node.control.group]) {
         until("all five vote", async || (group.status().voters.len() == 5).then_some(())).await;
     }
     machines.everywhere(&["before"]).await;

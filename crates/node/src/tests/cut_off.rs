@@ -6,9 +6,9 @@ use api::types::Caller;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::NodeId;
-use replica::auth::confirmation::Confirmation;
-use replica::auth::confirmation::Honoured;
-use replica::auth::session::confirm;
+use replica::auth::confirmation::AccountConfirmation;
+use replica::auth::confirmation::CutOffPolicy;
+use replica::auth::session::run_confirmation;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -17,12 +17,12 @@ use tokio::time::Instant;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Returns the responses of the third region to a session of the first and to one of its own, a minute after the cut.
-async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
+async fn after_a_minute(when_cut_off: CutOffPolicy) -> [&'static str; 2] {
     let machines = Machines::start(&[1, 1, 1]).await;
     let mut tasks = JoinSet::new();
     for node in [1, 2, 3].map(|id| machines.node(id)) {
-        node.auth.confirmation.get_or_init(|| Confirmation::new(when_cut_off));
-        tasks.spawn(confirm(Arc::clone(node)));
+        node.auth.confirmation.get_or_init(|| AccountConfirmation::new(when_cut_off));
+        tasks.spawn(run_confirmation(Arc::clone(node)));
     }
     let foreign = log_in(machines.topics(1), "ada").await;
     let local = log_in(machines.topics(3), "ada").await;
@@ -42,11 +42,12 @@ async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
     assert!(matches!(left, ControlOutcome::User(_)), "{left:?}");
     tokio::time::sleep_until(cut + MINUTE).await;
     assert_eq!(answer(2, &foreign).await, "session-revoked");
-    assert_eq!(machines.node(2).honoured(), Honoured::All);
+    assert_eq!(machines.node(2).accepted_sessions(), CutOffPolicy::All);
     let answers = [answer(3, &foreign).await, answer(3, &local).await];
 
     machines.network.heal_all();
-    until("the region is back", async || (machines.node(3).honoured() == Honoured::All).then_some(())).await;
+    until("the region is back", async || (machines.node(3).accepted_sessions() == CutOffPolicy::All).then_some(()))
+        .await;
     assert_eq!([answer(3, &foreign).await, answer(3, &local).await], ["session-revoked"; 2]);
     tasks.shutdown().await;
     machines.stop().await;
@@ -56,12 +57,12 @@ async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
 // Invariant (sessions): A region that is cut off refuses foreign sessions within a minute.
 #[tokio::test(start_paused = true)]
 async fn a_region_that_is_cut_off_refuses_foreign_sessions_within_a_minute() {
-    assert_eq!(after_a_minute(Honoured::Local).await, ["session-expired", "in"]);
+    assert_eq!(after_a_minute(CutOffPolicy::Local).await, ["session-expired", "in"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_strict_region_that_is_cut_off_refuses_everybody() {
-    assert_eq!(after_a_minute(Honoured::None).await, ["no-quorum"; 2]);
+    assert_eq!(after_a_minute(CutOffPolicy::None).await, ["no-quorum"; 2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,9 +70,9 @@ async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revok
     use model::register::{EntryContent, RegisterChange};
     // The last node had been cut off for 40 minutes when it started.
     for (regions, before, expected) in [
-        (&[1, 1, 1][..], 0, [Honoured::Local, Honoured::None]),
-        (&[1, 1], 0, [Honoured::Local; 2]),
-        (&[1, 1, 1], 40, [Honoured::None; 2]),
+        (&[1, 1, 1][..], 0, [CutOffPolicy::Local, CutOffPolicy::None]),
+        (&[1, 1], 0, [CutOffPolicy::Local; 2]),
+        (&[1, 1, 1], 40, [CutOffPolicy::None; 2]),
     ] {
         let machines = Machines::start(regions).await;
         let node = machines.node(1);
@@ -84,10 +85,12 @@ async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revok
         let draft = AuditDraft::new(audit::Action::RegisterPut);
         node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
         // No task renews the confirmation, so the node counts as cut off.
-        node.auth.confirmation.get_or_init(|| Confirmation::new(Honoured::Local).after(before * MINUTE));
+        node.auth
+            .confirmation
+            .get_or_init(|| AccountConfirmation::new(CutOffPolicy::Local).with_age_at_start(before * MINUTE));
         for honoured in expected {
             tokio::time::advance(31 * MINUTE).await;
-            assert_eq!(node.honoured(), honoured);
+            assert_eq!(node.accepted_sessions(), honoured);
         }
         machines.stop().await;
     }

@@ -57,7 +57,7 @@ async fn quiet(node: &Node) -> Duration {
 async fn a_busy_tenant_keeps_its_rate_and_quiet_ones_wait_for_one_entry() {
     let machines = Machines::start(&[3]).await;
     machines.network.set_conditions(Slow);
-    let leader = machines.node(1).data[&GROUP].group.leader().unwrap().get();
+    let leader = machines.node(1).data_groups[&GROUP].group.leader().unwrap().get();
     for node in [leader, leader % 3 + 1].map(|id| machines.node(id)) {
         let alone = busy(node).await;
         let calm = quiet(node).await;

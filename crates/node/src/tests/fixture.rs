@@ -23,7 +23,7 @@ use model::{NodeId, TenantId, UserId, Value};
 use pipeline::sink::Sink;
 use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
-use replica::audit_log::journal::MemoryJournals;
+use replica::audit_log::journal::MemoryJournalStore;
 use replica::world::World;
 use siem::ingest::event_log::Taken;
 use siem::rules::snapshot::RuleSnapshot;
@@ -142,13 +142,13 @@ impl Fixture {
             encode(&Taken { raw, tenant: None })
         };
         let command = IngestCommand { events: lines.into_iter().map(event).collect(), ..ingest() };
-        self.node.propose(self.node.home_id(), &Command::Ingest(command)).await.unwrap();
+        self.node.propose(self.node.home_group_id(), &Command::Ingest(command)).await.unwrap();
     }
 
     /// Returns the stored alerts, at most 1,000.
     pub(crate) fn alerts(&self) -> Vec<Alert> {
         let select = RecordSelection::Range { from: String::new(), to: None, after: None, limit: 1_000 };
-        let machine = &self.node.home().machine;
+        let machine = &self.node.home_group().machine;
         let records = machine.read_local(TenantId::PLATFORM, platform::ALERTS, &select).unwrap().records;
         let alert = |(_, record): (String, model::Record)| {
             let mut texts = record.visible_fields().filter_map(|(_, state)| match state.value() {
@@ -237,7 +237,7 @@ pub(crate) fn start_of(
             has_root_key: true,
             folder: None,
         },
-        journals: Arc::new(MemoryJournals::default()),
+        journals: Arc::new(MemoryJournalStore::default()),
         disk: Disk::New,
         bootstrap: None,
         defect: model::PlantedDefect::NONE,

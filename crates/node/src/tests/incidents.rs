@@ -22,7 +22,7 @@ use std::sync::Arc;
 impl Fixture {
     /// Returns the refused operations in the audit log, each with its reason.
     fn refusals(&self) -> Vec<(String, String)> {
-        let space = self.node.home().machine.read_store();
+        let space = self.node.home_group().machine.read_store();
         let leaves = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         let leaves = leaves.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap());
         leaves.filter_map(|leaf| Some((leaf.action.as_str().to_owned(), leaf.reason?))).collect()
@@ -95,7 +95,7 @@ async fn an_alert_that_no_incident_can_hold_is_told_and_keeps_no_other_from_its_
     let tenant = "x".repeat(CHANGE_SIZE_BYTES_MAX).into();
     let huge = Alert::new(tenant, rule, Severity::High, BTreeMap::new(), Vec::<EventSummary>::new());
     let draft = AuditDraft::new(audit::Action::AlertRaised);
-    fixture.node.keep_json(platform::ALERTS, huge.id.to_string(), WriteCondition::Absent, &huge, draft).await.unwrap();
+    fixture.node.store_json(platform::ALERTS, huge.id.to_string(), WriteCondition::Absent, &huge, draft).await.unwrap();
     fixture.happens(1, "mallory", Severity::High).await;
     let told = |stored: &Stored| &*stored.alert.rule.id == COVERAGE_DEGRADED;
     until("the alert", async || (stored_alerts(&fixture.node, told).unwrap().len() == 1).then_some(())).await;

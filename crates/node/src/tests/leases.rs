@@ -15,16 +15,16 @@ struct Flaky(AtomicUsize);
 
 #[async_trait]
 impl LeasedTask for Flaky {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         "flaky".into()
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         match self.0.fetch_add(1, Ordering::Relaxed) {
             0 => panic!("planted"),
             1 => LeaseLost,
             _ => {
-                let stored = lease.report(vec![(b"done".to_vec(), Some(b"1".to_vec()))], Vec::new()).await;
+                let stored = lease.checkpoint(vec![(b"done".to_vec(), Some(b"1".to_vec()))], Vec::new()).await;
                 if stored.is_err() { LeaseLost } else { std::future::pending().await }
             }
         }
@@ -36,8 +36,8 @@ async fn a_duty_whose_work_ends_is_taken_up_again_and_told() {
     let fixture = Fixture::start("", RolloutLimits::default()).await;
     let flaky: Arc<dyn LeasedTask> = Arc::new(Flaky(AtomicUsize::new(0)));
     let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![flaky], degraded));
-    fixture.until(|fixture| !fixture.node.home().machine.task_rows("flaky", b"done").unwrap().is_empty()).await;
-    assert_eq!(fixture.node.metrics.duties.with_label_values(&["flaky", "taken_up_again"]).get(), 2);
+    fixture.until(|fixture| !fixture.node.home_group().machine.task_rows("flaky", b"done").unwrap().is_empty()).await;
+    assert_eq!(fixture.node.metrics.leased_task_failures.with_label_values(&["flaky", "taken_up_again"]).get(), 2);
     assert_eq!(fixture.alerts_of(COVERAGE_DEGRADED), 2);
     tasks.abort();
     fixture.stop().await;
@@ -48,29 +48,32 @@ async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
     struct Large;
     #[async_trait]
     impl LeasedTask for Large {
-        fn task(&self) -> String {
+        fn name(&self) -> String {
             "large".into()
         }
-        async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+        async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
             let text = model::Value::Text("x".repeat(model::limit::VALUE_BYTES_MAX + 1));
-            let draft =
-                replica::audit_log::record::draft(&lease.node, audit::Action::AlertRaised, "alerts/large".into());
+            let draft = replica::audit_log::record::platform_draft(
+                &lease.node,
+                audit::Action::AlertRaised,
+                "alerts/large".into(),
+            );
             let set = vec![(machine::control::platform::JSON_FIELD, model::MergeRule::Lww, text)];
             let table = machine::control::platform::ALERTS;
             let condition = machine::command::WriteCondition::Absent;
             let write = machine::command::platform_upsert(table, "large".into(), condition, set, draft);
             let row = (b"row".to_vec(), Some(vec![0; 5_000_000]));
-            let _ = lease.report(vec![row, (b"done".to_vec(), Some(vec![1]))], vec![write]).await;
+            let _ = lease.checkpoint(vec![row, (b"done".to_vec(), Some(vec![1]))], vec![write]).await;
             std::future::pending().await
         }
     }
     let fixture = Fixture::start("", RolloutLimits::default()).await;
     let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![Arc::new(Large) as Arc<dyn LeasedTask>], degraded));
     fixture.until(|fixture| fixture.alerts_of(COVERAGE_DEGRADED) == 1).await;
-    let rows = fixture.node.home().machine.task_rows("large", b"").unwrap();
+    let rows = fixture.node.home_group().machine.task_rows("large", b"").unwrap();
     assert_eq!(rows, [(b"done".to_vec(), vec![1])], "the rows that fit are stored");
     for what in ["left_out", "refused"] {
-        assert_eq!(fixture.node.metrics.duties.with_label_values(&["large", what]).get(), 1, "{what}");
+        assert_eq!(fixture.node.metrics.leased_task_failures.with_label_values(&["large", what]).get(), 1, "{what}");
     }
     tasks.abort();
     fixture.stop().await;

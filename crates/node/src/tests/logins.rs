@@ -61,7 +61,7 @@ impl Fixture {
 
     /// Returns the user and the reason of each audit log entry for an action.
     pub(super) fn entries(&self, action: &str) -> Vec<(Option<String>, Option<String>)> {
-        let space = self.node.home().machine.read_store();
+        let space = self.node.home_group().machine.read_store();
         let rows = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         let events = rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap());
         events.filter(|event| event.action.as_str() == action).map(|event| (event.user, event.reason)).collect()

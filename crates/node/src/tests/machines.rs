@@ -169,7 +169,7 @@ impl Machines {
         };
         let command = Command::Transact(write);
         until("a write is acknowledged", async || {
-            let done = node.propose(node.group_of(tenant), &command).await;
+            let done = node.propose(node.tenant_group_id(tenant), &command).await;
             matches!(done, Ok(Outcome::Written(_))).then_some(())
         })
         .await;
@@ -179,7 +179,8 @@ impl Machines {
     pub(super) fn has(&self, at: u64, tenant: &str, key: &str) -> bool {
         let node = self.node(at);
         let tenant = self.tenant(tenant);
-        let found = node.data_of(tenant).machine.read_local(tenant, TABLE, &RecordSelection::Key(key.into())).unwrap();
+        let found =
+            node.tenant_group(tenant).machine.read_local(tenant, TABLE, &RecordSelection::Key(key.into())).unwrap();
         !found.records.is_empty()
     }
 
@@ -196,7 +197,7 @@ impl Machines {
         let pinned = self.cluster.partition(self.tenant("stays"));
         until("all regions are equal", async || {
             let of = |life: &Life| -> Vec<_> {
-                let all = life.running.node.data.values().flat_map(|data| data.machine.digests().unwrap());
+                let all = life.running.node.data_groups.values().flat_map(|data| data.machine.digests().unwrap());
                 all.map(|(id, vector, hash)| (id, vector, (id != pinned).then_some(hash))).collect()
             };
             let mut all = self.lives.values().map(of);

@@ -137,8 +137,11 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
     let mail = Scripted::new("mail", |_| Ok(()));
     let fixture = Fixture::start(sinks(&[&mail])).await;
     fixture.policy(&policy("low", "\"person:ann\"", "")).await;
-    let space =
-        fixture.node.world.engine.state_store(&format!("data-{}", fixture.node.home_id().get()), &keys::KEYSPACES);
+    let space = fixture
+        .node
+        .world
+        .engine
+        .state_store(&format!("data-{}", fixture.node.home_group_id().get()), &keys::KEYSPACES);
     let space = space.unwrap();
     // The record of a rejected notification, which cannot be decoded.
     let broken = keys::record(TenantId::PLATFORM, platform::REJECTED_NOTIFICATIONS, "mail/a");
@@ -154,7 +157,7 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
         _ => Ok(()),
     });
     fixture.happens(1, "mallory", Severity::High).await;
-    let waiting = || fixture.node.home().machine.task_rows("sink/mail/calls", b"w").unwrap();
+    let waiting = || fixture.node.home_group().machine.task_rows("sink/mail/calls", b"w").unwrap();
     until("the page is in the stored queue", async || (waiting().len() == 1).then_some(())).await;
     mail.answers(|_| Err(SinkError::Permanent("550 no such user".into())));
     let mut batch = Batch::default();

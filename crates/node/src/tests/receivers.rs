@@ -191,7 +191,7 @@ fn alert(time_ms: u64, tag: &str, tenant: &str, about: (&str, &str)) -> Alert {
 
 async fn raise(node: &replica::Node, alert: &Alert) {
     let command = Command::Transact(alert_transaction(node, alert).unwrap());
-    until("the alert is stored", async || node.propose(node.home_id(), &command).await.ok()).await;
+    until("the alert is stored", async || node.propose(node.home_group_id(), &command).await.ok()).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
 }
 

@@ -257,7 +257,7 @@ async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_
     pbx.has_files(2).await;
 
     assert!(pbx.nodes[0].topics.catalog.tables(who, ACME).await.unwrap().tables.is_empty());
-    let as_table = pbx.node(0).target(who, Action::RecordRead, ACME, AUDIO).await;
+    let as_table = pbx.node(0).authorize_table(who, Action::RecordRead, ACME, AUDIO).await;
     assert!(matches!(as_table, Err(api::Problem::NotFound { .. })));
 
     let readable = pbx.open(0, Action::RecordRead).await;
@@ -439,7 +439,7 @@ async fn an_erasure_by_subject_reaches_all_regions_and_reports_what_a_lock_retai
         let control = pbx.node(2).control.machine.read_store();
         assert!(!contains(&*control, keyspace, PERSON) && !contains(&*control, keyspace, "-call"));
         for at in [0, 1] {
-            let space = pbx.node(at).data_of(pbx.tenant).machine.read_store();
+            let space = pbx.node(at).tenant_group(pbx.tenant).machine.read_store();
             assert!(!contains(&*space, keyspace, "erased-call"), "{at} {keyspace:?}");
         }
     }

@@ -81,7 +81,7 @@ impl Bolt {
     async fn apply(&self, text: &str) {
         let applied = json!({"text": text, "at_ms": 0, "by": "ada", "is_binding": true});
         let first = self.machines.node(1);
-        first.keep_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft()).await.unwrap();
+        first.store_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft()).await.unwrap();
         until("the analysis has replicated", async || {
             let (_, known) = self.machines.node(2).json_record::<Value>(CONTINUITY, ANALYSIS).unwrap()?;
             (known == applied).then_some(())

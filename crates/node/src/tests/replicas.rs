@@ -4,7 +4,7 @@ use super::fixture::until;
 use super::machines::Machines;
 use crate::start::Disk;
 use machine::keys;
-use replica::past::Divergence;
+use replica::rollback_check::Divergence;
 use std::time::Duration;
 use storage::Batch;
 
@@ -60,7 +60,7 @@ async fn without_a_majority_a_difference_is_reported_and_stops_nobody() {
     let mut batch = Batch::default();
     // The convergence hashes stay equal, so only a comparison of the rows finds this.
     batch.delete(keys::DATA, keys::record(tenant, super::machines::TABLE, "a"));
-    machines.node(2).data_of(tenant).machine.read_store().write(batch).unwrap();
+    machines.node(2).tenant_group(tenant).machine.read_store().write(batch).unwrap();
     let different = machines.topics(1).overview.compare_replicas().await.different;
     assert!(matches!(&different[..], [one] if one.ends_with("n1 against n2")), "{different:?}");
     // The regular comparison keeps the report alive.

@@ -71,7 +71,7 @@ async fn change(fixture: &Fixture, who: &Requester, (current, new): (&str, &str)
 /// Returns the entries with an action, of the home group and of the control group.
 fn events(fixture: &Fixture, action: &str) -> Vec<AuditEvent> {
     let mut events = Vec::new();
-    for space in [fixture.node.home().machine.read_store(), fixture.node.control.machine.read_store()] {
+    for space in [fixture.node.home_group().machine.read_store(), fixture.node.control.machine.read_store()] {
         let rows = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         events.extend(rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap()));
     }

@@ -8,7 +8,7 @@ use identity::Role;
 use machine::control::ControlCommand;
 use model::register::{EntryContent, RegisterChange, kind, safeguard};
 use model::{RegionId, TenantId};
-use replica::ledger::SET_UP_MS;
+use replica::ledger::SET_UP_GRACE_MS;
 
 #[tokio::test(start_paused = true)]
 async fn an_unregistered_keeper_of_backups_is_a_violation_after_a_week_or_once_a_customer_has_data() {
@@ -27,7 +27,7 @@ async fn an_unregistered_keeper_of_backups_is_a_violation_after_a_week_or_once_a
     let name = "acme".into();
     let allowed_regions = vec![RegionId::new(1)];
     control(ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 1, draft: draft() }).await;
-    assert_eq!([0, SET_UP_MS].map(alerts), [false, true]);
+    assert_eq!([0, SET_UP_GRACE_MS].map(alerts), [false, true]);
 
     let account = account("ann", machines.tenant("acme"), &[Role::Agent]);
     control(ControlCommand::CreateUser { account, draft: draft() }).await;

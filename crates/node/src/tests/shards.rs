@@ -80,15 +80,15 @@ async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_dam
         let now_ms = fixture.now_ms();
         fixture.ingest((0..49).map(|n| knock("a", now_ms + n))).await;
         let segment =
-            |fixture: &Fixture| fixture.node.home().machine.task_rows(&task, SEGMENT).unwrap().into_iter().next();
+            |fixture: &Fixture| fixture.node.home_group().machine.task_rows(&task, SEGMENT).unwrap().into_iter().next();
         fixture.until(|fixture| segment(fixture).is_some()).await;
         if is_damaged {
             let mut batch = Batch::default();
             batch.put(keys::AUXILIARY, keys::task_row(&task, &segment(&fixture).unwrap().0), b"damaged");
-            fixture.node.home().machine.read_store().write(batch).unwrap();
+            fixture.node.home_group().machine.read_store().write(batch).unwrap();
         }
         let assign = Command::AssignLease { task: task.clone(), to: fixture.node.local.id };
-        fixture.node.propose_and_apply(fixture.node.home_id(), &assign).await.unwrap();
+        fixture.node.propose_and_apply(fixture.node.home_group_id(), &assign).await.unwrap();
         tokio::time::sleep(Duration::from_secs(5)).await;
         fixture.ingest([knock("a", now_ms + 49)]).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -231,7 +231,7 @@ fn own(rule: &str, operation: &str) -> String {
 
 /// Returns the entries of the region's audit log that contain the given text.
 fn entries(fixture: &Fixture, what: &str) -> Vec<(u64, Vec<u8>)> {
-    let space = fixture.node.home().machine.read_store();
+    let space = fixture.node.home_group().machine.read_store();
     let leaves = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
     let leaves = leaves.into_iter().map(|(key, leaf)| (u64::from_be_bytes(key.try_into().unwrap()), leaf));
     leaves.filter(|(_, leaf)| String::from_utf8_lossy(leaf).contains(what)).collect()
@@ -247,7 +247,7 @@ async fn entries_of_an_audit_log_that_are_missing_are_told_once() {
     let (last, leaf) = entries(&fixture, "").pop().unwrap();
     let mut batch = Batch::default();
     batch.put(keys::AUDIT_LEAF, keys::number(last + 1_000), leaf);
-    fixture.node.home().machine.read_store().write(batch).unwrap();
+    fixture.node.home_group().machine.read_store().write(batch).unwrap();
     fixture.until(|fixture| !entries(fixture, "audit.gap").is_empty()).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(entries(&fixture, "audit.gap").len(), 1);
@@ -291,7 +291,7 @@ async fn who_logs_in_from_two_countries_or_is_at_a_door_in_another_is_noticed() 
         let tenant = Some("platform".to_owned());
         let draft =
             AuditDraft { tenant, user, address, node: fixture.node.local.id, ..AuditDraft::new(audit::Action::Login) };
-        fixture.node.record(TenantId::PLATFORM, draft).await.unwrap();
+        fixture.node.write_audit(TenantId::PLATFORM, draft).await.unwrap();
     }
     fixture
         .ingest(["ann", "bob", "eve"].map(|user| {

@@ -69,7 +69,7 @@ impl Shop {
         let Some(table) = self.node.control().tenants[&self.tenant].table(PEOPLE).map(|table| table.id) else { return };
         let details = self.node.control().details(self.tenant, table).unwrap();
         until("the indexes are ready", async || {
-            let derived = self.node.data_of(self.tenant).machine.table_state(self.tenant, table).unwrap();
+            let derived = self.node.tenant_group(self.tenant).machine.table_state(self.tenant, table).unwrap();
             let ready = derived.indexes.iter().filter(|state| state.phase == IndexPhase::Ready);
             let is_built = |index: &Index| ready.clone().any(|state| state.index == *index);
             (details.indexes.iter().all(is_built) && derived.history_days == details.history_days).then_some(())

@@ -92,7 +92,7 @@ impl Fixture {
             fixture::Fixture::with_options(FixtureOptions { sinks, first, ..FixtureOptions::default() }).await;
         let node = Arc::clone(&fixture.node);
         until("the cluster is set up", async || {
-            (!node.control().session_keys.is_empty() && node.home().group.is_leader()).then_some(())
+            (!node.control().session_keys.is_empty() && node.home_group().group.is_leader()).then_some(())
         })
         .await;
         let who = fixture.log_in("carol").await;
@@ -127,7 +127,7 @@ impl Fixture {
         let alert = Alert::new("platform".into(), rule, severity, BTreeMap::new(), vec![event]);
         let draft = AuditDraft::new(audit::Action::AlertRaised);
         self.node
-            .keep_json(platform::ALERTS, alert.id.to_string(), WriteCondition::Absent, &alert, draft)
+            .store_json(platform::ALERTS, alert.id.to_string(), WriteCondition::Absent, &alert, draft)
             .await
             .unwrap();
         until("the alert is filed", async || {

@@ -21,7 +21,8 @@ impl Shop {
         let mut transact = platform_upsert(TableId::new(1), "ann".into(), WriteCondition::Always, Vec::new(), draft());
         transact.tenant = self.tenant;
         transact.operations[0].change = OperationChange::Upsert { set, increment: Vec::new() };
-        let done = self.node.propose_and_apply(self.node.group_of(self.tenant), &Command::Transact(transact)).await;
+        let done =
+            self.node.propose_and_apply(self.node.tenant_group_id(self.tenant), &Command::Transact(transact)).await;
         assert!(matches!(done, Ok(Outcome::Written(_))), "{done:?}");
     }
 
@@ -29,7 +30,7 @@ impl Shop {
     fn ahead(&self) -> Option<String> {
         let node = &self.node;
         let origin = self.node.region.origin();
-        let mut vector = node.data_of(self.tenant).machine.vector(node.partition_of(self.tenant));
+        let mut vector = node.tenant_group(self.tenant).machine.vector(node.tenant_partition(self.tenant));
         vector.raise(origin, vector.get(origin) + 1);
         Some(self.topics.records.sign(self.tenant, vector).unwrap())
     }

@@ -186,7 +186,7 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
             read_audit: None,
             residence: None,
         };
-        node.propose_and_apply(node.group_of(shop.tenant), &Command::Write(write)).await.unwrap();
+        node.propose_and_apply(node.tenant_group_id(shop.tenant), &Command::Write(write)).await.unwrap();
     }
     let seats = async |key| {
         let read = shop.topics.records.get_record(&shop.who, &at(key), &ReadOptions::default()).await.unwrap();
@@ -194,7 +194,7 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
     };
     let stored = |key: &str| {
         let select = machine::command::RecordSelection::Key(key.into());
-        let found = node.data_of(shop.tenant).machine.read_local(shop.tenant, table, &select).unwrap();
+        let found = node.tenant_group(shop.tenant).machine.read_local(shop.tenant, table, &select).unwrap();
         found.records[0].1.fields[&FieldId::new(4)].value().to_json()
     };
     assert_eq!([stored("erased"), seats("erased").await, seats("other").await], [-7, 0, -7]);
@@ -216,7 +216,7 @@ async fn the_totals_of_counters_go_with_their_table() {
         .into();
     shop.node.propose_control(&ControlCommand::ChangeRetention { changes, draft: draft() }).await.unwrap();
     sleep(Duration::from_secs(5)).await;
-    let machine = &shop.node.data_of(shop.tenant).machine;
+    let machine = &shop.node.tenant_group(shop.tenant).machine;
     let deleted = machine::keys::record(shop.tenant, TableId::new(1), "deleted");
     assert!(machine.read_store().get(machine::keys::DATA, &deleted).unwrap().is_some(), "the key may be used again");
     shop.replace().await;

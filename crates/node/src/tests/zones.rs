@@ -15,7 +15,11 @@ async fn the_trial_fails_if_another_zone_gets_through() {
     let router = |zone: &str| {
         let mut cluster = Cluster::clone(&machines.cluster);
         zone.clone_into(&mut cluster.regions[0].nodes[0].zone);
-        Router::new(node.region.id, Arc::new(Gates::new(node.region.id, node.known.clone())), Zones::of(&cluster))
+        Router::new(
+            node.region.id,
+            Arc::new(Gates::new(node.region.id, node.known_topology.clone())),
+            Zones::of(&cluster),
+        )
     };
     let guarded = router("data");
     let open = router(TRIAL_ZONE);

@@ -71,7 +71,7 @@ async fn audited(client: &Client, action: &str) -> Vec<Value> {
 
 fn rows(client: &Client) -> usize {
     let mut count = 0;
-    client.node.each_record(BLOCKS, "", |_, _| count += 1).unwrap();
+    client.node.for_each_record(BLOCKS, "", |_, _| count += 1).unwrap();
     count
 }
 
@@ -135,7 +135,7 @@ async fn a_lifted_block_stays_lifted_in_all_regions_when_the_lease_changes() {
     assert_eq!(us.send("DELETE", &format!("/v1/blocks/{BAD}"), &[], "").await.status, 204);
     until(async || listed(&eu).await.is_empty().then_some(())).await;
     let assign = Command::AssignLease { task: "blocks".into(), to: eu.node.local.id };
-    eu.node.propose_and_apply(eu.node.home_id(), &assign).await.unwrap();
+    eu.node.propose_and_apply(eu.node.home_group_id(), &assign).await.unwrap();
     assert_eq!(block(&eu, LAST).await, [LAST]);
     assert_eq!(audited(&eu, "block.set").await.len(), 2);
 }
@@ -218,7 +218,7 @@ async fn a_search_for_a_person_lists_the_entries_in_which_the_third_release_name
         let tenant = Some(tenant.into());
         let resource = Some(format!("blocks/{address}/a1"));
         let draft = AuditDraft { tenant, resource, ..AuditDraft::new(audit::Action::BlockSet) };
-        alice.node.record(model::TenantId::PLATFORM, draft).await.unwrap();
+        alice.node.write_audit(model::TenantId::PLATFORM, draft).await.unwrap();
     }
     let opened = alice.post("/v1/subject-requests", json!({"id": "t-1", "right": "erasure", "owner": "alice"})).await;
     assert!(opened.status.is_success(), "{}", opened.text());
@@ -234,12 +234,12 @@ async fn an_erased_tenant_leaves_no_saved_search_and_no_blocked_address_in_the_a
     let [alice] = Client::start_grouped(&network, ["eu"], 4, model::PlantedDefect::NONE, rules).await;
     let carol = alice.of("carol");
     let node = &alice.node;
-    assert_ne!(node.group_of(node.control().tenant("acme").unwrap().id), node.home_id());
+    assert_ne!(node.tenant_group_id(node.control().tenant("acme").unwrap().id), node.home_group_id());
     let sven = carol.add_user("sven", "acme", Grant::unrestricted(Role::Soc)).await;
     assert_eq!(sven.post("/v1/blocks", by_hand(&sven, BAD)).await.status, 201);
     assert_eq!(sven.post("/v1/events/searches", search()).await.status, 200);
     let left = || {
-        let space = node.home().machine.read_store();
+        let space = node.home_group().machine.read_store();
         let log = [keys::AUDIT_LEAF, keys::AUDIT_DETAIL]
             .map(|of| space.scan(of, Unbounded, Unbounded, false, 9_999).unwrap());
         let naming = log.iter().flatten().filter(|(_, row)| String::from_utf8_lossy(row).contains(BAD));

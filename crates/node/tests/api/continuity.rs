@@ -22,7 +22,7 @@ async fn apply(client: &Client, text: &str) -> crate::fixture::Answer {
 async fn apply_before_upgrade(client: &Client, text: &str) {
     let applied = json!({"text": text, "at_ms": 0, "by": "ada"});
     let draft = AuditDraft::new(audit::Action::BiaApply);
-    client.node.keep_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft).await.unwrap();
+    client.node.store_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft).await.unwrap();
 }
 
 /// Publishes what a node on a real machine would.

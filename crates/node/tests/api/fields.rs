@@ -45,7 +45,7 @@ async fn a_write_by_the_former_merge_rule_that_loses_is_a_conflict() {
     let lww = json!({"change_fields": [{"name": "a", "kind": "int", "merge": "lww"}]});
     until(async || eu.json("PATCH", CALLS, &[], lww.clone()).await.status.is_success().then_some(())).await;
     let tenant = eu.node.control().tenant("acme").unwrap().clone();
-    let derived = || eu.node.data_of(tenant.id).machine.table_state(tenant.id, tenant.tables[0].id).unwrap();
+    let derived = || eu.node.tenant_group(tenant.id).machine.table_state(tenant.id, tenant.tables[0].id).unwrap();
     until(async || (!derived().evolved.is_empty()).then_some(())).await;
     patch(&ap, "k", json!({"a": 5})).await;
     tokio::time::sleep(Duration::from_secs(1)).await;

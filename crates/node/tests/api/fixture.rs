@@ -156,7 +156,7 @@ impl Client {
         clients[0].populate().await;
         for client in &clients {
             let has_table = || client.node.control().tenant("acme").is_some_and(|acme| acme.table("calls").is_some());
-            until(async || (has_table() && client.node.home().group.is_leader()).then_some(())).await;
+            until(async || (has_table() && client.node.home_group().group.is_leader()).then_some(())).await;
         }
         std::array::from_fn(|index| clients[index].of("alice"))
     }
@@ -202,7 +202,7 @@ impl Client {
             timing: Default::default(),
             audit_key: keyring::SigningKey::generate(&SystemEntropy),
             settings,
-            journals: Arc::new(replica::audit_log::journal::MemoryJournals::default()),
+            journals: Arc::new(replica::audit_log::journal::MemoryJournalStore::default()),
             disk: node::start::Disk::New,
             bootstrap: Some((SessionKey::generate(identity::token::KeyId::FIRST, &SystemEntropy), carol)),
             defect,
@@ -237,7 +237,7 @@ impl Client {
     pub async fn skip(&self, ms: u64) {
         self.clock.1.fetch_add(ms, Ordering::Relaxed);
         // A node believes its clock only once an entry of its log has that time.
-        self.node.record(TenantId::PLATFORM, machine::draft::AuditDraft::new(audit::Action::View)).await.unwrap();
+        self.node.write_audit(TenantId::PLATFORM, machine::draft::AuditDraft::new(audit::Action::View)).await.unwrap();
     }
 
     async fn populate(&self) {
@@ -309,7 +309,7 @@ impl Client {
     /// Returns the session as handlers get it.
     pub async fn who(&self) -> api::types::Requester {
         let caller = api::types::Caller::new(self.address, self.bearer.clone());
-        api::types::Requester { session: self.node.verified(&caller).await.unwrap(), caller }
+        api::types::Requester { session: self.node.verify_session(&caller).await.unwrap(), caller }
     }
 
     /// Returns a client without a session.

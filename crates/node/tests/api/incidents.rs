@@ -29,7 +29,7 @@ pub async fn raise_in(client: &Client, tenant: &str, number: u8, severity: Sever
     let alert = Alert::new(tenant.into(), rule, severity, Default::default(), vec![event]);
     let id = alert.id.to_string();
     let draft = AuditDraft::new(audit::Action::AlertRaised);
-    client.node.keep_json(ALERTS, id.clone(), WriteCondition::Absent, &alert, draft).await.unwrap();
+    client.node.store_json(ALERTS, id.clone(), WriteCondition::Absent, &alert, draft).await.unwrap();
     let path = format!("/v1/alerts/{id}");
     (id, until(async || client.get(&path).await.json()["incident"].as_str().map(str::to_owned)).await)
 }

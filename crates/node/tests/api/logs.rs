@@ -62,7 +62,7 @@ async fn raise(client: &Client, tag: &str, tenants: &[&str], group: Option<(&str
     let alert = Alert::new("platform".into(), rule, Severity::High, key, (0_u8..).zip(tenants).map(event));
     let id = alert.id.to_string();
     let draft = AuditDraft::new(audit::Action::AlertRaised);
-    client.node.keep_json(ALERTS, id.clone(), WriteCondition::Absent, &alert, draft).await.unwrap();
+    client.node.store_json(ALERTS, id.clone(), WriteCondition::Absent, &alert, draft).await.unwrap();
     id
 }
 
@@ -77,7 +77,7 @@ async fn a_period_with_too_many_items_is_signed_in_parts_that_leave_nothing_out(
     let carol = Client::start("carol").await;
     for number in 0..510 {
         let draft = AuditDraft { user: Some(format!("u{number}")), ..AuditDraft::new(audit::Action::LoginFailed) };
-        carol.node.record(TenantId::PLATFORM, draft).await.unwrap();
+        carol.node.write_audit(TenantId::PLATFORM, draft).await.unwrap();
         tokio::time::advance(Duration::from_millis(2)).await;
     }
     let whole = until(async || Some(carol.get(FAILED_LOGINS).await.json()).filter(|whole| whole["others"] == 10)).await;
@@ -213,7 +213,7 @@ async fn the_first_review_after_an_upgrade_or_a_restore_overlaps_the_last() {
 #[tokio::test(start_paused = true)]
 async fn deliveries_are_refused_while_their_counts_are_being_stored() {
     let carol = Client::start("carol").await;
-    let flushing = carol.node.pause_ledger().await;
+    let flushing = carol.node.lock_ledger().await;
     assert_eq!(carol.get("/v1/deliveries").await.status, 503);
     drop(flushing);
     assert_eq!(carol.get("/v1/deliveries").await.status, 200);

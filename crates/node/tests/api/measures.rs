@@ -33,7 +33,7 @@ async fn check(client: &Client, id: &str, name: &str) -> Value {
 async fn observe(client: &Client, name: &str, subject: &str, is_passed: bool, at_ms: u64) {
     let found = Observation { name: name.into(), subject: subject.into(), is_passed, detail: "seen".into(), at_ms };
     let key = format!("{name}/{subject}");
-    client.node.keep_json(OBSERVATIONS, key, WriteCondition::Always, &found, draft()).await.unwrap();
+    client.node.store_json(OBSERVATIONS, key, WriteCondition::Always, &found, draft()).await.unwrap();
 }
 
 /// Changes the platform's register without anybody's approval.

@@ -101,7 +101,7 @@ async fn tokens_move_to_a_new_session_key_and_only_those_of_an_ended_key_are_ref
     let change = async |change| {
         let draft = machine::draft::AuditDraft::new(audit::Action::SessionKeyRotate);
         let order = SecretCommand { change, effects: Vec::new() };
-        client.node.submit(&ControlCommand::Secrets { secret_command: Box::new(order), draft }).await.unwrap();
+        client.node.submit_control(&ControlCommand::Secrets { secret_command: Box::new(order), draft }).await.unwrap();
     };
     let token = async || {
         let page = client.of("alice").get(&format!("{RECORDS}?limit=1")).await.json();

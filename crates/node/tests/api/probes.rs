@@ -230,7 +230,7 @@ async fn setting_up_needs_the_platforms_second_person_and_wrong_requests_are_tol
     assert_eq!(carol.of("alice").send("POST", SETUP, &[], "").await.status, 403);
     let dave = carol.add_user("dave", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let proposed = carol.send("POST", SETUP, &[], "").await;
-    assert_eq!((proposed.kind().as_str(), carol.node.is_observed()), ("approval-required", false));
+    assert_eq!((proposed.kind().as_str(), carol.node.has_probes()), ("approval-required", false));
     let proposal = format!("/v1/access/proposals/{}", proposed.json()["proposal"]);
     accepted(&dave.post(&proposal, json!({"approve": true})).await);
     assert_eq!(set_up(&carol).await["created"], true);

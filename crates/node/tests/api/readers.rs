@@ -80,7 +80,7 @@ async fn a_long_answer_comes_in_pages() {
         let user = Some(format!("u{number}"));
         let resource = Some(RECORD[4..].into());
         let draft = AuditDraft { tenant, user, resource, ..AuditDraft::new(audit::Action::RecordView) };
-        alice.node.record(alice.node.control().tenant("acme").unwrap().id, draft)
+        alice.node.write_audit(alice.node.control().tenant("acme").unwrap().id, draft)
     };
     for hundred in 0..9 {
         futures::future::try_join_all((100 * hundred..).take(100).map(read)).await.unwrap();

@@ -3,7 +3,7 @@
 use crate::fixture::{Client, RECORDS, RULES, until};
 use crate::globex::{Globex, MARKER, STRICT, accepted, assert_refused, with_bearer};
 use identity::{Grant, Role};
-use replica::release::Gate;
+use replica::release::ReleaseGate;
 use replica::world::SystemEntropy;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ async fn the_platforms_look_without_values_is_a_view_in_the_tenants_log() {
     let carol = alice.of("carol");
     let otto = alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     assert_eq!(written(&carol).await, ["calls/records/k null", "calls/records/l null"]);
-    let size = carol.node.home().machine.audit_head().0;
+    let size = carol.node.home_group().machine.audit_head().0;
     for _ in 0..2 {
         assert_eq!(carol.get(&format!("/v1/audit/logs/eu-0/tile/entries/000.p/{size}")).await.status, 200);
     }
@@ -201,7 +201,7 @@ async fn a_response_is_not_released_to_a_session_that_has_ended_meanwhile() {
     let bob = Client::start("bob").await;
     let caller = api::types::Caller::new(bob.address, bob.bearer.clone());
     let who = bob.node.authenticate(caller).await.unwrap();
-    let gate = Gate::open(&bob.node, &who);
+    let gate = ReleaseGate::open(&bob.node, &who);
     bob.of("alice").create_table("notes").await;
     assert!(gate.confirm().await.is_ok());
     accepted(&bob.of("alice").json("PATCH", "/v1/users/bob", &[], json!({"disabled": true})).await);

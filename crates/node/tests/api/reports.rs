@@ -47,7 +47,7 @@ async fn two_regions(network: &MemoryNetwork) -> ([Client; 2], Vec<CosignerKey>)
 
 /// Lets two regions countersign until a round of both writes nothing.
 async fn settle(eu: &Client, us: &Client) {
-    let sizes = || [eu, us].map(|client| client.node.home().machine.audit_head().0);
+    let sizes = || [eu, us].map(|client| client.node.home_group().machine.audit_head().0);
     until(async || {
         let before = sizes();
         let findings = [round(&eu.node, 0).await, round(&us.node, 0).await];
@@ -133,7 +133,7 @@ async fn idle_regions_stop_countersigning_and_a_new_entry_is_countersigned() {
     let ([eu, us], _) = two_regions(&MemoryNetwork::new(7)).await;
     settle(&eu, &us).await;
     export(&eu, "key").await;
-    let size = eu.node.home().machine.audit_head().0;
+    let size = eu.node.home_group().machine.audit_head().0;
     settle(&eu, &us).await;
     let (_, signed) = us.node.json_record::<Value>(COUNTERSIGNATURES, "eu-0/us").unwrap().unwrap();
     assert!(signed["size"].as_u64().unwrap() >= size, "{signed}");
@@ -147,7 +147,7 @@ async fn a_fork_is_refused_and_reported_once_unless_the_region_has_begun_anew() 
     let (_, mut signed) = us.node.json_record::<Value>(COUNTERSIGNATURES, "eu-0/us").unwrap().unwrap();
     signed["root"] = json!(audit::merkle::leaf_hash(b"another history"));
     let draft = || AuditDraft::new(audit::Action::AuditCountersign);
-    us.node.keep_json(COUNTERSIGNATURES, "eu-0/us".into(), WriteCondition::Always, &signed, draft()).await.unwrap();
+    us.node.store_json(COUNTERSIGNATURES, "eu-0/us".into(), WriteCondition::Always, &signed, draft()).await.unwrap();
     let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
     assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
     assert!(until(async || round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));

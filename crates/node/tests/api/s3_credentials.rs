@@ -18,8 +18,8 @@ async fn a_key_acts_as_its_token_until_that_is_logged_out() {
         let node = &client.node;
         let id = given.access_key_id;
         assert!(id.starts_with(if login == "alice" { "HFS" } else { "HFP" }), "{id} shows an address");
-        assert_eq!(node.access_secret(&id), Some(given.secret_access_key));
-        assert_ne!(node.ticket_secret(&id), node.access_secret(&id));
+        assert_eq!(node.s3_secret(&id), Some(given.secret_access_key));
+        assert_ne!(node.ticket_secret(&id), node.s3_secret(&id));
         let as_token = client.send("GET", "/v1/me", &[("authorization", &format!("Bearer {id}"))], "").await;
         assert_eq!(as_token.kind(), "session-invalid");
 
@@ -28,7 +28,7 @@ async fn a_key_acts_as_its_token_until_that_is_logged_out() {
         assert_eq!((who.session.account().login.as_str(), who.session.expires_ms()), (login, given.expires_ms));
         assert!(client.topics.accounts.s3_credentials(&who).await.is_err(), "a key does not lead to its secret");
         assert_eq!(client.send("DELETE", "/v1/sessions/current", &[], "").await.status, 204);
-        assert!(node.verified(&caller).await.is_err(), "{login}");
+        assert!(node.verify_session(&caller).await.is_err(), "{login}");
     }
 }
 
@@ -41,7 +41,7 @@ async fn a_person_without_a_second_factor_gets_tickets_and_no_credentials() {
     let issued = node.session_keys().unwrap().issue(&account, bob.address, false, node.now_ms(), 60_000, id);
     bob.bearer = Some(issued.token);
     assert_eq!(bob.send("POST", PATH, &[], "").await.kind(), "mfa-required");
-    let session = node.verified(&Caller::new(bob.address, bob.bearer.clone())).await.unwrap();
-    let (id, secret) = node.ticket_key(&session).unwrap();
-    assert_eq!((node.ticket_secret(&id), node.access_secret(&id)), (Some(secret), None));
+    let session = node.verify_session(&Caller::new(bob.address, bob.bearer.clone())).await.unwrap();
+    let (id, secret) = node.ticket_credentials(&session).unwrap();
+    assert_eq!((node.ticket_secret(&id), node.s3_secret(&id)), (Some(secret), None));
 }

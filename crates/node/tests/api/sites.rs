@@ -18,7 +18,7 @@ async fn change(client: &Client, change: RegisterChange) {
     let draft = AuditDraft::new(audit::Action::RegisterPut);
     client
         .node
-        .command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site")
+        .execute_control(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site")
         .await
         .unwrap();
 }

@@ -70,7 +70,7 @@ async fn every_read_for_a_recipient_is_checked_inspected_and_logged() {
         assert_refused(&export(&alice, &path, "-").await, 403, "--recipient");
     }
     let acme = alice.node.control().tenant("acme").unwrap().id;
-    let is_read = || alice.node.uses(acme).unwrap().keys().any(|one| !one.is_write);
+    let is_read = || alice.node.table_uses(acme).unwrap().keys().any(|one| !one.is_write);
     let was_read = is_read();
     let masked = accepted(&export(&alice, &format!("{RECORD}?fields=b"), "printer").await);
     assert!(!was_read && is_read(), "only what has left is in the record of processing");

@@ -15,7 +15,7 @@ use futures::{Stream, TryStreamExt as _};
 use identity::Action;
 use machine::draft::AuditDraft;
 use model::TenantId;
-use replica::backlog::{LostFiles, lost_files};
+use replica::backlog::{LostFiles, find_lost_files};
 
 const RESOURCE: &str = "archive/files";
 const LISTED_MAX: usize = 10_000;
@@ -23,11 +23,11 @@ const LISTED_MAX: usize = 10_000;
 impl Recordings {
     pub(crate) async fn lost_event_files(&self, who: &Requester) -> ApiResult<LostEventFiles> {
         let node = &self.node;
-        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        node.viewed(who, RESOURCE).await?;
+        node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        node.audit_view(who, RESOURCE).await?;
         let control = node.control();
         let LostFiles { ids: absent, is_complete: mut complete } =
-            lost_files(node, node.region.id, TenantId::PLATFORM).await;
+            find_lost_files(node, node.region.id, TenantId::PLATFORM).await;
         // Accepted losses come last, so that they keep no other file off the list.
         let accepted = control.abandoned_files(TenantId::PLATFORM).filter(|id| !absent.contains(id));
         let mut files = Vec::new();
@@ -58,18 +58,19 @@ impl Recordings {
         bytes: impl Stream<Item = Result<Bytes>> + Unpin,
     ) -> ApiResult<RestoreState> {
         let resource = format!("{RESOURCE}/{id}");
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
         let row = self.event_file(id)?.ok_or(Problem::not_found("file"))?;
         let blob = row.blob();
         let replacement = Replacement::begin(self, row.name(), &blob).await?;
-        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::TenantRecover) };
+        let draft =
+            AuditDraft { resource: Some(resource), ..self.node.caller_draft(who, audit::Action::TenantRecover) };
         bytes.try_fold(replacement, Replacement::write).await?.commit(draft).await?;
         let has_majority = self.repair.secure(vec![(row.name(), blob)]).await == [true];
         Ok(if has_majority { RestoreState::Restored } else { RestoreState::Incomplete })
     }
 
     fn event_file(&self, id: Id) -> Result<Option<FileRow>> {
-        let row = FileRow::read(&*self.node.home().machine.read_store(), id);
+        let row = FileRow::read(&*self.node.home_group().machine.read_store(), id);
         row.map_err(|error| crate::Error::unavailable(format!("cannot read the archive's rows: {error}")))
     }
 }

@@ -11,7 +11,7 @@ use crate::defects;
 use blobs::BlobName;
 use blobs::files::NewFile;
 use bytes::Bytes;
-use replica::wait::aside;
+use replica::wait::run_blocking;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,7 +56,7 @@ impl Receiving {
         if !self.shared.may_have(self.arrival.name, self.shared.node.region.id) {
             return Err(Failure::Refused);
         }
-        aside(move || self.write(&frames)).await.map_err(|error| failure(io::Error::other(error)))?
+        run_blocking(move || self.write(&frames)).await.map_err(|error| failure(io::Error::other(error)))?
     }
 
     fn write(mut self, frames: &[Bytes]) -> Result<AppendOutcome, Failure> {
@@ -74,7 +74,7 @@ impl Receiving {
     }
 
     fn commit(&self, file: Box<dyn NewFile>) -> Result<(), Failure> {
-        file.commit(!self.shared.node.home().machine.has_defect(defects::COPIES_UNSYNCED)).map_err(failure)?;
+        file.commit(!self.shared.node.home_group().machine.has_defect(defects::COPIES_UNSYNCED)).map_err(failure)?;
         // The flag is read after the commit: a concurrent discard has either set it by now, or finds the file.
         match &self.shared.files {
             Some(files) if self.arrival.is_discarded.load(Ordering::SeqCst) => {

@@ -10,7 +10,7 @@ use blobs::BlobName;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use model::codec::decode;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -21,17 +21,17 @@ use transport::{FrameStream, Peer};
 const FRAME_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 impl Copies {
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
-        calls.on(&self.shared, |shared, _: Peer, Discard(names)| async move {
+    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
+        calls.register(&self.shared, |shared, _: Peer, Discard(names)| async move {
             shared.remove(names).await;
             Some(())
         });
-        calls.on(&self.shared, |shared, _: Peer, Pin(names)| async move {
+        calls.register(&self.shared, |shared, _: Peer, Pin(names)| async move {
             shared.pins.lock().add(names);
             Some(())
         });
-        calls.on(self, |copies, _: Peer, HasStubs(names)| async move { copies.has_stubs(names).await.ok() });
-        calls.on(&self.shared, |shared, peer: Peer, Suspect(name)| async move {
+        calls.register(self, |copies, _: Peer, HasStubs(names)| async move { copies.has_stubs(names).await.ok() });
+        calls.register(&self.shared, |shared, peer: Peer, Suspect(name)| async move {
             shared.may_travel(name, shared.node.region.id, peer.region).then(|| shared.suspect(name))
         });
     }

@@ -15,7 +15,7 @@ use model::topology::NodeState;
 use model::{NodeId, RegionId};
 use parking_lot::Mutex;
 use replica::Node;
-use replica::wait::aside;
+use replica::wait::run_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -82,13 +82,15 @@ impl Shared {
         }
         let control = self.node.control();
         control.tenants.get(&name.tenant).is_some_and(|tenant| control.topology.replicates_to(tenant, region))
-            || self.node.home().machine.has_defect(defects::BYTES_ABROAD)
+            || self.node.home_group().machine.has_defect(defects::BYTES_ABROAD)
     }
 
     /// Returns whether a blob's bytes may go from one region to another, or stay within one.
     pub(super) fn may_travel(&self, name: BlobName, from: RegionId, to: RegionId) -> bool {
         let are_linked = || {
-            self.node.known.with(|topology| topology.is_replication_source(from) && topology.is_replication_source(to))
+            self.node
+                .known_topology
+                .with(|topology| topology.is_replication_source(from) && topology.is_replication_source(to))
         };
         from == to || (self.may_have(name, to) && are_linked())
     }
@@ -97,7 +99,7 @@ impl Shared {
     /// holder.
     pub(super) fn takes(&self, name: BlobName) -> bool {
         let own = self.node.local.id;
-        let state = self.node.known.with(|topology| topology.node_state(own));
+        let state = self.node.known_topology.with(|topology| topology.node_state(own));
         let is_emptied = matches!(state, Some(NodeState::Draining | NodeState::Leaving) | None);
         self.may_have(name, self.node.region.id)
             && (self.has_root_key || name.is_archive())
@@ -110,12 +112,13 @@ impl Shared {
     }
 
     pub(super) fn holders(&self, name: BlobName) -> Vec<NodeId> {
-        self.node.known.with(|topology| placement::holders(topology, self.node.region.id, name.slot()))
+        self.node.known_topology.with(|topology| placement::holders(topology, self.node.region.id, name.slot()))
     }
 
     /// Returns the nodes of a region in the order in which to try them for a blob.
     pub(super) fn candidates(&self, name: BlobName, region: RegionId) -> Vec<NodeId> {
-        let mut nodes = self.node.known.with(|topology| placement::ranked_nodes(topology, region, name.slot()));
+        let mut nodes =
+            self.node.known_topology.with(|topology| placement::ranked_nodes(topology, region, name.slot()));
         nodes.sort_by_key(|node| self.avoids(*node));
         nodes
     }
@@ -163,7 +166,7 @@ impl Shared {
     }
 
     pub(super) fn count(&self, what: &str, bytes: u64) {
-        self.node.metrics.copied_bytes.with_label_values(&[what]).inc_by(bytes);
+        self.node.metrics.recording_io_bytes.with_label_values(&[what]).inc_by(bytes);
     }
 
     /// Removes files from all nodes of this region. Repair finds those of a node that does not respond.
@@ -211,5 +214,5 @@ impl Shared {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    aside(work).await.map_err(io::Error::other)?
+    run_blocking(work).await.map_err(io::Error::other)?
 }

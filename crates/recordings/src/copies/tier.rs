@@ -43,7 +43,7 @@ impl Policy {
     /// Returns the age at which the blobs of a bucket move out. `None` means that they belong on the disks.
     pub fn age_ms(&self, control: &ControlState, tenant: TenantId, bucket: TableId) -> Option<u64> {
         let days = match (tenant, bucket) {
-            replica::backlog::ARCHIVE => self.archive_days,
+            replica::backlog::ARCHIVE_BUCKET => self.archive_days,
             _ => control.details(tenant, bucket)?.limits.move_out_days,
         };
         days.filter(|_| !self.brings_back).map(|days| u64::from(days) * DAY_MS)

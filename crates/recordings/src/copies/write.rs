@@ -52,7 +52,8 @@ impl Copies {
         if !shared.may_have(name, region) {
             return Err(Error::unavailable("this region may not store the tenant's recordings; nothing was done"));
         }
-        let mut eligible = shared.node.known.with(|topology| placement::eligible_nodes(topology, region, name.slot()));
+        let mut eligible =
+            shared.node.known_topology.with(|topology| placement::eligible_nodes(topology, region, name.slot()));
         eligible.sort_by_key(|node| shared.avoids(*node));
         let mut stand_ins = VecDeque::from(eligible);
         let wanted = stand_ins.len().min(REPLICATION_FACTOR);

@@ -11,7 +11,7 @@ use blobs::Id;
 use machine::draft::AuditDraft;
 use model::{TableId, TenantId};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use store::replication::home;
@@ -32,8 +32,8 @@ impl Call for Abort {
     type Response = ();
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, peer: Peer, Abort { tenant, bucket, id, draft }| async move {
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, peer: Peer, Abort { tenant, bucket, id, draft }| async move {
         let rows = Rows::of(&node, tenant, bucket).filter(|rows| rows.tenant.allows_region(peer.region))?;
         purge::abort(&rows, &rows.get(id).await.ok()??, draft).await.ok().map(drop)
     });
@@ -53,7 +53,7 @@ pub(crate) async fn wanted(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft)
                 if rows.tenant.allows_region(upload.region) { upload.region } else { home::of(node, &rows.tenant) };
             let draft = AuditDraft { resource: Some(rows.resource(&key)), ..draft.clone() };
             let request = Abort { tenant: rows.tenant.id, bucket: rows.table, id: upload.id, draft };
-            node.call_region(region, node.group_of(request.tenant), &request).await;
+            node.call_region(region, node.tenant_group_id(request.tenant), &request).await;
             ids.push(key);
         }
     }

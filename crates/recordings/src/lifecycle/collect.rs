@@ -135,14 +135,14 @@ fn pauses(control: &ControlState) -> BTreeMap<(TenantId, TableId), Duration> {
 fn is_turn(rows: &Rows<'_>) -> bool {
     let node = rows.node;
     let tenant = rows.tenant.id;
-    let data = node.data_of(tenant);
-    let partition = node.partition_of(tenant);
+    let data = node.tenant_group(tenant);
+    let partition = node.tenant_partition(tenant);
     let applied = data.machine.vector(partition);
     let is_joined =
         |transfer: &SnapshotTransfer| transfer.positions.iter().all(|(origin, at)| at.sequence <= applied.get(*origin));
     data.group.is_leader()
         && node.serves(tenant)
-        && node.resident(&rows.tenant).is_ok()
+        && node.check_residency(&rows.tenant).is_ok()
         && !node.control().is_deleted(tenant)
         && data.machine.transfers(partition).is_ok_and(|transfers| transfers.values().all(is_joined))
 }
@@ -207,7 +207,7 @@ async fn finish_leaving(rows: &Rows<'_>) -> Result<()> {
         let resource = Some(format!("tenants/{}/erasures", rows.tenant.name));
         let draft = AuditDraft { resource, ..draft(rows, audit::Action::RecordErase) };
         let change = ErasureChange::Recordings(rows.tenant.id, BTreeMap::from([(rows.table, keys)]), found);
-        rows.node.submit(&ControlCommand::Erase { change, draft }).await?;
+        rows.node.submit_control(&ControlCommand::Erase { change, draft }).await?;
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use machine::draft::AuditDraft;
 use model::limit::PAGE_RECORDS_MAX;
 use model::{TableId, TenantId, VersionVector};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use replication::Op;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -100,8 +100,8 @@ impl Call for Request {
     type Response = Result<Decision, Refusal>;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, serve);
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, serve);
 }
 
 async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<Decision, Refusal>> {
@@ -110,7 +110,7 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
     let is_allowed =
         rows.tenant.allows_region(peer.region) || matches!(request.act, Act::FindLock | Act::FindLockAfter(_));
     let is_linked = node
-        .known
+        .known_topology
         .with(|topology| topology.is_replication_source(peer.region) && topology.is_replication_source(node.region.id));
     if !is_allowed || !is_linked || home::of(&node, &rows.tenant) != node.region.id {
         return None;
@@ -135,14 +135,14 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
 pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Result<Decision> {
     let node = rows.node;
     let region = home::of(rows.node, &rows.tenant);
-    let is_planted = matches!(act, Act::Purge { .. }) && node.home().machine.has_defect(defects::PURGED_ANYWHERE);
+    let is_planted = matches!(act, Act::Purge { .. }) && node.home_group().machine.has_defect(defects::PURGED_ANYWHERE);
     if region == node.region.id || is_planted {
         return execute(rows, &act, &draft).await;
     }
     let is_resident = rows.tenant.allows_region(node.region.id);
     let seen = if is_resident { rows.catch_up(VersionVector::new()).await? } else { VersionVector::new() };
     let request = Request { tenant: rows.tenant.id, bucket: rows.table, act, seen, draft };
-    let group = node.topology().partition_group(node.partition_of(request.tenant));
+    let group = node.topology().partition_group(node.tenant_partition(request.tenant));
     let unreachable = || {
         let home = node.region_name(region);
         Refusal::Unavailable(format!(
@@ -165,7 +165,7 @@ pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Resu
 }
 
 async fn execute(rows: &Rows<'_>, act: &Act, draft: &AuditDraft) -> Result<Decision> {
-    rows.node.resident(&rows.tenant)?;
+    rows.node.check_residency(&rows.tenant)?;
     let (id, done) = match act {
         Act::Purge { id, bypasses } => (id, remove(rows, *id, *bypasses, draft).await),
         Act::Lock { id, change, bypasses } => (id, lock(rows, *id, *change, *bypasses, draft).await),
@@ -182,7 +182,7 @@ async fn execute(rows: &Rows<'_>, act: &Act, draft: &AuditDraft) -> Result<Decis
     if let Err(Error::Locked(reason)) = &done {
         let resource = Some(rows.resource(&id.to_string()));
         let refused = Some(reason.clone());
-        rows.node.record(rows.tenant.id, AuditDraft { resource, refused, ..draft.clone() }).await?;
+        rows.node.write_audit(rows.tenant.id, AuditDraft { resource, refused, ..draft.clone() }).await?;
     }
     done.map(|()| Decision::default())
 }
@@ -287,7 +287,7 @@ async fn tag(rows: &Rows<'_>, id: Id, tags: &Tags, draft: &AuditDraft) -> Result
         let values = |tags: &Tags| Some(json!({"recording": {"name": version.name, "tags": tags}}).to_string());
         let drafts =
             vec![AuditDraft { values: Some((values(&content.metadata.tags()), values(tags))), ..draft.clone() }];
-        if !rows.node.home().machine.has_defect(defects::TAGS_DROPPED) {
+        if !rows.node.home_group().machine.has_defect(defects::TAGS_DROPPED) {
             content.metadata.set_tags(tags);
         }
         let ops = vec![Row::Version(version).write(rows.table, Some(&stored.row))];

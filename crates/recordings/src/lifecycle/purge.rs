@@ -20,7 +20,7 @@ use serde_json::json;
 /// Returns the context for removals, once this node knows every legal hold that was acknowledged before the call.
 pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> {
     let unconfirmed = || Error::unavailable("no majority of all regions confirms the legal holds; nothing was removed");
-    let now_ms = rows.node.confirmed_now().await.ok_or_else(unconfirmed)?;
+    let now_ms = rows.node.confirmed_now_ms().await.ok_or_else(unconfirmed)?;
     require_latest(rows)?;
     Ok(Grounds { now_ms, is_tenant_held: rows.node.control().retention.holds.contains_key(&rows.tenant.id), bypasses })
 }
@@ -82,7 +82,7 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
         true => Row::Discarded(version.id).write(rows.table, Some(&stored.row)),
         false => Op::delete(rows.table, stored.row.key()),
     });
-    let is_strong = !rows.node.home().machine.has_defect(defects::PURGED_ANYWHERE);
+    let is_strong = !rows.node.home_group().machine.has_defect(defects::PURGED_ANYWHERE);
     let write =
         Write { guards: vec![stored.guard()], ops, drafts: bypass.into_iter().chain([draft]).collect(), is_strong };
     let is_done = rows.write(write).await?.is_some();

@@ -13,7 +13,7 @@ use machine::draft::AuditDraft;
 use model::TenantId;
 use model::codec::{decode, encode};
 use replica::Node;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 
 /// The name of the leased task in whose keyspace the locks are stored.
 pub const TASK: &str = "recordings/relock";
@@ -37,9 +37,10 @@ pub fn missing(lock: Lock, later: Lock) -> Vec<LockChange> {
 
 /// Gives a tenant's versions their later locks, in the buckets that still have a gap here.
 pub async fn repeat(node: &Node, tenant: TenantId) -> Result<()> {
-    let stored = node.home().machine.task_rows(TASK, &tenant.get().to_be_bytes());
-    for (_, row) in stored.map_err(|error| internal("cannot read the locks to reapply", &error))? {
-        let (name, later): (BlobName, Lock) = decode(&row).map_err(|error| internal("cannot decode lock", &error))?;
+    let stored = node.home_group().machine.task_rows(TASK, &tenant.get().to_be_bytes());
+    for (_, row) in stored.map_err(|error| internal_problem("cannot read the locks to reapply", &error))? {
+        let (name, later): (BlobName, Lock) =
+            decode(&row).map_err(|error| internal_problem("cannot decode lock", &error))?;
         let gap = node.control().gap(node.region.id, tenant, name.bucket);
         let Some(rows) = gap.and_then(|_| Rows::of(node, tenant, name.bucket)) else { continue };
         let Some(Row::Version(version)) = rows.get(name.id).await?.map(|stored| stored.row) else { continue };

@@ -40,7 +40,7 @@ async fn rewrap(rows: &Rows<'_>, key: &TenantKey, id: Id) -> Result<()> {
             _ => return Ok(()),
         };
         let wrapped = key.wrap(rows.blob_name(id), &keys::of_blob(rows, id, blob).await?, blob.size, blob.hash);
-        if rows.node.home().machine.has_defect(crate::defects::KEY_NOT_REWRAPPED) {
+        if rows.node.home_group().machine.has_defect(crate::defects::KEY_NOT_REWRAPPED) {
             blob.tenant_key = key.id
         } else {
             *blob = wrapped

@@ -169,7 +169,10 @@ impl Withdrawal<'_> {
     async fn retain(&mut self, id: Id, reason: String, draft: AuditDraft) -> Result<()> {
         self.done.retained_count += 1;
         if self.done.retained.len() < RETAINED_MAX {
-            self.rows.node.record(self.rows.tenant.id, AuditDraft { refused: Some(reason.clone()), ..draft }).await?;
+            self.rows
+                .node
+                .write_audit(self.rows.tenant.id, AuditDraft { refused: Some(reason.clone()), ..draft })
+                .await?;
             self.done.retained.push((id.to_string(), reason));
         }
         Ok(())

@@ -13,8 +13,8 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::bucket::{self, BucketLimits, BucketSettings};
 use model::{Table, TableId, Tenant};
-use replica::audit_log::record::described;
-use replica::control::OLD_NODES;
+use replica::audit_log::record::with_resource_and_values;
+use replica::control::UPGRADE_REQUIRED;
 use std::sync::Arc;
 
 /// The highest number of buckets of a tenant. Every node keeps all of them in memory.
@@ -45,25 +45,25 @@ impl Recordings {
     /// Like [`Self::authorize_bucket`], but also succeeds if this region has lost the bucket's content.
     pub(super) async fn permitted_bucket(&self, who: &Requester, action: Action, name: &str) -> Result<Bucket> {
         let tenant = self.tenant_with(who, name).await?;
-        let target = match self.node.target_by(Tenant::bucket, who, action, &tenant.name, name).await {
+        let target = match self.node.authorize_table_with(Tenant::bucket, who, action, &tenant.name, name).await {
             Err(Problem::NotFound { .. }) => return Err(Error::NoSuchBucket),
             target => target?,
         };
         if !target.table.is_bucket() {
-            let resource = target.resource("*");
+            let resource = target.record_resource("*");
             let problem = Problem::forbidden("the grant covers no field of the bucket");
             return Err(self.node.deny(who, resource, "no field", problem).await.into());
         }
         if action == Action::RecordRead {
             let category = target.control.category(tenant.id, target.table.id, bucket::FIELD);
-            self.node.admit_recordings(who, &tenant, &[category]).await?;
+            self.node.check_recording_export(who, &tenant, &[category]).await?;
         }
         self.describe(&target.tenant, &target.table, action).ok_or(Error::NoSuchBucket)
     }
 
     /// Checks the session and its rights again, for a request that has run for some time.
     pub(crate) async fn confirm(&self, who: &Requester, bucket: &Bucket) -> Result<Bucket> {
-        let who = Requester { session: self.node.verified(&who.caller).await?, caller: who.caller.clone() };
+        let who = Requester { session: self.node.verify_session(&who.caller).await?, caller: who.caller.clone() };
         let now = self.permitted_bucket(&who, bucket.action, &bucket.name).await?;
         if now.id == bucket.id { Ok(now) } else { Err(Error::NoSuchBucket) }
     }
@@ -71,7 +71,7 @@ impl Recordings {
     /// Returns the rows of a bucket, if it was authorized for this action.
     pub(crate) fn rows(&self, bucket: &Bucket, action: Action) -> Result<Rows<'_>> {
         if bucket.action != action {
-            return Err(replica::problems::internal("bucket was authorized for another action", &action).into());
+            return Err(replica::problems::internal_problem("bucket was authorized for another action", &action).into());
         }
         Ok(Rows::new(&self.node, Arc::clone(&bucket.tenant), bucket.id))
     }
@@ -79,14 +79,14 @@ impl Recordings {
     /// Returns the draft of an entry about a row, or with the key `*` about many.
     pub(crate) fn draft(&self, who: &Requester, action: audit::Action, rows: &Rows<'_>, key: &str) -> AuditDraft {
         let fields = vec![bucket::field().name];
-        AuditDraft { resource: Some(rows.resource(key)), fields, ..self.node.draft(who, action) }
+        AuditDraft { resource: Some(rows.resource(key)), fields, ..self.node.caller_draft(who, action) }
     }
 
     /// Lists the buckets that a session may see, by name.
     pub async fn buckets(&self, who: &Requester) -> Result<Vec<Bucket>> {
         let tenant = self.own_tenant(who).await?;
         let capability = self.node.capability(&who.session);
-        self.node.viewed(who, &format!("tenants/{}/buckets", tenant.name)).await?;
+        self.node.audit_view(who, &format!("tenants/{}/buckets", tenant.name)).await?;
         let visible = tenant.tables.iter().filter(|table| capability.check_table(Action::TableRead, table.id).is_ok());
         let mut all: Vec<_> = visible.filter_map(|table| self.describe(&tenant, table, Action::TableRead)).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
@@ -117,18 +117,27 @@ impl Recordings {
             return Err(Error::BucketExists);
         }
         let resource = format!("tenants/{}/tables/{name}", tenant.name);
-        self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;
+        self.node.authorize(who, Action::BucketManage, tenant.id, &resource).await?;
         if tenant.tables.iter().filter(|table| table.is_bucket()).count() >= BUCKETS_MAX {
             return Err(Error::Invalid(format!("a tenant has at most {BUCKETS_MAX} buckets")));
         }
         check_copies(&tenant, &settings)?;
         require_root_keys(&self.node, &tenant).await?;
-        let draft = described(self.node.draft(who, audit::Action::TableCreate), resource, &values(&settings, &limits));
+        let draft = with_resource_and_values(
+            self.node.caller_draft(who, audit::Action::TableCreate),
+            resource,
+            &values(&settings, &limits),
+        );
         let settings = BucketSettings { created_ms: self.node.world.clock.wall_ms(), ..settings };
         let changes = self.changes(settings, limits, &BucketLimits::default())?;
         match self
             .node
-            .submit(&ControlCommand::CreateTableFromChanges { tenant: tenant.id, name: name.into(), changes, draft })
+            .submit_control(&ControlCommand::CreateTableFromChanges {
+                tenant: tenant.id,
+                name: name.into(),
+                changes,
+                draft,
+            })
             .await?
         {
             ControlOutcome::Exists if self.own_tenant(who).await?.bucket(name).is_some() => Err(Error::BucketExists),
@@ -169,11 +178,15 @@ impl Recordings {
         if settings.remote_copies > bucket.settings.remote_copies {
             check_copies(&bucket.tenant, &settings)?;
         }
-        let draft = described(self.node.draft(who, audit::Action::TableUpdate), resource, &values(&settings, &limits));
+        let draft = with_resource_and_values(
+            self.node.caller_draft(who, audit::Action::TableUpdate),
+            resource,
+            &values(&settings, &limits),
+        );
         let tenant = bucket.tenant.id;
         let changes = self.changes(settings, limits, &bucket.limits)?;
         let command = ControlCommand::ChangeTable { tenant, table: bucket.id, version: bucket.version, changes, draft };
-        self.changed(&bucket.tenant, self.node.submit(&command).await?)
+        self.changed(&bucket.tenant, self.node.submit_control(&command).await?)
     }
 
     fn changes(&self, settings: BucketSettings, limits: BucketLimits, old: &BucketLimits) -> Result<Vec<TableChange>> {
@@ -181,7 +194,7 @@ impl Recordings {
         let moves_out =
             (limits.move_out_days != old.move_out_days).then_some(TableChange::SetMoveOutDays(limits.move_out_days));
         if moves_out.is_some() && self.node.control().feature_version < machine::compat::since::OBJECT_STORAGE {
-            return Err(Error::BucketState(OLD_NODES.into()));
+            return Err(Error::BucketState(UPGRADE_REQUIRED.into()));
         }
         let limits = BucketLimits { move_out_days: old.move_out_days, ..limits };
         let limits = (limits != *old).then_some(TableChange::SetBucketLimits(limits));
@@ -191,7 +204,7 @@ impl Recordings {
     /// Drops an empty bucket. It can be restored like a table, with any upload that raced the deletion.
     pub async fn delete_bucket(&self, who: &Requester, name: &str) -> Result<()> {
         let (bucket, resource) = self.managed(who, name).await?;
-        self.node.resident(&bucket.tenant)?;
+        self.node.check_residency(&bucket.tenant)?;
         self.node.require_data(Action::RecordDelete, &bucket.tenant, bucket.id)?;
         let rows = self.rows(&bucket, Action::TableRead)?;
         require_empty(&rows).await?;
@@ -199,8 +212,11 @@ impl Recordings {
             rows.converge().await?;
             require_empty(&rows).await?;
         }
-        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::TableDelete) };
-        match self.node.submit(&ControlCommand::DropTable { tenant: bucket.tenant.id, table: bucket.id, draft }).await?
+        let draft = AuditDraft { resource: Some(resource), ..self.node.caller_draft(who, audit::Action::TableDelete) };
+        match self
+            .node
+            .submit_control(&ControlCommand::DropTable { tenant: bucket.tenant.id, table: bucket.id, draft })
+            .await?
         {
             ControlOutcome::Table(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Error::BucketState(reason)),
@@ -210,7 +226,7 @@ impl Recordings {
 
     pub(crate) async fn own_tenant(&self, who: &Requester) -> Result<Arc<Tenant>> {
         let name = self.node.tenant_name(who.session.tenant()).unwrap_or_default();
-        Ok(self.node.own_tenant(who, &name).await?)
+        Ok(self.node.authorize_tenant(who, &name).await?)
     }
 
     /// Returns the session's tenant. If the bucket is unknown, first makes sure that this node's control plane is
@@ -220,7 +236,7 @@ impl Recordings {
         if tenant.bucket(bucket).is_some() || !self.node.control.group.has_live_leader() {
             return Ok(tenant);
         }
-        self.node.confirmed_now().await;
+        self.node.confirmed_now_ms().await;
         self.own_tenant(who).await
     }
 
@@ -229,7 +245,7 @@ impl Recordings {
         let tenant = self.tenant_with(who, name).await?;
         let shown: String = name.chars().take(model::limit::NAME_BYTES_MAX).collect();
         let resource = format!("tenants/{}/tables/{shown}", tenant.name);
-        self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;
+        self.node.authorize(who, Action::BucketManage, tenant.id, &resource).await?;
         let bucket = tenant.bucket(name).and_then(|table| self.describe(&tenant, table, Action::TableRead));
         Ok((bucket.ok_or(Error::NoSuchBucket)?, resource))
     }

@@ -34,7 +34,7 @@ impl Recordings {
         // Another region's deletion is not enough: the home may purge it before it has the versions that it hides here.
         if !is_marker && resolve(&rows, name, None).await?.is_none() {
             let draft = self.draft(who, audit::Action::RecordingDelete, &rows, "*");
-            self.node.record(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+            self.node.write_audit(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
             return Ok(Deleted::default());
         }
         for _ in 0..ATTEMPTS_MAX {
@@ -64,7 +64,7 @@ impl Recordings {
         let deleted = |is_marker| Deleted { version_id: Some(version_id.into()), is_marker };
         let Some(version) = resolve(&rows, name, Some(version_id)).await? else {
             let draft = self.draft(who, audit::Action::RecordingPurge, &rows, "*");
-            self.node.record(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+            self.node.write_audit(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
             return Ok(deleted(false));
         };
         let act = Act::Purge { id: version.id, bypasses: bypasses && self.may_unlock(who) };

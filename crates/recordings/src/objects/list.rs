@@ -7,7 +7,7 @@ use crate::row::{Body, Kind, Metadata, Row, Upload, Version};
 use crate::rows::Rows;
 use api::types::Requester;
 use identity::Action;
-use replica::release::Gate;
+use replica::release::ReleaseGate;
 
 /// The highest number of entries of a page, as in S3.
 const ENTRIES_MAX: usize = 1_000;
@@ -107,7 +107,7 @@ impl Recordings {
             return Err(Error::Invalid("a prefix or a marker is too long, or has a zero byte".into()));
         }
         let rows = self.rows(bucket, Action::RecordRead)?;
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         let capability = self.node.capability(&who.session);
         // Writers and managers see restricted versions: a tool that synchronises a folder would otherwise upload the
         // file again, and the preview of an erasure needs it.
@@ -118,7 +118,7 @@ impl Recordings {
         let seen: Vec<String> = page.items.iter().map(|item| format!("{}@", id(item))).collect();
         let mut draft = self.draft(who, audit::Action::RecordingList, &rows, "*");
         draft.values = Some((None, serde_json::to_string(&seen).ok()));
-        self.node.record(bucket.tenant.id, draft).await?;
+        self.node.write_audit(bucket.tenant.id, draft).await?;
         gate.confirm().await?;
         Ok(page)
     }

@@ -16,7 +16,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use identity::Action;
 use machine::control::instructions::UNCLASSIFIED;
 use machine::draft::AuditDraft;
-use replica::ledger::Amount;
+use replica::ledger::DeliveryAmount;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -79,7 +79,9 @@ impl Recordings {
             Ok(_) => {}
             Err(_) => {
                 let draft = self.draft(who, audit::Action::RecordingView, &rows, "*");
-                self.node.record(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+                self.node
+                    .write_audit(bucket.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft })
+                    .await?;
             }
         }
         found
@@ -89,7 +91,7 @@ impl Recordings {
     pub async fn viewed(&self, who: &Requester, bucket: &Bucket, version: &Version) -> Result<()> {
         let rows = self.rows(bucket, Action::RecordRead)?;
         let draft = self.draft(who, audit::Action::RecordingView, &rows, &version.id.to_string());
-        Ok(self.node.record(bucket.tenant.id, draft).await?)
+        Ok(self.node.write_audit(bucket.tenant.id, draft).await?)
     }
 
     /// Returns some of the parts of a version, for their checksums.
@@ -112,8 +114,8 @@ impl Recordings {
         let values = json!({"recording": {"name": version.name, "from": range.start, "to": range.end, "via": via}});
         let mut draft = self.draft(who, audit::Action::RecordingListen, &rows, &version.id.to_string());
         draft.values = Some((None, Some(values.to_string())));
-        let is_skipped = range.start > 0 && self.node.home().machine.has_defect(defects::LISTEN_UNRECORDED);
-        let recorded = async { if is_skipped { Ok(()) } else { self.node.record(bucket.tenant.id, draft).await } };
+        let is_skipped = range.start > 0 && self.node.home_group().machine.has_defect(defects::LISTEN_UNRECORDED);
+        let recorded = async { if is_skipped { Ok(()) } else { self.node.write_audit(bucket.tenant.id, draft).await } };
         let begun = Box::pin(async {
             let mut download = self.download(who, bucket, version, range.clone()).await?;
             let first = download.try_next().await?;
@@ -152,13 +154,13 @@ impl Recordings {
                 let resource = self.rows(bucket, Action::RecordRead)?.resource(&version.id.to_string());
                 return Err(node.deny(who, resource, "not-instructed", Problem::NotInstructed { detail }).await.into());
             }
-            node.admit_recordings(who, tenant, &categories).await?;
+            node.check_recording_export(who, tenant, &categories).await?;
         }
         match tenant.tables.iter().find(|table| table.id == bucket.id && !is_copy) {
             Some(_) if node.recipient(who).is_some() => {
                 let categories = categories.into_iter().map(str::to_owned).collect();
-                let amount = Amount { categories, records: 1, bytes, ..Amount::default() };
-                Ok(node.deliver_recording(who, tenant, &bucket.name, amount).await?)
+                let amount = DeliveryAmount { categories, records: 1, bytes, ..DeliveryAmount::default() };
+                Ok(node.audit_recording_export(who, tenant, &bucket.name, amount).await?)
             }
             Some(table) => Ok(node.spend_budget(who, (tenant, table), &Default::default(), 1).await?),
             None => Ok(()),
@@ -260,7 +262,8 @@ fn pieces(version: &Version, range: &Range<u64>) -> Vec<Piece> {
 /// Waits until a tenant's quota of bytes per second allows these, and counts them.
 pub async fn pace(node: &replica::Node, tenant: model::TenantId, bytes: usize) {
     while let Some(quota) = node.control().quotas.get(&tenant).copied()
-        && let Err(wait) = node.auth.usage.stream(node.world.clock.monotonic(), tenant, quota, bytes as u64)
+        && let Err(wait) =
+            node.auth.quota_usage.try_spend_stream_bytes(node.world.clock.monotonic(), tenant, quota, bytes as u64)
     {
         tokio::time::sleep(wait).await;
     }

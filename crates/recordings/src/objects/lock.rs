@@ -40,7 +40,7 @@ impl Recordings {
         let tenant = who.session.tenant();
         let may = self.node.capability(&who.session).check_tenant(Action::LockBypass, tenant).is_ok();
         if may {
-            self.node.auth.uses.note(&who.session, Action::LockBypass, Resource::Tenant(tenant));
+            self.node.auth.permission_uses.record(&who.session, Action::LockBypass, Resource::Tenant(tenant));
         }
         may
     }

@@ -122,7 +122,7 @@ impl Recordings {
         let mut parts = purge::parts_of(&rows, upload.id).await?;
         parts.dedup_by_key(|part| part.number);
         self.node
-            .record(bucket.tenant.id, self.draft(who, audit::Action::RecordingView, &rows, &upload.id.to_string()))
+            .write_audit(bucket.tenant.id, self.draft(who, audit::Action::RecordingView, &rows, &upload.id.to_string()))
             .await?;
         Ok((upload, parts))
     }

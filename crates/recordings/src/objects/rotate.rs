@@ -15,8 +15,8 @@ impl Recordings {
     pub async fn rotate_key(&self, who: &Requester, position: Option<&str>) -> Result<Option<String>> {
         let tenant = self.own_tenant(who).await?;
         let resource = format!("tenants/{}/recording-key", tenant.name);
-        self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;
-        self.node.resident(&tenant)?;
+        self.node.authorize(who, Action::BucketManage, tenant.id, &resource).await?;
+        self.node.check_residency(&tenant)?;
         let parsed =
             position.unwrap_or("0:").split_once(':').and_then(|(bucket, key)| Some((bucket.parse::<u32>().ok()?, key)));
         let (from, after) =
@@ -25,13 +25,14 @@ impl Recordings {
         let Some(bucket) = buckets.next() else { return position.map(|_| None).ok_or(Error::NoSuchBucket) };
         let rows = Rows::new(&self.node, Arc::clone(&tenant), bucket.id);
         self.node.require_data(Action::RecordWrite, &tenant, bucket.id)?;
-        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::RecordingKeyRotate) };
+        let draft =
+            AuditDraft { resource: Some(resource), ..self.node.caller_draft(who, audit::Action::RecordingKeyRotate) };
         if position.is_none() {
             let write = Write { ops: vec![TenantKey::next(&rows).await?], drafts: vec![draft], ..Write::default() };
             rows.write(write).await?.ok_or_else(contended)?;
             return Ok(Some("0:".into()));
         }
-        self.node.viewed(who, draft.resource.as_deref().unwrap_or_default()).await?;
+        self.node.audit_view(who, draft.resource.as_deref().unwrap_or_default()).await?;
         let after = (bucket.id.get() == from && !after.is_empty()).then(|| after.to_owned());
         Ok(match home::decide(&rows, Act::Rewrap(after), draft).await?.next {
             Some(key) => Some(format!("{}:{key}", bucket.id.get())),

@@ -44,7 +44,7 @@ impl Recordings {
         let why = format!("the scanner has found {name}");
         let draft = self.draft(who, audit::Action::RecordingPut, &rows, &id.to_string());
         let values = Some((None, Some(serde_json::json!({"recording": {"name": object}}).to_string())));
-        self.node.record(bucket.tenant.id, AuditDraft { refused: Some(why.clone()), values, ..draft }).await?;
+        self.node.write_audit(bucket.tenant.id, AuditDraft { refused: Some(why.clone()), values, ..draft }).await?;
         Err(Error::Invalid(why))
     }
 

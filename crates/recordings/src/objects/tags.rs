@@ -11,7 +11,7 @@ use crate::tags::{Tags, check};
 use api::types::Requester;
 use identity::Action;
 use machine::compat::since;
-use replica::control::OLD_NODES;
+use replica::control::UPGRADE_REQUIRED;
 
 impl Recordings {
     /// Replaces the tags of a version, by its id or else the current one, and returns it as it was.
@@ -41,7 +41,7 @@ impl Recordings {
         subjects: Vec<String>,
     ) -> Result<()> {
         if self.node.control().feature_version < since::ADDED_SUBJECTS {
-            return Err(Error::BucketState(OLD_NODES.into()));
+            return Err(Error::BucketState(UPGRADE_REQUIRED.into()));
         }
         let rows = self.rows(bucket, Action::RecordWrite)?;
         let version = with_content(resolve(&rows, name, id).await?, id.is_some())?;

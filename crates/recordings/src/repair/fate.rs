@@ -14,9 +14,9 @@ use machine::keys;
 use model::codec::decode;
 use model::{PartitionId, Record, RegionId, TenantId, VersionVector};
 use replica::Node;
-use replica::backlog::ARCHIVE;
-use replica::call::{Call, Calls};
-use replica::wait::reach;
+use replica::backlog::ARCHIVE_BUCKET;
+use replica::call::{Call, CallRegistry};
+use replica::wait::wait_for_index;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -52,9 +52,10 @@ impl Call for ReadUploads {
     type Response = Vec<Option<(Blob, u64)>>;
 }
 
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, Consult(bucket, ids)| async move { read_rows(&node, bucket, ids, fate).await });
-    calls.on(node, |node, _: Peer, ReadUploads(bucket, ids)| async move {
+pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls
+        .register(node, |node, _: Peer, Consult(bucket, ids)| async move { read_rows(&node, bucket, ids, fate).await });
+    calls.register(node, |node, _: Peer, ReadUploads(bucket, ids)| async move {
         read_rows(&node, bucket, ids, |record, _| upload(record?)).await
     });
 }
@@ -66,18 +67,19 @@ async fn read_rows<T>(
     ids: Vec<Id>,
     each: fn(Option<&Record>, bool) -> T,
 ) -> Option<Vec<T>> {
-    let data = node.data_of(tenant);
-    let place = node.place(tenant);
+    let data = node.tenant_group(tenant);
+    let place = node.tenant_location(tenant);
     node.serves(tenant).then_some(())?;
-    reach(data, data.group.read_index().await?).await.ok()?;
+    wait_for_index(data, data.group.read_index().await?).await.ok()?;
     let was_whole = is_whole(node, tenant).ok()?;
     let machine = Arc::clone(&data.machine);
     let read = move || -> io::Result<Vec<Option<Record>>> {
         ids.into_iter().map(|id| record(&machine, BlobName { id, tenant, bucket })).collect()
     };
-    let records = replica::wait::aside(read).await.ok()?.ok()?;
+    let records = replica::wait::run_blocking(read).await.ok()?.ok()?;
     let is_complete = was_whole && is_whole(node, tenant).ok()?;
-    let is_in_place = node.place(tenant) == place && data.machine.is_open_in_store(node.partition_of(tenant));
+    let is_in_place =
+        node.tenant_location(tenant) == place && data.machine.is_open_in_store(node.tenant_partition(tenant));
     is_in_place.then(|| records.iter().map(|record| each(record.as_ref(), is_complete)).collect())
 }
 
@@ -117,8 +119,8 @@ pub(super) fn joined(machine: &DataMachine, partition: PartitionId) -> io::Resul
 }
 
 fn is_whole(node: &Node, tenant: TenantId) -> io::Result<bool> {
-    let machine = &node.data_of(tenant).machine;
-    let partition = node.partition_of(tenant);
+    let machine = &node.tenant_group(tenant).machine;
+    let partition = node.tenant_partition(tenant);
     let here = node.region.id;
     let is_filling = node.topology().residences.get(&tenant).is_some_and(|of| of.filling.contains(&here));
     Ok(!is_filling
@@ -140,20 +142,20 @@ fn is_gone(control: &ControlState, (tenant, bucket): Bucket, here: RegionId) -> 
 pub(super) async fn ask(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, Fate> {
     let mut fates = BTreeMap::new();
     for (bucket, names) in by_bucket(names) {
-        if bucket == ARCHIVE {
+        if bucket == ARCHIVE_BUCKET {
             let fate = |row: Option<FileRow>| row.map_or(Fate::Missing, |row| Fate::Live(row.blob()));
             fates.extend(archive_rows(node, names).await.into_iter().map(|(name, row)| (name, fate(row))));
             continue;
         }
         if is_gone(&node.control(), bucket, node.region.id) {
             // A node that has rejoined passes through earlier states of the control plane.
-            if node.confirmed_now().await.is_some() && is_gone(&node.control(), bucket, node.region.id) {
+            if node.confirmed_now_ms().await.is_some() && is_gone(&node.control(), bucket, node.region.id) {
                 fates.extend(names.into_iter().map(|name| (name, Fate::Deleted)));
             }
             continue;
         }
         let request = Consult(bucket, names.iter().map(|name| name.id).collect());
-        if let Ok(found) = node.call_holder(node.group_of(bucket.0), &request).await {
+        if let Ok(found) = node.call_holder(node.tenant_group_id(bucket.0), &request).await {
             fates.extend(names.into_iter().zip(found));
         }
     }
@@ -162,26 +164,26 @@ pub(super) async fn ask(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, F
 
 /// Returns the rows of files of the archive; nothing if this node cannot read the latest state.
 async fn archive_rows(node: &Node, names: Vec<BlobName>) -> Vec<(BlobName, Option<FileRow>)> {
-    if !replica::wait::is_current(&node.home().group).await {
+    if !replica::wait::wait_caught_up(&node.home_group().group).await {
         return Vec::new();
     }
-    let space = node.home().machine.read_store();
+    let space = node.home_group().machine.read_store();
     let read = move || names.into_iter().map(|name| Ok((name, FileRow::read(&*space, name.id)?))).collect();
-    replica::wait::aside(read).await.ok().and_then(io::Result::ok).unwrap_or_default()
+    replica::wait::run_blocking(read).await.ok().and_then(io::Result::ok).unwrap_or_default()
 }
 
 /// Like [`load_statuses`], but returns only live blobs, each with the time from which its age counts, and its owner.
 pub(super) async fn ask_uploads(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, (Blob, u64, TenantId)> {
     let mut uploads = BTreeMap::new();
     for (bucket, names) in by_bucket(names) {
-        if bucket == ARCHIVE {
+        if bucket == ARCHIVE_BUCKET {
             let rows = archive_rows(node, names).await.into_iter().filter_map(|(_, row)| row);
             uploads.extend(rows.map(|row| (row.name(), (row.blob(), row.since_ms(), row.owner(&node.control())))));
             continue;
         }
         let request = ReadUploads(bucket, names.iter().map(|name| name.id).collect());
         if !is_gone(&node.control(), bucket, node.region.id)
-            && let Ok(found) = node.call_holder(node.group_of(bucket.0), &request).await
+            && let Ok(found) = node.call_holder(node.tenant_group_id(bucket.0), &request).await
         {
             let live = names.into_iter().zip(found).filter_map(|(name, upload)| Some((name, upload?)));
             uploads.extend(live.map(|(name, (blob, created_ms))| (name, (blob, created_ms, name.tenant))));

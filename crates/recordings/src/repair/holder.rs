@@ -15,8 +15,8 @@ use futures::future::join_all;
 use model::{RegionId, TenantId};
 use parking_lot::Mutex;
 use replica::Node;
-use replica::call::{Call, Calls};
-use replica::wait::aside;
+use replica::call::{Call, CallRegistry};
+use replica::wait::run_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -130,10 +130,11 @@ pub(super) struct Holder {
     has_deferred: Notify,
 }
 
-pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
-    calls.on(holder, |holder, peer: Peer, Look(names)| async move { holder.look(names, peer.region).await });
-    calls.on(holder, |holder, peer: Peer, request: Fetch| async move { holder.fetch(request, peer.region).await });
-    calls.on(holder, |holder, peer: Peer, Doubt(names)| async move {
+pub(super) fn register(calls: &mut CallRegistry, holder: &Arc<Holder>) {
+    calls.register(holder, |holder, peer: Peer, Look(names)| async move { holder.look(names, peer.region).await });
+    calls
+        .register(holder, |holder, peer: Peer, request: Fetch| async move { holder.fetch(request, peer.region).await });
+    calls.register(holder, |holder, peer: Peer, Doubt(names)| async move {
         for name in names {
             if holder.receives(name.tenant, peer.region) {
                 holder.suspect(name);
@@ -141,7 +142,7 @@ pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
         }
         Some(())
     });
-    calls.on(holder, |holder, _: Peer, Verify(blobs)| async move {
+    calls.register(holder, |holder, _: Peer, Verify(blobs)| async move {
         let mut results = Vec::new();
         for (name, blob) in blobs {
             results.push(holder.is_holder(name.slot()) && holder.inspect(name, &blob).await == Verdict::Intact);
@@ -241,7 +242,7 @@ impl Holder {
 
     async fn fetch(&self, Fetch { blobs, is_urgent }: Fetch, from: RegionId) -> Option<Vec<Held>> {
         let here = self.node.region.id;
-        let is_planted = self.node.home().machine.has_defect(defects::BYTES_ABROAD);
+        let is_planted = self.node.home_group().machine.has_defect(defects::BYTES_ABROAD);
         (self.is_running() && self.copies.files().is_some() && (from == here || is_planted)).then_some(())?;
         let mut ended = self.ended.subscribe();
         let mut queued = Vec::<Option<BlobName>>::new();
@@ -279,7 +280,7 @@ impl Holder {
             Some(file) => (counts_stubs || !file.is_stub()).then_some(true),
             None => Some(false),
         };
-        let found = aside(move || Vec::from_iter(names.into_iter().map(|name| (name, has(name))))).await.ok()?;
+        let found = run_blocking(move || Vec::from_iter(names.into_iter().map(|name| (name, has(name))))).await.ok()?;
         let tell = |(name, has): (BlobName, Option<bool>)| {
             let has = if self.is_damaged(name) { Some(false) } else { has };
             has.filter(|_| !self.is_unverified(name)).filter(|_| is_local || self.receives(name.tenant, from))
@@ -369,12 +370,12 @@ impl Holder {
 
     pub(super) async fn list(&self, slot: u8) -> io::Result<Vec<BlobInfo>> {
         let Some(files) = self.copies.files().cloned() else { return Ok(Vec::new()) };
-        aside(move || files.list(slot)).await.map_err(|problem| io::Error::other(problem.to_string()))?
+        run_blocking(move || files.list(slot)).await.map_err(|problem| io::Error::other(problem.to_string()))?
     }
 
     pub(super) async fn room(&self) -> Option<u64> {
         let files = self.copies.files().cloned()?;
-        aside(move || files.free_bytes()).await.ok()?.ok()
+        run_blocking(move || files.free_bytes()).await.ok()?.ok()
     }
 
     /// Removes files that no row needs any more: now, or when their downloads have ended. A stub stays until its object
@@ -401,7 +402,7 @@ impl Holder {
     pub(super) async fn remove(&self, names: Vec<BlobName>) -> io::Result<()> {
         let Some(files) = self.copies.files().cloned().filter(|_| !names.is_empty()) else { return Ok(()) };
         let remove = move || names.iter().try_for_each(|name| files.remove(*name)).map(|()| names);
-        let removed = aside(remove).await.map_err(|problem| io::Error::other(problem.to_string()))?;
+        let removed = run_blocking(remove).await.map_err(|problem| io::Error::other(problem.to_string()))?;
         let removed = removed.inspect_err(|error| tracing::warn!(%error, "cannot remove recording file"))?;
         let mut state = self.state.lock();
         for name in removed {

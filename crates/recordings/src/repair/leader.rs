@@ -22,8 +22,8 @@ use machine::regions::residence::{FillProgress, RegionRole};
 use model::{GroupId, PartitionId, RegionId, TenantId, VersionVector};
 use parking_lot::Mutex;
 use replica::Node;
-use replica::backlog::{self, ARCHIVE, Arrears, Backlog, Scope};
-use replica::wait::aside;
+use replica::backlog::{self, ARCHIVE_BUCKET, BacklogRequest, BacklogScope, RepairBacklog};
+use replica::wait::run_blocking;
 use replication::Change;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -99,13 +99,15 @@ impl Leader {
         self.may_attempt.notify_one();
     }
 
-    pub(super) async fn backlog(&self, request: &Backlog) -> Option<BTreeMap<TenantId, Arrears>> {
+    pub(super) async fn backlog(&self, request: &BacklogRequest) -> Option<BTreeMap<TenantId, RepairBacklog>> {
         (self.node.control().topology.epoch >= request.epoch).then_some(())?;
         let deadline = Instant::now() + TENANT_WAIT;
         loop {
             let found = self.arrears(&request.scope)?;
-            let is_near = |arrears: &Arrears| !arrears.is_partial && arrears.below_majority.files > 0;
-            if !matches!(request.scope, Scope::Tenant(..)) || !found.values().any(is_near) || Instant::now() >= deadline
+            let is_near = |arrears: &RepairBacklog| !arrears.is_partial && arrears.below_majority.files > 0;
+            if !matches!(request.scope, BacklogScope::Tenant(..))
+                || !found.values().any(is_near)
+                || Instant::now() >= deadline
             {
                 return Some(found);
             }
@@ -113,7 +115,7 @@ impl Leader {
         }
     }
 
-    fn arrears(&self, scope: &Scope) -> Option<BTreeMap<TenantId, Arrears>> {
+    fn arrears(&self, scope: &BacklogScope) -> Option<BTreeMap<TenantId, RepairBacklog>> {
         self.step().ok()?;
         let node = &self.node;
         let mut state = self.state.lock();
@@ -121,9 +123,9 @@ impl Leader {
         let forgotten = state.queue.forget_absent(|name| control.is_file_abandoned(name.tenant, name.id.0));
         state.given_up.0.extend(forgotten);
         let mut all = state.queue.arrears(scope);
-        all.retain(|tenant, _| node.data_of(*tenant).group.has_live_leader());
-        if let Scope::Tenant(tenant, changes) = scope {
-            let followed = state.partitions.get(&node.partition_of(*tenant));
+        all.retain(|tenant, _| node.tenant_group(*tenant).group.has_live_leader());
+        if let BacklogScope::Tenant(tenant, changes) = scope {
+            let followed = state.partitions.get(&node.tenant_partition(*tenant));
             let has_all = followed.is_some_and(|(source, seen)| source.is_joined && seen.covers(changes));
             all.retain(|other, _| other == tenant);
             all.values_mut().for_each(|arrears| arrears.is_partial |= !has_all);
@@ -132,9 +134,9 @@ impl Leader {
     }
 
     /// Returns the backlog of all tenants that this node leads.
-    pub(super) fn own_arrears(&self) -> Arrears {
-        let all = self.state.lock().queue.arrears(&Scope::All);
-        let mut sum = Arrears::default();
+    pub(super) fn own_arrears(&self) -> RepairBacklog {
+        let all = self.state.lock().queue.arrears(&BacklogScope::All);
+        let mut sum = RepairBacklog::default();
         all.values().for_each(|arrears| sum.add(arrears));
         sum
     }
@@ -157,7 +159,7 @@ impl Leader {
         let mut roles = Vec::new();
         let mut changes = vec![self.node.control.machine.subscribe()];
         loop {
-            for data in self.node.data.values().skip(roles.len()) {
+            for data in self.node.data_groups.values().skip(roles.len()) {
                 roles.push(data.group.watch_leadership());
                 changes.push(data.machine.subscribe());
             }
@@ -165,7 +167,7 @@ impl Leader {
             match self.step() {
                 Ok(true) => tokio::task::yield_now().await,
                 Ok(false) => {
-                    let mut any = vec![self.node.data.exceeds(roles.len()).map(Ok).boxed()];
+                    let mut any = vec![self.node.data_groups.wait_for_more_than(roles.len()).map(Ok).boxed()];
                     for changes in &mut changes {
                         any.push(changes.changed().boxed());
                     }
@@ -210,15 +212,15 @@ impl Leader {
         }
         let mut buckets = BTreeMap::new();
         let mut partitions = BTreeSet::new();
-        for (tenant, bucket) in backlog::buckets(&control, node.region.id) {
-            if !node.data_of(tenant).group.is_leader() || !node.serves(tenant) {
+        for (tenant, bucket) in backlog::stored_buckets(&control, node.region.id) {
+            if !node.tenant_group(tenant).group.is_leader() || !node.serves(tenant) {
                 continue;
             }
-            if (tenant, bucket) == ARCHIVE {
-                buckets.insert(ARCHIVE, Basis { regions: Vec::new(), copied: Some(VersionVector::new()) });
+            if (tenant, bucket) == ARCHIVE_BUCKET {
+                buckets.insert(ARCHIVE_BUCKET, Basis { regions: Vec::new(), copied: Some(VersionVector::new()) });
             } else {
                 buckets.insert((tenant, bucket), basis(node, &control, tenant)?);
-                partitions.insert(node.partition_of(tenant));
+                partitions.insert(node.tenant_partition(tenant));
             }
         }
         state.queue.watch(buckets);
@@ -236,16 +238,16 @@ impl Leader {
 
     /// Queues the new files of the archive, whose last copy their writer has not waited for.
     fn read_journal(&self, state: &mut State) -> io::Result<()> {
-        if !state.queue.has_bucket(ARCHIVE) {
+        if !state.queue.has_bucket(ARCHIVE_BUCKET) {
             state.archive_epoch = None;
             return Ok(());
         }
-        let space = self.node.home().machine.read_store();
+        let space = self.node.home_group().machine.read_store();
         let last = Head::read(&*space)?.map_or(0, |head| head.epoch);
         // A new leader makes a pass.
         for epoch in state.archive_epoch.unwrap_or(last) + 1..=last {
             let Some(journal) = Journal::read(&*space, epoch)? else {
-                state.queue.void(|tenant| tenant == ARCHIVE.0);
+                state.queue.void(|tenant| tenant == ARCHIVE_BUCKET.0);
                 break;
             };
             for id in journal.added {
@@ -269,7 +271,7 @@ impl Leader {
     }
 
     fn read_changes(&self, state: &mut State, partition: PartitionId) -> io::Result<bool> {
-        let data = &self.node.data[&self.node.group_of_partition(partition)];
+        let data = &self.node.data_groups[&self.node.partition_group_id(partition)];
         let vector = data.machine.vector(partition);
         let joined = joined(&data.machine, partition)?;
         let place = (data.group.id(), data.machine.generation(partition), data.group.deletion_count());
@@ -307,7 +309,7 @@ impl Leader {
     /// Continues from `vector`. Passes find the blobs of the skipped changes, and sweeps their deletions.
     fn skip_to(&self, state: &mut State, partition: PartitionId, source: Source, vector: VersionVector) {
         state.partitions.insert(partition, (source, vector));
-        state.queue.void(|tenant| self.node.partition_of(tenant) == partition);
+        state.queue.void(|tenant| self.node.tenant_partition(tenant) == partition);
         self.chores.tell_all(&Tidy { slots: (0..=u8::MAX).collect(), ..Tidy::default() });
     }
 
@@ -339,12 +341,12 @@ impl Leader {
     }
 
     fn is_deleted(&self, name: BlobName) -> io::Result<bool> {
-        let machine = &self.node.data_of(name.tenant).machine;
+        let machine = &self.node.tenant_group(name.tenant).machine;
         if name.is_archive() {
             return Ok(FileRow::read(&*machine.read_store(), name.id)?.is_none());
         }
         let is_deleted = record(machine, name)?.is_none_or(|record| !record.exists());
-        Ok(is_deleted && machine.is_open_in_store(self.node.partition_of(name.tenant)))
+        Ok(is_deleted && machine.is_open_in_store(self.node.tenant_partition(name.tenant)))
     }
 
     /// Returns the entry for the blob of a row. A part does not store its region; without `writer` it counts as local.
@@ -427,16 +429,17 @@ impl Leader {
     /// Returns the number of rows in a page, their blobs, and the key after which the next page begins. It goes by the
     /// keys of rows, because a bucket may not have its index.
     async fn page(&self, (tenant, bucket): Bucket, after: Option<String>) -> io::Result<Page> {
-        let machine = Arc::clone(&self.node.data_of(tenant).machine);
+        let machine = Arc::clone(&self.node.tenant_group(tenant).machine);
         let ended = |problem: api::problem::Problem| io::Error::other(problem.to_string());
-        if (tenant, bucket) == ARCHIVE {
+        if (tenant, bucket) == ARCHIVE_BUCKET {
             let from = after.as_deref().and_then(Id::parse).map_or(Bound::Unbounded, Bound::Excluded);
-            let rows = aside(move || FileRow::page(&*machine.read_store(), from, BATCH)).await.map_err(ended)??;
+            let rows =
+                run_blocking(move || FileRow::page(&*machine.read_store(), from, BATCH)).await.map_err(ended)??;
             let more = rows.get(BATCH - 1).map(|last| last.id.to_string());
             return Ok((rows.len(), rows.iter().map(|row| self.archive_entry(row)).collect(), more));
         }
         let select = RecordSelection::Range { from: String::new(), to: None, after, limit: BATCH as u32 };
-        let page = aside(move || machine.read_local(tenant, bucket, &select)).await.map_err(ended)??;
+        let page = run_blocking(move || machine.read_local(tenant, bucket, &select)).await.map_err(ended)??;
         let mut entries = Vec::<Entry>::new();
         for (key, record) in &page.records {
             match (Id::parse(key), Row::of_record(record)) {
@@ -488,7 +491,7 @@ impl Leader {
                 ..AuditDraft::new(audit::Action::TenantRecover)
             };
             let change = GapChange::FileRecovered { tenant: need.name.tenant, file: need.name.id.0 };
-            let ended = node.submit(&ControlCommand::Gaps { change, draft }).await;
+            let ended = node.submit_control(&ControlCommand::Gaps { change, draft }).await;
             ended.map_err(|problem| io::Error::other(format!("cannot clear an accepted loss: {problem}")))?;
         }
         Ok(())
@@ -514,7 +517,7 @@ impl Leader {
     }
 
     fn region_of(&self, name: BlobName) -> Option<RegionId> {
-        let found = record(&self.node.data_of(name.tenant).machine, name).ok()??;
+        let found = record(&self.node.tenant_group(name.tenant).machine, name).ok()??;
         match Row::of_record(&found).ok()? {
             Row::Version(version) | Row::Erasing(version, _) => Some(version.region),
             Row::Upload(upload) => Some(upload.region),
@@ -525,7 +528,7 @@ impl Leader {
 
 fn basis(node: &Node, control: &ControlState, tenant: TenantId) -> io::Result<Basis> {
     let regions = control.tenants.get(&tenant).map(|owner| owner.allowed_regions.clone()).unwrap_or_default();
-    let copied = match node.data_of(tenant).machine.presence(tenant)? {
+    let copied = match node.tenant_group(tenant).machine.presence(tenant)? {
         Some(own)
             if own.role.has_full_copy() || matches!(own.role, RegionRole::Filling(FillProgress { next: None, .. })) =>
         {

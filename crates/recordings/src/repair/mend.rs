@@ -255,7 +255,7 @@ impl Mender {
 
     /// Runs the planted defect [`defects::BYTES_ABROAD`]: the regions that may not store these blobs fetch them too.
     pub(super) async fn leak(&self, needs: &[Need]) {
-        if !self.node.home().machine.has_defect(defects::BYTES_ABROAD) {
+        if !self.node.home_group().machine.has_defect(defects::BYTES_ABROAD) {
             return;
         }
         let control = self.node.control();

@@ -20,8 +20,8 @@ use blobs::placement::holders;
 use model::NodeId;
 use parking_lot::Mutex;
 use replica::Node;
-use replica::backlog::Amount;
-use replica::call::{Call, Calls};
+use replica::backlog::FileTotals;
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub struct ObjectsReport {
     /// The URL, if the region has a store.
     pub location: Option<String>,
     /// The blobs for which this node has stubs.
-    pub stubs: Amount,
+    pub stubs: FileTotals,
     /// The objects in this node's slots, once they have all been listed.
     pub objects: Option<u64>,
     /// The result of a recent request.
@@ -86,8 +86,8 @@ pub(super) struct Offload {
     check_soon: Notify,
 }
 
-pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
-    calls.on(holder, |holder, _: Peer, MovedOut(names)| async move {
+pub(super) fn register(calls: &mut CallRegistry, holder: &Arc<Holder>) {
+    calls.register(holder, |holder, _: Peer, MovedOut(names)| async move {
         let storage = holder.copies.object_storage()?;
         let control = holder.node.control();
         // This node may learn before the sender that the blobs are to be recalled.

@@ -10,7 +10,7 @@ use super::placement::Bucket;
 use blobs::format::sealed_size;
 use blobs::{BlobName, Id};
 use model::{Origin, RegionId, TenantId, VersionVector};
-use replica::backlog::{Amount, Arrears, Scope};
+use replica::backlog::{BacklogScope, FileTotals, RepairBacklog};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -48,19 +48,21 @@ impl Entry {
         (self.need.name.tenant, self.need.name.bucket)
     }
 
-    fn is_in(&self, scope: &Scope) -> bool {
+    fn is_in(&self, scope: &BacklogScope) -> bool {
         match scope {
-            Scope::All => true,
-            Scope::Passed => self.change.is_none(),
-            Scope::Tenant(_, changes) => self.change.is_none_or(|(origin, sequence)| sequence <= changes.get(origin)),
+            BacklogScope::All => true,
+            BacklogScope::FullScan => self.change.is_none(),
+            BacklogScope::Tenant(_, changes) => {
+                self.change.is_none_or(|(origin, sequence)| sequence <= changes.get(origin))
+            }
         }
     }
 
     /// `is_first` says that no other unavailable blob of its recording is counted.
-    fn arrears(&self, is_first: bool) -> Arrears {
+    fn arrears(&self, is_first: bool) -> RepairBacklog {
         let found = self.need.found;
-        let mut arrears = Arrears::default();
-        let amount = Amount::one(sealed_size(self.need.blob.size));
+        let mut arrears = RepairBacklog::default();
+        let amount = FileTotals::single(sealed_size(self.need.blob.size));
         if !found.has_majority && !found.is_lost {
             arrears.below_majority = amount;
         }
@@ -70,8 +72,8 @@ impl Entry {
             return arrears;
         }
         if !found.has_majority {
-            arrears.repairable = if found.is_saturated { Amount::default() } else { amount };
-            arrears.lacking_since_ms.insert(self.region, self.since_ms);
+            arrears.repairable = if found.is_saturated { FileTotals::default() } else { amount };
+            arrears.below_majority_since_ms.insert(self.region, self.since_ms);
         }
         if !self.need.is_replicated {
             arrears.unreplicated = 1;
@@ -98,8 +100,8 @@ struct Watch {
     checked_rows: u64,
     due: Instant,
     /// The spilled blobs, and those of them since the last pass began.
-    spilled: Arrears,
-    respilled: Option<Arrears>,
+    spilled: RepairBacklog,
+    respilled: Option<RepairBacklog>,
 }
 
 #[derive(Default)]
@@ -121,7 +123,7 @@ impl Queue {
                 self.rounds += 1;
                 let round = self.rounds;
                 let due = Instant::now();
-                let spilled = Arrears::default();
+                let spilled = RepairBacklog::default();
                 let watch = Watch { basis, round, is_checked: false, checked_rows: 0, due, spilled, respilled: None };
                 self.buckets.insert(bucket, watch);
             }
@@ -257,12 +259,12 @@ impl Queue {
         }
     }
 
-    pub(super) fn arrears(&self, scope: &Scope) -> BTreeMap<TenantId, Arrears> {
-        let mut all = BTreeMap::<TenantId, Arrears>::new();
+    pub(super) fn arrears(&self, scope: &BacklogScope) -> BTreeMap<TenantId, RepairBacklog> {
+        let mut all = BTreeMap::<TenantId, RepairBacklog>::new();
         let mut absent = BTreeSet::new();
         for ((tenant, _), watch) in &self.buckets {
             let checked_rows = if watch.is_checked { 0 } else { watch.checked_rows };
-            let arrears = Arrears { is_partial: !watch.is_checked, checked_rows, ..watch.spilled.clone() };
+            let arrears = RepairBacklog { is_partial: !watch.is_checked, checked_rows, ..watch.spilled.clone() };
             all.entry(*tenant).or_default().add(&arrears);
         }
         for entry in self.entries.values().filter(|entry| entry.is_in(scope)) {
@@ -317,7 +319,7 @@ mod tests {
         queue.end_pass(pass, true);
     }
 
-    fn arrears(queue: &Queue, scope: &Scope) -> Arrears {
+    fn arrears(queue: &Queue, scope: &BacklogScope) -> RepairBacklog {
         queue.arrears(scope).remove(&BUCKET.0).unwrap()
     }
 
@@ -327,7 +329,7 @@ mod tests {
         let early = (BUCKET, queue.begin_pass(BUCKET).unwrap());
         queue.void(|_| true);
         queue.end_pass(early, true);
-        assert!(arrears(&queue, &Scope::All).is_partial);
+        assert!(arrears(&queue, &BacklogScope::All).is_partial);
         pass(&mut queue, Vec::new());
         assert!(queue.is_settled());
     }
@@ -338,7 +340,7 @@ mod tests {
         pass(&mut queue, vec![entry(0, None)]);
         queue.add(entry(1, Some(5)));
         queue.add(entry(2, Some(6)));
-        let cut = Scope::Tenant(BUCKET.0, [(Origin::new(EU, 0), 5)].into_iter().collect());
+        let cut = BacklogScope::Tenant(BUCKET.0, [(Origin::new(EU, 0), 5)].into_iter().collect());
         assert_eq!(arrears(&queue, &cut).below_majority.files, 2);
         let mut need = entry(0, None).need;
         need.found.is_absent = true;
@@ -356,7 +358,7 @@ mod tests {
         let many = ENTRIES_MAX / 2 + 7;
         for _ in 0..2 {
             pass(&mut queue, (0..many).map(|number| entry(number, None)).collect());
-            assert_eq!(arrears(&queue, &Scope::Passed).repairable.files, many as u64);
+            assert_eq!(arrears(&queue, &BacklogScope::FullScan).repairable.files, many as u64);
             assert_eq!(queue.next_pass(), Some((Instant::now() + PASS_AFTER_SPILL + PASS_DELAY_WHILE_FULL, BUCKET)));
         }
         queue.add(entry(many, Some(1)));

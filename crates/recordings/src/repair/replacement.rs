@@ -13,7 +13,7 @@ use bytes::Bytes;
 use machine::control::ControlCommand;
 use machine::control::gaps::GapChange;
 use machine::draft::AuditDraft;
-use replica::wait::aside;
+use replica::wait::run_blocking;
 
 pub(crate) struct Replacement<'a> {
     topic: &'a Recordings,
@@ -37,7 +37,7 @@ impl<'a> Replacement<'a> {
         let files = topic.copies.files().cloned().filter(|_| name.is_archive() || topic.copies.has_root_key());
         let files = files.ok_or_else(|| Error::unavailable("this node has no root key"))?;
         let size = sealed_size(blob.size);
-        let file = aside(move || files.create(name, Some(size))).await?.map_err(disk_error)?;
+        let file = run_blocking(move || files.create(name, Some(size))).await?.map_err(disk_error)?;
         Ok(Self { topic, name, blob, file, hasher: Box::default() })
     }
 
@@ -47,7 +47,7 @@ impl<'a> Replacement<'a> {
             return Err(mismatch());
         }
         let mut file = self.file;
-        self.file = aside(move || file.write(&bytes).map(|()| file)).await?.map_err(disk_error)?;
+        self.file = run_blocking(move || file.write(&bytes).map(|()| file)).await?.map_err(disk_error)?;
         Ok(self)
     }
 
@@ -57,14 +57,17 @@ impl<'a> Replacement<'a> {
         if hasher.finalize() != blob.hash {
             return Err(mismatch());
         }
-        topic.node.record(name.tenant, draft.clone()).await?;
+        topic.node.write_audit(name.tenant, draft.clone()).await?;
         // The accepted loss is cleared first: after a crash in between, the file is reported as missing again, instead
         // of staying exempt.
         if topic.node.control().is_file_abandoned(name.tenant, name.id.0) {
             let change = GapChange::FileRecovered { tenant: name.tenant, file: name.id.0 };
-            topic.node.submit(&ControlCommand::Gaps { change, draft: AuditDraft { values: None, ..draft } }).await?;
+            topic
+                .node
+                .submit_control(&ControlCommand::Gaps { change, draft: AuditDraft { values: None, ..draft } })
+                .await?;
         }
-        aside(move || file.commit(true)).await?.map_err(disk_error)?;
+        run_blocking(move || file.commit(true)).await?.map_err(disk_error)?;
         topic.repair.adopt(name, blob).await;
         Ok(())
     }

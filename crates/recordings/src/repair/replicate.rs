@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use model::{NodeId, RegionId, Tenant, VersionVector};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,13 +48,13 @@ impl Call for Replicate {
     type Response = Progress;
 }
 
-pub(super) fn register(calls: &mut Calls, mender: &Arc<Mender>) {
-    calls.on(mender, answer);
+pub(super) fn register(calls: &mut CallRegistry, mender: &Arc<Mender>) {
+    calls.register(mender, answer);
 }
 
 async fn answer(mender: Arc<Mender>, peer: Peer, Replicate { version, changes }: Replicate) -> Option<Progress> {
     let rows = Rows::of(&mender.node, version.tenant, version.bucket)?;
-    (rows.tenant.allows_region(peer.region) && mender.node.resident(&rows.tenant).is_ok()).then_some(())?;
+    (rows.tenant.allows_region(peer.region) && mender.node.check_residency(&rows.tenant).is_ok()).then_some(())?;
     rows.catch_up(changes).await.ok()?;
     // A version that is purged by now has nothing to lose.
     let Some(stored) = rows.get(version.id).await.ok()? else { return Some(Progress::Durable) };

@@ -14,7 +14,7 @@ use blobs::BlobName;
 use blobs::placement::holders;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
-use replica::wait::aside;
+use replica::wait::run_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -43,11 +43,11 @@ async fn scrub(holder: &Holder) {
     let clock = &holder.node.world.clock;
     let Some(files) = holder.copies.files() else { return };
     let stored = Arc::clone(files);
-    let mut window = first_window(aside(move || stored.scrub_position()).await.ok().flatten(), clock.wall_ms());
+    let mut window = first_window(run_blocking(move || stored.scrub_position()).await.ok().flatten(), clock.wall_ms());
     loop {
         if scrub_slot(holder, window).await {
             let files = Arc::clone(files);
-            if let Ok(Err(error)) = aside(move || files.set_scrub_position(window)).await {
+            if let Ok(Err(error)) = run_blocking(move || files.set_scrub_position(window)).await {
                 tracing::warn!(%error, "cannot store scrub position");
             }
         }
@@ -168,7 +168,7 @@ async fn audit(holder: &Holder, name: BlobName) -> bool {
     let tenant = Some(rows.tenant.name.clone());
     let resource = Some(resource);
     let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordingDamage) };
-    node.record(name.tenant, draft).await.is_ok()
+    node.write_audit(name.tenant, draft).await.is_ok()
 }
 
 #[cfg(test)]

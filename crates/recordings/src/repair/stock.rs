@@ -3,7 +3,7 @@
 
 use blobs::files::{CountingFiles, Drift};
 use parking_lot::Mutex;
-use replica::wait::aside;
+use replica::wait::run_blocking;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -53,7 +53,7 @@ impl Stock {
         let files = self.files.clone();
         let look =
             move || files.map_or(Ok(Drift::default()), |files| files.take_drift().map_err(|error| error.to_string()));
-        let found = aside(look).await.unwrap_or_else(|problem| Err(problem.to_string()));
+        let found = run_blocking(look).await.unwrap_or_else(|problem| Err(problem.to_string()));
         let drift = found.clone().unwrap_or_default();
         let mut state = self.state.lock();
         state.checked = Some(found.map(|_| Instant::now()));

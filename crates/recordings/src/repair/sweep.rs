@@ -15,7 +15,7 @@ use blobs::placement::holders;
 use model::NodeId;
 use parking_lot::Mutex;
 use replica::Node;
-use replica::backlog::{self, Amount, Left, ORPHAN_MS};
+use replica::backlog::{self, FileTotals, LeftoverFiles, ORPHAN_AGE_MS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,11 +44,11 @@ struct Slot {
     due: Instant,
     pause: Duration,
     /// The files that have yet to be handed over; `None` until a complete sweep under the current topology.
-    left: Option<Amount>,
+    left: Option<FileTotals>,
     /// The number of times that earlier sweeps were invalidated.
     round: u64,
-    stock: Amount,
-    stubs: Amount,
+    stock: FileTotals,
+    stubs: FileTotals,
     /// The old files without rows, each with the time at which it was first seen so.
     orphans: BTreeMap<BlobName, Instant>,
 }
@@ -80,8 +80,8 @@ impl Sweeper {
             pause: RETRY_MIN,
             left: None,
             round: 0,
-            stock: Amount::default(),
-            stubs: Amount::default(),
+            stock: FileTotals::default(),
+            stubs: FileTotals::default(),
             orphans: BTreeMap::new(),
         };
         let placement = Placement::default();
@@ -108,35 +108,35 @@ impl Sweeper {
     }
 
     /// Returns `None` until this node has applied a topology of this epoch.
-    pub(super) fn left(&self, epoch: u64) -> Option<Left> {
+    pub(super) fn left(&self, epoch: u64) -> Option<LeftoverFiles> {
         self.refresh();
         let state = self.state.lock();
-        let mut left = Left::default();
+        let mut left = LeftoverFiles::default();
         for slot in &state.slots {
-            left.slots += u16::from(slot.left.is_none());
-            left.amount.add(slot.left.unwrap_or_default());
+            left.unchecked_slots += u16::from(slot.left.is_none());
+            left.totals.add(slot.left.unwrap_or_default());
         }
         (state.epoch >= Some(epoch)).then_some(left)
     }
 
     pub(super) fn is_settled(&self) -> bool {
-        let is_clean = self.left(0) == Some(Left::default());
+        let is_clean = self.left(0) == Some(LeftoverFiles::default());
         let state = self.state.lock();
         let now = Instant::now();
         is_clean && !state.is_sweeping && state.slots.iter().all(|slot| slot.due > now)
     }
 
     /// Counts the files of one slot anew, and returns those of all slots.
-    pub(super) async fn count(&self, slot: u8) -> Amount {
+    pub(super) async fn count(&self, slot: u8) -> FileTotals {
         self.list(slot).await;
-        let mut sum = Amount::default();
+        let mut sum = FileTotals::default();
         self.state.lock().slots.iter().for_each(|slot| sum.add(slot.stock));
         sum
     }
 
     /// Returns the blobs for which the last listings had stubs.
-    pub(super) fn stubs(&self) -> Amount {
-        let mut sum = Amount::default();
+    pub(super) fn stubs(&self) -> FileTotals {
+        let mut sum = FileTotals::default();
         self.state.lock().slots.iter().for_each(|slot| sum.add(slot.stubs));
         sum
     }
@@ -144,8 +144,9 @@ impl Sweeper {
     pub(super) async fn list(&self, slot: u8) -> Option<Vec<BlobInfo>> {
         let listed = self.holder.list(slot).await;
         let all = listed.inspect_err(|error| tracing::warn!(%error, slot, "cannot list recording files")).ok()?;
-        let [mut stock, mut stubs] = [Amount::default(); 2];
-        all.iter().for_each(|entry| if entry.is_stub { &mut stubs } else { &mut stock }.add(Amount::one(entry.size)));
+        let [mut stock, mut stubs] = [FileTotals::default(); 2];
+        all.iter()
+            .for_each(|entry| if entry.is_stub { &mut stubs } else { &mut stock }.add(FileTotals::single(entry.size)));
         let slot = &mut self.state.lock().slots[usize::from(slot)];
         slot.stock = stock;
         slot.stubs = stubs;
@@ -161,7 +162,7 @@ impl Sweeper {
         if state.version.replace(control.version) == Some(control.version) {
             return;
         }
-        let buckets = backlog::buckets(&control, node.region.id);
+        let buckets = backlog::stored_buckets(&control, node.region.id);
         let has_lost_bucket = !state.buckets.is_subset(&buckets);
         state.buckets = buckets;
         let mut has_moved = false;
@@ -221,7 +222,7 @@ impl Sweeper {
         Ok((number, slot.round, until_ms))
     }
 
-    fn end(&self, number: u8, round: u64, left: Option<Amount>) {
+    fn end(&self, number: u8, round: u64, left: Option<FileTotals>) {
         let is_holder = self.holder.is_holder(number);
         let mut state = self.state.lock();
         state.is_sweeping = false;
@@ -229,7 +230,7 @@ impl Sweeper {
         if slot.round != round {
             return;
         }
-        let is_clean = left == Some(Amount::default());
+        let is_clean = left == Some(FileTotals::default());
         let pause = match (is_clean, is_holder) {
             (true, true) => HELD_INTERVAL,
             (true, false) => FOREIGN_INTERVAL,
@@ -241,9 +242,9 @@ impl Sweeper {
     }
 
     /// Returns the files that have yet to be handed over, or `None` if the status of some is unknown.
-    async fn sweep(&self, slot: u8, hands_over_until_ms: Option<u64>) -> Option<Amount> {
+    async fn sweep(&self, slot: u8, hands_over_until_ms: Option<u64>) -> Option<FileTotals> {
         let all = self.list(slot).await?;
-        let mut left = Amount::default();
+        let mut left = FileTotals::default();
         let mut is_whole = true;
         let known_orphans = std::mem::take(&mut self.state.lock().slots[usize::from(slot)].orphans);
         for entries in all.chunks(BATCH) {
@@ -257,7 +258,7 @@ impl Sweeper {
                 let goes = !is_holder || hands_over_until_ms.is_some_and(|until_ms| entry.written_ms <= until_ms);
                 match fates.remove(&entry.name) {
                     Some(Fate::Deleted) => unneeded.push(entry.name),
-                    Some(Fate::Missing) if entry.written_ms + ORPHAN_MS < now_ms => {
+                    Some(Fate::Missing) if entry.written_ms + ORPHAN_AGE_MS < now_ms => {
                         match known_orphans.get(&entry.name).copied().unwrap_or_else(Instant::now) {
                             since if since.elapsed() >= ORPHAN_WAIT => unneeded.push(entry.name),
                             since => self.watch_orphan(entry.name, since),
@@ -286,9 +287,9 @@ impl Sweeper {
     }
 
     /// Makes the holders of a slot fetch and verify blobs, and then removes them here. Returns the amount that is left.
-    async fn hand_over(&self, slot: u8, mut needs: Vec<Need>, stubs: &BTreeSet<BlobName>) -> Option<Amount> {
+    async fn hand_over(&self, slot: u8, mut needs: Vec<Need>, stubs: &BTreeSet<BlobName>) -> Option<FileTotals> {
         let node = &*self.node;
-        let mut left = Amount::default();
+        let mut left = FileTotals::default();
         if needs.is_empty() {
             return Some(left);
         }
@@ -314,7 +315,7 @@ impl Sweeper {
         for need in &needs {
             // A damaged copy cannot be handed over. If it is the last one, the leader reports its blob as unavailable.
             if !verified.contains(&need.name) && !self.holder.is_damaged(need.name) {
-                left.add(Amount::one(sealed_size(need.blob.size)));
+                left.add(FileTotals::single(sealed_size(need.blob.size)));
                 if need.found.has_failed {
                     self.holder.suspect(need.name);
                 }

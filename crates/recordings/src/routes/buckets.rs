@@ -66,9 +66,9 @@ async fn buckets(
 ) -> ApiResult<Response> {
     enter(&topic, &who, &tenant).await?;
     let visible = topic.buckets(&who).await?;
-    let is_counted = visible
-        .first()
-        .is_some_and(|one| topic.quotas.quota(one.tenant.id).is_some() && topic.node.resident(&one.tenant).is_ok());
+    let is_counted = visible.first().is_some_and(|one| {
+        topic.quotas.quota(one.tenant.id).is_some() && topic.node.check_residency(&one.tenant).is_ok()
+    });
     let stored_bytes = if is_counted { topic.quotas.stored_bytes(who.session.tenant()).await.ok() } else { None };
     json(StatusCode::OK, &BucketList { stored_bytes, buckets: visible.iter().map(views::bucket).collect() })
 }
@@ -79,7 +79,7 @@ async fn buckets(
 async fn bucket(topic: State<Recordings>, who: Requester, at: InBucket, _: NoQuery) -> ApiResult<Response> {
     let found = at.open(&topic, &who, Action::TableRead).await?;
     let resource = format!("tenants/{}/tables/{}", at.tenant, at.bucket);
-    topic.node.viewed(&who, &resource).await?;
+    topic.node.audit_view(&who, &resource).await?;
     json(StatusCode::OK, &views::bucket(&found))
 }
 

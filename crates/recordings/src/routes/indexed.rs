@@ -8,8 +8,8 @@ use machine::command::Command;
 use machine::listens as index;
 use model::{GroupId, RegionId, Tenant, TenantId};
 use replica::Node;
-use replica::audit_log::holder::{Freshness, GroupLog, unreached};
-use replica::audit_log::scan::{Part, Scan};
+use replica::audit_log::holder::{Freshness, GroupLog, unreachable_error};
+use replica::audit_log::scan::{AuditRowKind, LogScan};
 use replica::call::Call;
 use replica::node::DataGroup;
 use serde::{Deserialize, Serialize};
@@ -53,14 +53,14 @@ pub(crate) async fn index_listens(node: &Node) {
         data.group.is_leader() && index::indexed_from(&*data.machine.read_store()).is_ok_and(|from| from > 0)
     };
     loop {
-        for group in node.data.keys().copied().collect::<Vec<_>>() {
+        for group in node.data_groups.keys().copied().collect::<Vec<_>>() {
             while node.read_held(group, is_due) == Some(true)
                 && node.propose(group, &Command::IndexListens).await.is_ok()
             {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
-        tokio::time::sleep(node.world.until_beat(Duration::from_secs(10))).await;
+        tokio::time::sleep(node.world.until_next_tick(Duration::from_secs(10))).await;
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) async fn heard(
         .max();
     for region in regions(node, &rows.tenant) {
         // The tenant may have been in any group.
-        for group in node.data.keys().copied() {
+        for group in node.data_groups.keys().copied() {
             let request = Heard {
                 tenant,
                 group,
@@ -126,7 +126,7 @@ pub(super) async fn serve_heard(node: Arc<Node>, peer: Peer, request: Heard) -> 
         true
     };
     let end = read_index(&node, request.group, &log, &request.prefix, note).await.ok()?;
-    Some((ids, end.is_some_and(|end| end <= log.head.first)))
+    Some((ids, end.is_some_and(|end| end <= log.head.first_index)))
 }
 
 /// Passes the indexed listens with a prefix to `on_listen`, until that returns `false` or the time is up. If it has
@@ -141,18 +141,19 @@ pub(super) async fn read_index(
     let held = node.read_held(group, |data| index::indexed_from(&*data.machine.read_store()));
     let size = log.head.size;
     let deadline = node.world.clock.monotonic() + SEARCH_TIME_MAX;
-    let from = held.ok_or_else(|| unreached(group))??.min(size);
+    let from = held.ok_or_else(|| unreachable_error(group))??.min(size);
     let mut end = size;
     while node.world.clock.monotonic() < deadline {
         let held = node.read_held(group, |data| index::find(&*data.machine.read_store(), prefix, end, BATCH_ENTRIES));
-        let mut numbers = held.ok_or_else(|| unreached(group))??;
-        numbers.retain(|number| *number >= from.max(log.head.first));
+        let mut numbers = held.ok_or_else(|| unreachable_error(group))??;
+        numbers.retain(|number| *number >= from.max(log.head.first_index));
         let Some(oldest) = numbers.last() else { return Ok(Some(from)) };
         end = *oldest;
         for number in numbers {
-            let one = |part| log.scan(Scan::forwards(part, number..number + 1, 1), size);
-            let Some((_, leaf)) = one(Part::Leaves).await?.rows.pop() else { continue };
-            let detail = one(Part::Details).await?.rows.pop().and_then(|(_, bytes)| Detail::decode(&bytes).ok());
+            let one = |part| log.scan(LogScan::forwards(part, number..number + 1, 1), size);
+            let Some((_, leaf)) = one(AuditRowKind::Leaves).await?.rows.pop() else { continue };
+            let detail =
+                one(AuditRowKind::Details).await?.rows.pop().and_then(|(_, bytes)| Detail::decode(&bytes).ok());
             if !note(AuditEvent::decode(&leaf).map_err(io::Error::other)?, detail) {
                 return Ok(None);
             }

@@ -17,7 +17,7 @@ use machine::draft::AuditDraft;
 use model::bucket::FIELD;
 use model::{TableId, Tenant};
 use replica::Node;
-use replica::release::Gate;
+use replica::release::ReleaseGate;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -43,7 +43,7 @@ async fn recording_listens(
 ) -> ApiResult<Response> {
     let (name, id) = query.checked()?;
     let node = &*topic.node;
-    let gate = Gate::open(node, &who);
+    let gate = ReleaseGate::open(node, &who);
     let rows = permitted_rows(&topic, &who, &at).await?;
     let live = if rows.table == ANY_TABLE { None } else { resolve(&rows, name, id).await? };
     let resource = |key: &str| Some(format!("tenants/{}/tables/{}/records/{key}", at.tenant, at.bucket));
@@ -62,8 +62,11 @@ async fn recording_listens(
     let Some((version, created_ms)) = live.map(|one| (one.id, one.created_ms)).or(heard.first().map(|id| (*id, 0)))
     else {
         let draft = topic.draft(&who, audit::Action::RecordingView, &rows, "*");
-        node.record(rows.tenant.id, AuditDraft { refused: Some("not found".into()), resource: resource("*"), ..draft })
-            .await?;
+        node.write_audit(
+            rows.tenant.id,
+            AuditDraft { refused: Some("not found".into()), resource: resource("*"), ..draft },
+        )
+        .await?;
         if let Some(region) = unsure.first() {
             return Err(crate::Error::unavailable(format!(
                 "region {region} is unreachable or still indexes its log: a purged version may have listens"
@@ -75,7 +78,7 @@ async fn recording_listens(
     let mut draft = topic.draft(&who, audit::Action::RecordingView, &rows, &version.to_string());
     draft.resource = resource(&version.to_string());
     draft.values = Some((None, Some(serde_json::json!({"recording": {"shown": "listens"}}).to_string())));
-    node.record(rows.tenant.id, draft).await?;
+    node.write_audit(rows.tenant.id, draft).await?;
     let mut list = search::listens(node, &rows.tenant, version, created_ms).await;
     list.versions = heard.iter().map(ToString::to_string).collect();
     for region in unsure {
@@ -96,9 +99,9 @@ async fn permitted_rows<'a>(topic: &'a Recordings, who: &Requester, at: &InBucke
         let bucket = topic.bucket(who, Action::RecordRead, &at.bucket).await?;
         return Ok(topic.rows(&bucket, Action::RecordRead)?);
     }
-    node.resident(&tenant)?;
+    node.check_residency(&tenant)?;
     let resource = format!("tenants/{}/tables/{}", at.tenant, at.bucket);
-    node.permit(who, Action::AuditRead, tenant.id, &resource).await?;
+    node.authorize(who, Action::AuditRead, tenant.id, &resource).await?;
     Ok(Rows::new(node, tenant, table))
 }
 

@@ -100,5 +100,5 @@ pub(super) async fn enter(topic: &Recordings, who: &Requester, tenant: &str) -> 
             "Holdfast-Recipient does not apply to recordings: give the recipient a service account",
         ));
     }
-    topic.node.own_tenant(who, tenant).await
+    topic.node.authorize_tenant(who, tenant).await
 }

@@ -137,7 +137,7 @@ async fn link_recording(
     let bucket = at.open(&topic, &who, Action::RecordRead).await?;
     let version = topic.find(&who, &bucket, name, id).await?;
     topic.viewed(&who, &bucket, &version).await?;
-    let (key, secret) = topic.node.ticket_key(&who.session)?;
+    let (key, secret) = topic.node.ticket_credentials(&who.session)?;
     let expires_ms = topic.node.world.clock.wall_ms() + TICKET_MS;
     let ticket = Claims { key, bucket: bucket.name, version: version.id, expires_ms }.sign(&secret);
     json(StatusCode::CREATED, &RecordingLink { url: format!("/v1/listen/{ticket}"), expires_ms })

@@ -13,8 +13,8 @@ use model::duration::MINUTE_MS;
 use model::{GroupId, RegionId, Tenant, TenantId};
 use replica::Node;
 use replica::audit_log::holder::{Freshness, GroupLog};
-use replica::audit_log::scan::{Part, Scan};
-use replica::call::{Call, Calls};
+use replica::audit_log::scan::{AuditRowKind, LogScan};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -77,9 +77,9 @@ struct Requests {
     bytes: u64,
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, serve_heard);
-    calls.on(&Arc::new(Searcher { node: Arc::clone(node), turns: Semaphore::new(SEARCHES_MAX) }), serve);
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, serve_heard);
+    calls.register(&Arc::new(Searcher { node: Arc::clone(node), turns: Semaphore::new(SEARCHES_MAX) }), serve);
 }
 
 /// Returns the listens to a version that was created at a time.
@@ -117,7 +117,7 @@ async fn ask_regions(node: &Node, tenant: &Tenant, version: Id, from_ms: u64) ->
     let search = |group| Search { tenant: tenant.id, group, version, from_ms };
     let mut asking = Vec::new();
     for region in regions(node, tenant) {
-        asking.push(ask_region(node, region, node.data.keys().copied().map(search).collect()));
+        asking.push(ask_region(node, region, node.data_groups.keys().copied().map(search).collect()));
     }
     join_all(asking).await
 }
@@ -151,8 +151,8 @@ async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Fo
     if !tenant.allows_region(peer.region) || !node.holds(search.group) {
         return None;
     }
-    let data = node.data.get(&search.group)?;
-    let partition = node.partition_of(tenant.id);
+    let data = node.data_groups.get(&search.group)?;
+    let partition = node.tenant_partition(tenant.id);
     let log = GroupLog::open(&node, search.group, Freshness::Committed).await.ok()?;
     if log.is_local() && !data.machine.owns(partition) && data.machine.generation(partition) == 0 {
         return Some(Found { is_complete: true, ..Found::default() });
@@ -178,21 +178,25 @@ impl Search {
         };
         let mut end =
             match read_index(node, self.group, log, &index::version_prefix(&self.version.to_string()), note).await? {
-                Some(end) if end > head.first => end,
+                Some(end) if end > head.first_index => end,
                 end => return Ok(Found { is_complete: end.is_some(), ..found }),
             };
         while found.listeners.len() < LISTENERS_MAX && node.world.clock.monotonic() < deadline {
-            let leaves = log.scan(Scan::backwards(Part::Leaves, head.first..end, BATCH_ENTRIES), head.size).await?.rows;
+            let leaves = log
+                .scan(LogScan::backwards(AuditRowKind::Leaves, head.first_index..end, BATCH_ENTRIES), head.size)
+                .await?
+                .rows;
             let Some((oldest, oldest_leaf)) = leaves.last() else {
                 // Entries that have expired may have had listens too.
-                return Ok(Found { is_complete: head.first == 0, ..found });
+                return Ok(Found { is_complete: head.first_index == 0, ..found });
             };
             for (index, leaf) in &leaves {
                 let Some(event) = entry_about(leaf, tenant, &suffix) else { continue };
                 if event.action == audit::Action::RecordingPut {
                     return Ok(Found { is_complete: true, has_upload: event.time_ms >= self.from_ms, ..found });
                 }
-                let details = log.scan(Scan::forwards(Part::Details, *index..*index + 1, 1), head.size).await?.rows;
+                let details =
+                    log.scan(LogScan::forwards(AuditRowKind::Details, *index..*index + 1, 1), head.size).await?.rows;
                 found.note(event, details.first().and_then(|(_, bytes)| Detail::decode(bytes).ok()));
             }
             if AuditEvent::decode(oldest_leaf).is_ok_and(|event| event.time_ms < self.from_ms) {

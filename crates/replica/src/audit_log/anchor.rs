@@ -18,16 +18,16 @@ const ANCHOR_INTERVAL: Duration = Duration::from_secs(10);
 pub async fn run(node: Arc<Node>) {
     let group_zero = GroupId::new(0);
     // The size of each audit log at its last anchor.
-    let mut anchored: BTreeMap<GroupId, u64> = BTreeMap::new();
+    let mut anchored_sizes: BTreeMap<GroupId, u64> = BTreeMap::new();
     loop {
         tokio::time::sleep(ANCHOR_INTERVAL).await;
-        if !node.data[&group_zero].group.is_leader() {
+        if !node.data_groups[&group_zero].group.is_leader() {
             continue;
         }
-        for &group in node.data.keys().skip(1) {
-            let Some((size, root)) = head(&node, group).await else { continue };
+        for &group in node.data_groups.keys().skip(1) {
+            let Some((size, root)) = read_head(&node, group).await else { continue };
             // The replica may be behind the one that was anchored last.
-            if anchored.get(&group).is_some_and(|last| size <= *last) {
+            if anchored_sizes.get(&group).is_some_and(|anchored_size| size <= *anchored_size) {
                 continue;
             }
             let values = serde_json::json!({"size": size, "root": hex::encode(root)}).to_string();
@@ -38,16 +38,16 @@ pub async fn run(node: Arc<Node>) {
                 ..AuditDraft::new(audit::Action::AuditAnchor)
             };
             if node.propose(group_zero, &Command::Audit(draft)).await.is_ok() {
-                anchored.insert(group, size);
+                anchored_sizes.insert(group, size);
             }
         }
     }
 }
 
 /// Returns the size and the root of a log, or `None` if no replica of it can be reached.
-async fn head(node: &Node, group: GroupId) -> Option<(u64, [u8; 32])> {
-    if let Some(head) = node.read_held(group, |data| data.machine.audit_head()) {
+async fn read_head(node: &Node, group: GroupId) -> Option<(u64, [u8; 32])> {
+    if let Some(head) = node.read_held(group, |data_group| data_group.machine.audit_head()) {
         return Some(head);
     }
-    node.ask_head(group, Freshness::Applied).await.ok().map(|head| (head.size, head.root))
+    node.request_head(group, Freshness::Applied).await.ok().map(|head| (head.size, head.root))
 }

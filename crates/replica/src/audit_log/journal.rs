@@ -19,25 +19,25 @@ pub trait Journal: Send + 'static {
 }
 
 /// The journals of a node, one for each data group.
-pub trait Journals: Send + std::marker::Sync + 'static {
+pub trait JournalStore: Send + std::marker::Sync + 'static {
     /// Opens or creates the journal of a group.
     fn open(&self, group: GroupId) -> io::Result<Box<dyn Journal>>;
 }
 
 #[derive(Default)]
-struct Records {
-    all: Vec<Vec<u8>>,
+struct JournalContents {
+    records: Vec<Vec<u8>>,
     /// The number of the first ones that are synced.
-    synced: usize,
+    synced_count: usize,
 }
 
-type SharedRecords = Arc<Mutex<BTreeMap<GroupId, Records>>>;
+type SharedContents = Arc<Mutex<BTreeMap<GroupId, JournalContents>>>;
 
 /// Journals in memory, for the simulator and for tests. Clones share their records.
 #[derive(Clone, Default)]
-pub struct MemoryJournals(SharedRecords);
+pub struct MemoryJournalStore(SharedContents);
 
-impl MemoryJournals {
+impl MemoryJournalStore {
     /// Simulates the loss of the disk.
     pub fn clear(&self) {
         self.0.lock().clear();
@@ -45,38 +45,38 @@ impl MemoryJournals {
 
     /// Simulates a power cut that loses all records that are not synced.
     pub fn cut_power(&self) {
-        self.0.lock().values_mut().for_each(|records| records.all.truncate(records.synced));
+        self.0.lock().values_mut().for_each(|contents| contents.records.truncate(contents.synced_count));
     }
 }
 
-impl Journals for MemoryJournals {
+impl JournalStore for MemoryJournalStore {
     fn open(&self, group: GroupId) -> io::Result<Box<dyn Journal>> {
         Ok(Box::new(MemoryJournal { groups: Arc::clone(&self.0), group }))
     }
 }
 
 struct MemoryJournal {
-    groups: SharedRecords,
+    groups: SharedContents,
     group: GroupId,
 }
 
 impl Journal for MemoryJournal {
     fn records(&mut self) -> io::Result<Vec<Vec<u8>>> {
-        Ok(self.groups.lock().entry(self.group).or_default().all.clone())
+        Ok(self.groups.lock().entry(self.group).or_default().records.clone())
     }
     fn append(&mut self, record: Vec<u8>) -> io::Result<()> {
-        self.groups.lock().entry(self.group).or_default().all.push(record);
+        self.groups.lock().entry(self.group).or_default().records.push(record);
         Ok(())
     }
     fn sync(&mut self) -> BoxFuture<'static, io::Result<()>> {
-        self.groups.lock().entry(self.group).and_modify(|records| records.synced = records.all.len());
+        self.groups.lock().entry(self.group).and_modify(|contents| contents.synced_count = contents.records.len());
         Box::pin(async { Ok(()) })
     }
     fn remove(&mut self, count: usize) -> io::Result<()> {
         let mut groups = self.groups.lock();
-        let records = groups.entry(self.group).or_default();
-        records.all.drain(..count.min(records.all.len()));
-        records.synced = records.synced.saturating_sub(count);
+        let contents = groups.entry(self.group).or_default();
+        contents.records.drain(..count.min(contents.records.len()));
+        contents.synced_count = contents.synced_count.saturating_sub(count);
         Ok(())
     }
 }

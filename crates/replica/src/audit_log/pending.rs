@@ -1,7 +1,7 @@
 //! The served reads of one group that are not in the audit log yet, and the back pressure when too many wait.
 
 use super::journal::Journal;
-use super::queue::{Queue, View};
+use super::queue::{ReadQueue, ServedRead};
 use model::entropy::Entropy;
 use model::{SessionId, TableId, TenantId};
 use parking_lot::Mutex;
@@ -20,96 +20,99 @@ const OPEN_TTL: Duration = Duration::from_secs(3_600);
 const OPEN_MAX: usize = 100_000;
 
 /// A session that reads a table.
-type Reader = (Option<SessionId>, TenantId, TableId);
+type ReaderKey = (Option<SessionId>, TenantId, TableId);
 
 /// The reads that this node has served in one group, until the audit log has them.
 pub struct PendingReads {
     /// The readers that have a `table.open` entry in the audit log, with its monotonic time.
-    open: Mutex<BTreeMap<Reader, Duration>>,
-    pub(super) unwritten: Mutex<Unwritten>,
+    open_tables: Mutex<BTreeMap<ReaderKey, Duration>>,
+    pub(super) unwritten: Mutex<UnwrittenReads>,
     pub(super) arrived: Notify,
     /// The number of this process's entries in the audit log.
-    written: watch::Sender<u64>,
+    written_count: watch::Sender<u64>,
 }
 
-pub(super) struct Unwritten {
-    pub(super) queue: Queue,
+pub(super) struct UnwrittenReads {
+    pub(super) queue: ReadQueue,
     /// The monotonic time at which the queue became non-empty, or its last batch was committed.
-    since: Duration,
+    waiting_since: Duration,
     /// The Raft log index of the last batch that was committed.
-    pub(super) committed: Option<u64>,
+    pub(super) committed_index: Option<u64>,
 }
 
-impl Unwritten {
+impl UnwrittenReads {
     /// Returns the number of this process's unwritten entries.
     pub(super) fn len(&self) -> u64 {
-        self.queue.count() - self.queue.written()
+        self.queue.count() - self.queue.written_count()
     }
 }
 
 impl PendingReads {
     /// Continues with the reads that an earlier process left in the journal.
     pub fn new(entropy: &dyn Entropy, journal: Box<dyn Journal>) -> io::Result<Self> {
-        let unwritten =
-            Unwritten { queue: Queue::new(entropy.random_u64(), journal)?, since: Duration::ZERO, committed: None };
+        let unwritten = UnwrittenReads {
+            queue: ReadQueue::new(entropy.random_u64(), journal)?,
+            waiting_since: Duration::ZERO,
+            committed_index: None,
+        };
         Ok(Self {
-            open: Mutex::default(),
+            open_tables: Mutex::default(),
             unwritten: Mutex::new(unwritten),
             arrived: Notify::new(),
-            written: watch::Sender::new(0),
+            written_count: watch::Sender::new(0),
         })
     }
 
-    pub(crate) fn is_open(&self, reader: &Reader, now: Duration) -> bool {
-        self.open.lock().get(reader).is_some_and(|since| now < *since + OPEN_TTL)
+    pub(crate) fn is_open(&self, reader: &ReaderKey, now: Duration) -> bool {
+        self.open_tables.lock().get(reader).is_some_and(|opened_at| now < *opened_at + OPEN_TTL)
     }
 
-    pub(crate) fn mark_open(&self, reader: Reader, now: Duration) {
-        let mut open = self.open.lock();
-        if open.len() >= OPEN_MAX {
-            open.clear();
+    pub(crate) fn mark_open(&self, reader: ReaderKey, now: Duration) {
+        let mut open_tables = self.open_tables.lock();
+        if open_tables.len() >= OPEN_MAX {
+            open_tables.clear();
         }
-        open.insert(reader, now);
+        open_tables.insert(reader, now);
     }
 
     /// Adds a read, or gives it back if the journal cannot be written.
-    pub(super) fn add(&self, view: View, now: Duration) -> Option<View> {
+    pub(super) fn add(&self, read: ServedRead, now: Duration) -> Option<ServedRead> {
         let mut unwritten = self.unwritten.lock();
         if unwritten.len() == 0 {
-            unwritten.since = now;
+            unwritten.waiting_since = now;
             self.arrived.notify_one();
         }
-        unwritten.queue.add(view)
+        unwritten.queue.add(read)
     }
 
     /// Whether so many entries are unwritten, or for so long, that further reads must wait.
     pub(super) fn is_behind(&self, now: Duration) -> bool {
         let unwritten = self.unwritten.lock();
-        let is_old = unwritten.len() > 0 && now > unwritten.since + UNWRITTEN_AGE_MAX;
+        let is_old = unwritten.len() > 0 && now > unwritten.waiting_since + UNWRITTEN_AGE_MAX;
         is_old || unwritten.len() >= UNWRITTEN_MAX
     }
 
     /// Whether the audit log lacks entries of an earlier process, or some of the first `count` entries of this one.
-    pub(super) fn lacks(&self, count: u64) -> bool {
+    pub(super) fn has_unwritten(&self, count: u64) -> bool {
         let queue = &self.unwritten.lock().queue;
-        queue.has_earlier() || queue.written() < count
+        queue.has_recovered_entries() || queue.written_count() < count
     }
 
     /// Removes the first `count` entries, which were committed at the Raft log index `index`.
     pub(super) fn mark_written(&self, count: usize, index: u64, now: Duration) {
         let mut unwritten = self.unwritten.lock();
         unwritten.queue.remove_written(count);
-        unwritten.since = now;
-        unwritten.committed = Some(index);
-        let written = unwritten.queue.written();
+        unwritten.waiting_since = now;
+        unwritten.committed_index = Some(index);
+        let written_count = unwritten.queue.written_count();
         drop(unwritten);
-        self.written.send_replace(written);
+        self.written_count.send_replace(written_count);
     }
 
     /// Waits until the audit log has all reads that were served before the call.
-    pub async fn flushed(&self) {
+    pub async fn wait_flushed(&self) {
         let count = self.unwritten.lock().queue.count();
         // Cannot fail: `self` owns the sender.
-        let _ = self.written.subscribe().wait_for(|written| *written >= count).await;
+        let _ = self.written_count.subscribe().wait_for(|written_count| *written_count >= count).await;
     }
 }

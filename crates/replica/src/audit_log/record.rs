@@ -1,6 +1,6 @@
 //! Builds and writes entries of the audit log.
 
-use super::refusals::{Kind, Series};
+use super::refusals::{RefusalKey, RefusalSeries};
 use crate::node::Node;
 use api::ApiResult;
 use api::problem::Problem;
@@ -21,10 +21,10 @@ const COUNT_PERIOD: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const REASON_CHARACTERS_MAX: usize = 300;
 /// The number of entries for tenants that one request writes at once.
-const ENTRIES_AT_ONCE: usize = 64;
+const CONCURRENT_ENTRIES_MAX: usize = 64;
 
 /// Returns the draft of an entry about something that the platform does by itself.
-pub fn draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
+pub fn platform_draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
     AuditDraft {
         tenant: Some("platform".into()),
         user: Some("detector".into()),
@@ -36,68 +36,78 @@ pub fn draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft
 
 impl Node {
     /// Audits a refusal that anybody can repeat without limit. Repeats are only counted: see [`super::refusals`].
-    pub async fn record_refusal(
+    pub async fn audit_repeatable_refusal(
         &self,
         tenant: TenantId,
         address: IpAddr,
         user: Option<UserId>,
         draft: AuditDraft,
     ) -> ApiResult<()> {
-        let why = draft.refused.clone().unwrap_or_default();
-        let who = Some((counting_address(address), user));
-        let kind = Kind { tenant, action: draft.action.clone(), why, who };
+        let reason = draft.refused.clone().unwrap_or_default();
+        let client = Some((counting_address(address), user));
+        let key = RefusalKey { tenant, action: draft.action.clone(), reason, client };
         let now = self.world.clock.monotonic();
         // Only the first of its kind is written now. If that fails, it counts as a repeat, which a later flush writes.
-        let Some((kind, draft)) = self.refusals.count(now, kind, draft) else { return Ok(()) };
-        let written = self.record(tenant, draft.clone()).await;
-        written.inspect_err(|_| self.refusals.put_back(kind, Series { began: now, more: 1, first: draft }))
+        let Some((key, draft)) = self.refusals.count(now, key, draft) else { return Ok(()) };
+        let result = self.write_audit(tenant, draft.clone()).await;
+        result.inspect_err(|_| {
+            self.refusals.put_back(key, RefusalSeries { started_at: now, repeat_count: 1, first_draft: draft })
+        })
     }
 
     /// Writes one entry with the count of repeats for each series of refusals that is at least `age_min` old.
     async fn flush_refusals(&self, age_min: Duration) {
-        let Some(since) = self.world.clock.monotonic().checked_sub(age_min) else { return };
+        let Some(cutoff) = self.world.clock.monotonic().checked_sub(age_min) else { return };
         let mut is_writable = true;
-        for (kind, series) in self.refusals.take(since).into_iter().filter(|(_, series)| series.more > 0) {
+        for (key, series) in
+            self.refusals.take_started_by(cutoff).into_iter().filter(|(_, series)| series.repeat_count > 0)
+        {
             // If the user is unknown, the login in the first refusal is only what somebody typed.
-            let is_user = kind.who.is_some_and(|(_, user)| user.is_some());
+            let is_known_user = key.client.is_some_and(|(_, user)| user.is_some());
             let draft = AuditDraft {
-                refused: Some(format!("{}: {} more within a minute", kind.why, series.more)),
-                user: series.first.user.clone().filter(|_| is_user),
+                refused: Some(format!("{}: {} more within a minute", key.reason, series.repeat_count)),
+                user: series.first_draft.user.clone().filter(|_| is_known_user),
                 session: None,
                 request_id: None,
-                values: Some((None, Some(serde_json::json!({"more": series.more}).to_string()))),
-                ..series.first.clone()
+                values: Some((None, Some(serde_json::json!({"more": series.repeat_count}).to_string()))),
+                ..series.first_draft.clone()
             };
             // If one entry cannot be written, the others would fail too.
-            is_writable = is_writable && self.record(kind.tenant, draft).await.is_ok();
+            is_writable = is_writable && self.write_audit(key.tenant, draft).await.is_ok();
             if !is_writable {
-                self.refusals.put_back(kind, series);
+                self.refusals.put_back(key, series);
             }
         }
     }
 
     /// Audits a read of something other than records.
-    pub async fn viewed(&self, who: &Requester, resource: &str) -> ApiResult<()> {
-        let draft = self.draft_about(who, audit::Action::View, who.session.tenant(), resource.to_owned());
-        self.record(who.session.tenant(), draft).await
+    pub async fn audit_view(&self, requester: &Requester, resource: &str) -> ApiResult<()> {
+        let draft =
+            self.resource_draft(requester, audit::Action::View, requester.session.tenant(), resource.to_owned());
+        self.write_audit(requester.session.tenant(), draft).await
     }
 
-    /// Audits that a response showed the platform's staff objects of these tenants, in addition to [`Node::viewed`].
+    /// Audits that a response showed the platform's staff objects of these tenants, in addition to [`Node::audit_view`].
     /// Each tenant gets an entry about `tenants/NAME/{subresource}`, which says nothing of the others.
-    pub async fn viewed_tenants(&self, who: &Requester, what: &str, tenants: BTreeSet<String>) -> ApiResult<()> {
-        if who.session.tenant() != TenantId::PLATFORM {
+    pub async fn audit_tenant_views(
+        &self,
+        requester: &Requester,
+        subresource: &str,
+        tenants: BTreeSet<String>,
+    ) -> ApiResult<()> {
+        if requester.session.tenant() != TenantId::PLATFORM {
             return Ok(());
         }
         let control = self.control();
-        let is_other = |name: &String| control.tenant(name).is_some_and(|tenant| tenant.id != TenantId::PLATFORM);
-        let others: Vec<String> = tenants.into_iter().filter(is_other).collect();
-        for some in others.chunks(ENTRIES_AT_ONCE) {
-            let mut writes = Vec::with_capacity(some.len());
-            for name in some {
+        let is_customer = |name: &String| control.tenant(name).is_some_and(|tenant| tenant.id != TenantId::PLATFORM);
+        let customers: Vec<String> = tenants.into_iter().filter(is_customer).collect();
+        for chunk in customers.chunks(CONCURRENT_ENTRIES_MAX) {
+            let mut writes = Vec::with_capacity(chunk.len());
+            for name in chunk {
                 let tenant = Some(name.clone());
-                let resource = Some(format!("tenants/{name}/{what}"));
-                let draft = AuditDraft { tenant, resource, ..self.draft(who, audit::Action::View) };
-                writes.push(self.record(TenantId::PLATFORM, draft));
+                let resource = Some(format!("tenants/{name}/{subresource}"));
+                let draft = AuditDraft { tenant, resource, ..self.caller_draft(requester, audit::Action::View) };
+                writes.push(self.write_audit(TenantId::PLATFORM, draft));
             }
             try_join_all(writes).await?;
         }
@@ -107,62 +117,69 @@ impl Node {
     /// Creates the draft of an action on a resource. An action of the platform's staff is attributed to the affected
     /// tenant: `target`, or else the owner of the resource. Other actions stay with the actor's tenant, so that no
     /// tenant learns the accounts of another.
-    fn draft_about(&self, who: &Requester, action: audit::Action, target: TenantId, resource: String) -> AuditDraft {
-        let mut draft = self.draft(who, action);
-        if who.session.tenant() == TenantId::PLATFORM {
+    fn resource_draft(
+        &self,
+        requester: &Requester,
+        action: audit::Action,
+        target: TenantId,
+        resource: String,
+    ) -> AuditDraft {
+        let mut draft = self.caller_draft(requester, action);
+        if requester.session.tenant() == TenantId::PLATFORM {
             let control = self.control();
-            let concerned = if target == TenantId::PLATFORM { tenant_of(&control, &resource) } else { Some(target) };
-            let concerned = concerned.and_then(|id| control.tenants.get(&id));
-            draft.tenant = concerned.map(|tenant| tenant.name.clone()).or(draft.tenant);
+            let affected_tenant =
+                if target == TenantId::PLATFORM { resource_tenant(&control, &resource) } else { Some(target) };
+            let affected_tenant = affected_tenant.and_then(|id| control.tenants.get(&id));
+            draft.tenant = affected_tenant.map(|tenant| tenant.name.clone()).or(draft.tenant);
         }
         AuditDraft { resource: Some(resource), ..draft }
     }
 
     /// Creates an audit draft for an authenticated caller.
-    pub fn draft(&self, who: &Requester, action: audit::Action) -> AuditDraft {
-        let account = who.session.account();
+    pub fn caller_draft(&self, requester: &Requester, action: audit::Action) -> AuditDraft {
+        let account = requester.session.account();
         AuditDraft {
             tenant: self.tenant_name(account.tenant),
-            user: (!self.home().machine.has_defect(crate::defects::ACTOR_UNRECORDED))
+            user: (!self.home_group().machine.has_defect(crate::defects::ACTOR_UNRECORDED))
                 .then(|| account.login.as_str().to_owned()),
-            session: Some(who.session.id()),
-            address: Some(who.caller.address.to_canonical().to_string()),
-            request_id: Some(HexId::new(who.caller.request_id).as_str().to_owned()),
+            session: Some(requester.session.id()),
+            address: Some(requester.caller.address.to_canonical().to_string()),
+            request_id: Some(HexId::new(requester.caller.request_id).as_str().to_owned()),
             node: self.local.id,
             ..AuditDraft::new(action)
         }
     }
 
     /// Audits a denied request, and returns the problem to respond with.
-    pub async fn deny(&self, who: &Requester, resource: String, why: &str, problem: Problem) -> Problem {
-        self.deny_in(who, who.session.tenant(), resource, why, problem).await
+    pub async fn deny(&self, requester: &Requester, resource: String, reason: &str, problem: Problem) -> Problem {
+        self.deny_for_tenant(requester, requester.session.tenant(), resource, reason, problem).await
     }
 
     /// Like [`Node::deny`], for a request on a tenant that the resource need not name, such as that of a new account.
-    pub(crate) async fn deny_in(
+    pub(crate) async fn deny_for_tenant(
         &self,
-        who: &Requester,
+        requester: &Requester,
         target: TenantId,
         resource: String,
-        why: &str,
+        reason: &str,
         problem: Problem,
     ) -> Problem {
-        let draft = self.draft_about(who, audit::Action::Denied, target, resource);
-        let draft = AuditDraft { refused: Some(why.into()), ..draft };
-        match self.record(who.session.tenant(), draft).await {
+        let draft = self.resource_draft(requester, audit::Action::Denied, target, resource);
+        let draft = AuditDraft { refused: Some(reason.into()), ..draft };
+        match self.write_audit(requester.session.tenant(), draft).await {
             Ok(()) => problem,
             // The request is denied in any case, but the response is the error of the audit log.
-            Err(unrecorded) => unrecorded,
+            Err(audit_error) => audit_error,
         }
     }
 
     /// Audits a refused operation on objects of the platform. Successful operations are audited when they commit.
-    pub async fn audit_refusal<T>(
+    pub async fn audit_if_rejected<T>(
         &self,
-        who: &Requester,
+        requester: &Requester,
         action: audit::Action,
         resource: String,
-        done: ApiResult<T>,
+        result: ApiResult<T>,
     ) -> ApiResult<T> {
         let is_rejection = |problem: &Problem| {
             matches!(
@@ -174,16 +191,16 @@ impl Node {
                     | Problem::PreconditionRequired
             )
         };
-        let Some(problem) = done.as_ref().err().filter(|problem| is_rejection(problem)) else { return done };
+        let Some(problem) = result.as_ref().err().filter(|problem| is_rejection(problem)) else { return result };
         let refused = Some(problem.to_string().chars().take(REASON_CHARACTERS_MAX).collect());
-        let draft = AuditDraft { resource: Some(resource), refused, ..self.draft(who, action) };
-        self.record(TenantId::PLATFORM, draft).await?;
-        done
+        let draft = AuditDraft { resource: Some(resource), refused, ..self.caller_draft(requester, action) };
+        self.write_audit(TenantId::PLATFORM, draft).await?;
+        result
     }
 }
 
 /// Returns the tenant that owns a resource, if the resource names an existing tenant, account or proposal.
-fn tenant_of(control: &ControlState, resource: &str) -> Option<TenantId> {
+fn resource_tenant(control: &ControlState, resource: &str) -> Option<TenantId> {
     let mut parts = resource.split('/');
     match (parts.next()?, parts.next()?) {
         ("tenants", name) => control.tenant(name).map(|tenant| tenant.id),
@@ -202,11 +219,11 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Writes all remaining counts of refusals before the node stops.
-pub async fn close(node: &Node) {
+pub async fn flush_on_shutdown(node: &Node) {
     node.flush_refusals(Duration::ZERO).await;
 }
 
 /// Sets the resource and the new values of an audit draft.
-pub fn described(draft: AuditDraft, resource: String, values: &serde_json::Value) -> AuditDraft {
+pub fn with_resource_and_values(draft: AuditDraft, resource: String, values: &serde_json::Value) -> AuditDraft {
     AuditDraft { resource: Some(resource), values: Some((None, Some(values.to_string()))), ..draft }
 }

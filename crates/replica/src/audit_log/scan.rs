@@ -7,11 +7,11 @@ use std::ops::{Bound, Range};
 use storage::{Keyspace, StateStore};
 
 /// The size of values after which a scan ends. With one more row, its result still fits into a message.
-const SCAN_BYTES: usize = 2 * 1024 * 1024;
+const SCAN_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// A kind of rows. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Part {
+pub enum AuditRowKind {
     Leaves,
     /// The old and new values. Only some entries have them.
     Details,
@@ -20,22 +20,22 @@ pub enum Part {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Scan {
-    pub part: Part,
+pub struct LogScan {
+    pub kind: AuditRowKind,
     pub indexes: Range<u64>,
     pub is_backwards: bool,
     pub limit: usize,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Scanned {
+pub struct ScanPage {
     /// The values with their indexes.
     pub rows: Vec<(u64, Vec<u8>)>,
     /// Whether the scan has ended at its limit or at the size limit, so that the range may have more.
-    pub is_full: bool,
+    pub may_have_more: bool,
 }
 
-impl Part {
+impl AuditRowKind {
     const fn keyspace(self) -> Keyspace {
         match self {
             Self::Leaves => keys::AUDIT_LEAF,
@@ -52,33 +52,33 @@ impl Part {
     }
 }
 
-impl Scan {
-    pub const fn forwards(part: Part, indexes: Range<u64>, limit: usize) -> Self {
-        Self { part, indexes, is_backwards: false, limit }
+impl LogScan {
+    pub const fn forwards(kind: AuditRowKind, indexes: Range<u64>, limit: usize) -> Self {
+        Self { kind, indexes, is_backwards: false, limit }
     }
 
-    pub const fn backwards(part: Part, indexes: Range<u64>, limit: usize) -> Self {
-        Self { part, indexes, is_backwards: true, limit }
+    pub const fn backwards(kind: AuditRowKind, indexes: Range<u64>, limit: usize) -> Self {
+        Self { kind, indexes, is_backwards: true, limit }
     }
 
-    pub fn read(&self, space: &dyn StateStore) -> io::Result<Scanned> {
+    pub fn read(&self, state_store: &dyn StateStore) -> io::Result<ScanPage> {
         let Range { start, end } = self.indexes.clone();
-        let keyspace = self.part.keyspace();
+        let keyspace = self.kind.keyspace();
         if start >= end || self.limit == 0 {
-            return Ok(Scanned::default());
+            return Ok(ScanPage::default());
         }
-        let from = self.part.key(start);
-        let to = self.part.key(end);
+        let from = self.kind.key(start);
+        let to = self.kind.key(end);
         if end - start == 1 {
-            let rows = space.get(keyspace, &from)?.map(|value| (start, value)).into_iter().collect();
-            return Ok(Scanned { rows, is_full: false });
+            let rows = state_store.get(keyspace, &from)?.map(|value| (start, value)).into_iter().collect();
+            return Ok(ScanPage { rows, may_have_more: false });
         }
         let from = Bound::Included(&from[..]);
         let to = Bound::Excluded(&to[..]);
-        let rows = space.scan_bounded(keyspace, from, to, self.is_backwards, self.limit, SCAN_BYTES)?;
+        let rows = state_store.scan_bounded(keyspace, from, to, self.is_backwards, self.limit, SCAN_BYTES_MAX)?;
         let size_bytes: usize = rows.iter().map(|(_, value)| value.len()).sum();
-        let is_full = rows.len() >= self.limit || size_bytes >= SCAN_BYTES;
-        let numbered = |(key, value): (Vec<u8>, Vec<u8>)| Some((u64::from_be_bytes(*key.last_chunk::<8>()?), value));
-        Ok(Scanned { rows: rows.into_iter().filter_map(numbered).collect(), is_full })
+        let may_have_more = rows.len() >= self.limit || size_bytes >= SCAN_BYTES_MAX;
+        let with_index = |(key, value): (Vec<u8>, Vec<u8>)| Some((u64::from_be_bytes(*key.last_chunk::<8>()?), value));
+        Ok(ScanPage { rows: rows.into_iter().filter_map(with_index).collect(), may_have_more })
     }
 }

@@ -11,39 +11,39 @@ use machine::compat::since;
 
 impl Node {
     /// Returns the id and the secret with which a session signs requests of S3. A person needs a second factor.
-    pub fn access_key(&self, session: &Session) -> ApiResult<(String, String)> {
+    pub fn s3_credentials(&self, session: &Session) -> ApiResult<(String, String)> {
         if !session.has_second_factor() && self.control().profile(session.user()).service_account.is_none() {
             return Err(Problem::Unauthenticated(AuthFailure::MfaRequired));
         }
-        self.key_for(SecretPurpose::S3, session)
+        self.derive_credentials(SecretPurpose::S3, session)
     }
 
     /// Returns the secret with which the signature of a request of S3 is verified.
-    pub fn access_secret(&self, access_key_id: &str) -> Option<String> {
-        self.secret_for(SecretPurpose::S3, &AccessKeyId::parse(access_key_id)?)
+    pub fn s3_secret(&self, access_key_id: &str) -> Option<String> {
+        self.derive_secret(SecretPurpose::S3, &AccessKeyId::parse(access_key_id)?)
     }
 
     /// Returns the id and the secret with which the server signs a session's tickets. The secret must never be sent.
-    pub fn ticket_key(&self, session: &Session) -> ApiResult<(String, String)> {
-        self.key_for(SecretPurpose::Ticket, session)
+    pub fn ticket_credentials(&self, session: &Session) -> ApiResult<(String, String)> {
+        self.derive_credentials(SecretPurpose::Ticket, session)
     }
 
     /// Returns the secret with which the signature of a ticket is verified.
     pub fn ticket_secret(&self, access_key_id: &str) -> Option<String> {
-        self.secret_for(SecretPurpose::Ticket, &AccessKeyId::parse(access_key_id)?)
+        self.derive_secret(SecretPurpose::Ticket, &AccessKeyId::parse(access_key_id)?)
     }
 
-    fn key_for(&self, purpose: SecretPurpose, session: &Session) -> ApiResult<(String, String)> {
+    fn derive_credentials(&self, purpose: SecretPurpose, session: &Session) -> ApiResult<(String, String)> {
         let id = match self.control().feature_version >= since::HIDDEN_ADDRESSES {
             true => self.session_keys().and_then(|keys| AccessKeyId::from_session(session, &keys)),
             false => Some(AccessKeyId::from_session_unencrypted(session)),
         };
         // The session key or the service account's secret may have ended since the session was verified.
-        let key = id.and_then(|id| Some((id.to_string(), self.secret_for(purpose, &id)?)));
-        key.ok_or(Problem::Unauthenticated(AuthFailure::SessionRevoked))
+        let credentials = id.and_then(|id| Some((id.to_string(), self.derive_secret(purpose, &id)?)));
+        credentials.ok_or(Problem::Unauthenticated(AuthFailure::SessionRevoked))
     }
 
-    fn secret_for(&self, purpose: SecretPurpose, id: &AccessKeyId) -> Option<String> {
+    fn derive_secret(&self, purpose: SecretPurpose, id: &AccessKeyId) -> Option<String> {
         let keys = self.session_keys()?;
         id.derive_secret(purpose, &keys, |user| self.control().profile(user))
     }

@@ -15,9 +15,9 @@ use std::sync::Arc;
 const ACCOUNTS_MAX: usize = 10_000;
 
 #[derive(Default)]
-pub(super) struct AccountCache(Mutex<BTreeMap<UserId, Entry>>);
+pub(super) struct AccountCache(Mutex<BTreeMap<UserId, CachedAccount>>);
 
-struct Entry {
+struct CachedAccount {
     control_version: u64,
     valid_ms: Range<u64>,
     account: Arc<Account>,
@@ -26,7 +26,8 @@ struct Entry {
 impl AccountCache {
     /// Returns the same as [`ControlState::effective_account`].
     pub fn get(&self, control: &ControlState, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
-        let is_valid = |entry: &&Entry| entry.control_version == control.version && entry.valid_ms.contains(&now_ms);
+        let is_valid =
+            |entry: &&CachedAccount| entry.control_version == control.version && entry.valid_ms.contains(&now_ms);
         if let Some(entry) = self.0.lock().get(&user).filter(is_valid) {
             return Some(Arc::clone(&entry.account));
         }
@@ -36,7 +37,8 @@ impl AccountCache {
         if entries.len() >= ACCOUNTS_MAX {
             entries.clear();
         }
-        entries.insert(user, Entry { control_version: control.version, valid_ms, account: Arc::clone(&account) });
+        entries
+            .insert(user, CachedAccount { control_version: control.version, valid_ms, account: Arc::clone(&account) });
         Some(account)
     }
 }

@@ -10,14 +10,14 @@ pub mod session;
 pub mod uses;
 
 use account_cache::AccountCache;
-use confirmation::Confirmation;
+use confirmation::AccountConfirmation;
 use identity::{Capability, Policy, SessionKeys};
 use model::UserId;
 use parking_lot::Mutex;
-use quota::Usage;
+use quota::QuotaUsage;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
-use uses::Uses;
+use uses::PermissionUses;
 
 /// The built-in Cedar policies, which say what each role may do. They are static so that a process validates them only
 /// once, even if it simulates many nodes.
@@ -25,17 +25,17 @@ pub static POLICY: LazyLock<Arc<Policy>> = LazyLock::new(|| Arc::new(Policy::bui
 
 /// The state that one node keeps in memory to check requests. Other nodes have their own.
 #[derive(Default)]
-pub struct Auth {
+pub struct AuthState {
     /// The requests and bytes that each tenant with a quota may still use. Requests beyond that wait or are refused.
-    pub usage: Usage,
+    pub quota_usage: QuotaUsage,
     /// The permissions that users have exercised on this node, until `iam::access` stores them.
-    pub uses: Uses,
+    pub permission_uses: PermissionUses,
     /// The time at which this node last knew its copy of the accounts to be current, and the sessions that it accepts
     /// once that is too long ago: a node that is cut off cannot learn that an account was disabled.
     ///
     /// It is set from the configuration when the node starts on a real machine. While unset, no session is refused for
     /// that reason.
-    pub confirmation: OnceLock<Confirmation>,
+    pub confirmation: OnceLock<AccountConfirmation>,
     /// A cache of each caller's account with the roles that count now.
     accounts: AccountCache,
     /// A cache of each caller's permissions, so that a request need not evaluate [`POLICY`]. [`authorize`] fills it,

@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The channel of exports. Those of sinks and backups begin with [`SINK`] and [`BACKUP`].
-pub const EXPORT: &str = "export";
-pub const SINK: &str = "sink:";
-pub const BACKUP: &str = "backup:";
+/// The channel of exports. Those of sinks and backups begin with [`SINK_CHANNEL_PREFIX`] and [`BACKUP_CHANNEL_PREFIX`].
+pub const EXPORT_CHANNEL: &str = "export";
+pub const SINK_CHANNEL_PREFIX: &str = "sink:";
+pub const BACKUP_CHANNEL_PREFIX: &str = "backup:";
 
 /// The counts of this node that are not stored yet.
 #[derive(Default)]
@@ -17,16 +17,16 @@ pub struct Ledger {
     /// The sinks of this node, once its pipeline has started.
     pub sinks: Mutex<Option<Vec<SinkSummary>>>,
     /// None is dropped: there is at most one a day for each tenant and each of its sinks and registered recipients.
-    pub(super) deliveries: Mutex<BTreeMap<Delivery, Amount>>,
+    pub(super) deliveries: Mutex<BTreeMap<DeliveryKey, DeliveryAmount>>,
     pub(super) uses: Mutex<PendingUses>,
     /// The warnings by action and resource. There are at most two for each sink, and one for backups.
-    pub(super) warnings: Mutex<BTreeMap<(audit::Action, String), Warning>>,
+    pub(super) warnings: Mutex<BTreeMap<(audit::Action, String), TransferWarning>>,
     /// The monotonic time at which each budget is full again. A flush drops the full ones.
     pub(crate) budgets: Mutex<BTreeMap<(UserId, TenantId, TableId), std::time::Duration>>,
     /// The monotonic time until which each leader is not asked about budgets, because it did not respond.
-    pub(crate) silent_leaders: Mutex<BTreeMap<NodeId, std::time::Duration>>,
+    pub(crate) unresponsive_leaders: Mutex<BTreeMap<NodeId, std::time::Duration>>,
     /// Held during a flush, which adds to stored counts.
-    pub(super) flushing: tokio::sync::Mutex<()>,
+    pub(super) flush_lock: tokio::sync::Mutex<()>,
 }
 
 /// A configured sink.
@@ -37,24 +37,25 @@ pub struct SinkSummary {
     pub recipient: Option<String>,
 }
 
-pub(super) struct Warning {
+pub(super) struct TransferWarning {
     pub(super) at_ms: u64,
     /// The reason, until it is in the audit log.
     pub(super) reason: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Delivery {
+pub struct DeliveryKey {
     pub tenant: TenantId,
     /// The number of the day since 1970, in UTC.
     pub day: u64,
-    pub way: String,
+    #[serde(rename = "way")]
+    pub channel: String,
     pub recipient: Option<String>,
     pub purpose: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Amount {
+pub struct DeliveryAmount {
     pub categories: BTreeSet<String>,
     pub records: u64,
     pub bytes: u64,
@@ -64,7 +65,7 @@ pub struct Amount {
     pub refused: u64,
 }
 
-impl Amount {
+impl DeliveryAmount {
     pub fn add(&mut self, other: Self) {
         self.categories.extend(other.categories);
         self.records += other.records;
@@ -78,11 +79,11 @@ impl Amount {
 pub(super) struct PendingUses {
     pub(super) seen: BTreeSet<(UserId, TableId, Action)>,
     /// The uses, each with its latest day.
-    pub(super) found: BTreeMap<Use, u64>,
+    pub(super) latest_days: BTreeMap<TableUse, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Use {
+pub struct TableUse {
     pub tenant: TenantId,
     pub table: String,
     /// The purpose of the role; empty if it has none.
@@ -95,18 +96,18 @@ pub struct Use {
 
 /// The first and the last day of a use, counted since 1970 in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Days {
+pub struct DayRange {
     pub first: u64,
     pub last: u64,
 }
 
-impl Days {
-    pub const fn of(day: u64) -> Self {
+impl DayRange {
+    pub const fn single(day: u64) -> Self {
         Self { first: day, last: day }
     }
 
     #[must_use]
-    pub fn with(self, other: Self) -> Self {
+    pub fn union(self, other: Self) -> Self {
         Self { first: self.first.min(other.first), last: self.last.max(other.last) }
     }
 }

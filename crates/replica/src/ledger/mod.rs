@@ -10,5 +10,8 @@ mod flush;
 mod row;
 mod uses;
 
-pub use counts::{Amount, BACKUP, Days, Delivery, EXPORT, Ledger, SINK, SinkSummary, Use};
-pub use uses::SET_UP_MS;
+pub use counts::{
+    BACKUP_CHANNEL_PREFIX, DayRange, DeliveryAmount, DeliveryKey, EXPORT_CHANNEL, Ledger, SINK_CHANNEL_PREFIX,
+    SinkSummary, TableUse,
+};
+pub use uses::SET_UP_GRACE_MS;

@@ -1,6 +1,6 @@
 //! The keys of the ledger's records, and the audit drafts with which they are written.
 
-use crate::audit_log::record::draft;
+use crate::audit_log::record::platform_draft;
 use crate::node::Node;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -9,17 +9,17 @@ use model::limit::KEY_BYTES_MAX;
 /// Returns the draft of an entry that belongs to the platform. An entry of the tenant would be delivered to its sinks,
 /// be counted, and cause another entry, without end.
 pub(super) fn system_draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
-    AuditDraft { user: None, ..draft(node, action, resource) }
+    AuditDraft { user: None, ..platform_draft(node, action, resource) }
 }
 
 /// Returns the beginning of the keys of a tenant's records.
-pub(super) fn prefix(tenant: TenantId) -> String {
+pub(super) fn tenant_prefix(tenant: TenantId) -> String {
     format!("{}/", tenant.get())
 }
 
 /// Returns the key of a tenant's record. People write the last parts, so it is cut to the limit.
-pub(super) fn key(tenant: TenantId, parts: &[&str]) -> String {
-    let mut key = prefix(tenant) + &parts.join("/");
+pub(super) fn record_key(tenant: TenantId, parts: &[&str]) -> String {
+    let mut key = tenant_prefix(tenant) + &parts.join("/");
     while key.len() > KEY_BYTES_MAX {
         key.pop();
     }

@@ -6,7 +6,7 @@
 //! Invariant: as the node's [`Clock`], [`ClusterClock`] returns a time within [`TOLERANCE_MS`] of the agreed time, once
 //! there is one: the local time if that is close enough, and otherwise the agreed time.
 
-use crate::call::{Call, Calls, send};
+use crate::call::{Call, CallRegistry, send};
 use crate::world::World;
 use machine::compat::FeatureVersion;
 use machine::control::ControlMachine;
@@ -32,39 +32,39 @@ const PEERS_MAX: usize = 8;
 /// The local clock is used while it is this close to the agreed time. Two such clocks are within the allowed skew.
 const TOLERANCE_MS: u64 = SKEW_MS_MAX / 2;
 /// The longest round trip that distance explains. Half of it is below [`TOLERANCE_MS`].
-const ROUND_TRIP_MS: i64 = 300;
+const ROUND_TRIP_MS_MAX: i64 = 300;
 
 #[derive(Serialize, Deserialize)]
-struct Poll;
+struct ClockRequest;
 
-impl Call for Poll {
+impl Call for ClockRequest {
     const NAME: &'static str = "clock";
     /// A later response says little about the time.
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
-    type Response = Reading;
+    type Response = ClockReading;
 }
 
 /// The response of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Reading {
+struct ClockReading {
     /// The node's own wall clock, right or wrong.
     wall_ms: u64,
     /// The time on which the node has agreed with others, if any have responded.
     agreed_ms: Option<u64>,
     /// The newest feature version that the node supports, counted from 0. This binary may not know it.
-    edition: u8,
+    feature_version: u8,
 }
 
 /// The clocks of all nodes.
-pub struct Clocks {
-    own: Arc<dyn Clock>,
+pub struct ClusterClock {
+    local: Arc<dyn Clock>,
     /// For each peer: the offset of its wall clock from this node's monotonic clock, and its newest feature version.
     peers: Mutex<BTreeMap<NodeId, (i64, FeatureVersion)>>,
     /// The offset of the agreed time from this node's monotonic clock, once another node has responded.
-    agreed: Mutex<Option<i64>>,
+    agreed_offset_ms: Mutex<Option<i64>>,
     /// Whether the first round of polling has ended.
-    asked: watch::Sender<bool>,
+    has_polled: watch::Sender<bool>,
     /// Whether this node's clock is known to be wrong.
     is_wrong: AtomicBool,
     /// Triggers a new round when this node's clock becomes wrong.
@@ -72,12 +72,13 @@ pub struct Clocks {
 }
 
 /// Returns other nodes, from each region in turn: the clocks of one region may be wrong together.
-fn sample(topology: &Topology, local: NodeId, count: usize) -> Vec<NodeId> {
+fn sample_peers(topology: &Topology, local: NodeId, count: usize) -> Vec<NodeId> {
     let regions = &topology.cluster.regions;
-    let own = regions.iter().find_map(|region| region.nodes.iter().position(|node| node.id == local)).unwrap_or(0);
+    let local_index =
+        regions.iter().find_map(|region| region.nodes.iter().position(|node| node.id == local)).unwrap_or(0);
     let mut ranked = Vec::new();
     for nodes in regions.iter().map(|region| &region.nodes) {
-        ranked.extend(nodes.iter().cycle().skip(own).take(nodes.len()).map(|node| node.id).enumerate());
+        ranked.extend(nodes.iter().cycle().skip(local_index).take(nodes.len()).map(|node| node.id).enumerate());
     }
     ranked.sort_unstable();
     let mut peers: Vec<NodeId> = ranked.into_iter().map(|(_, id)| id).filter(|id| *id != local).take(count).collect();
@@ -85,30 +86,30 @@ fn sample(topology: &Topology, local: NodeId, count: usize) -> Vec<NodeId> {
     peers
 }
 
-fn signed(ms: u64) -> i64 {
+fn to_signed(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
-impl Clocks {
-    pub fn new(own: Arc<dyn Clock>) -> Self {
+impl ClusterClock {
+    pub fn new(local: Arc<dyn Clock>) -> Self {
         Self {
-            own,
+            local,
             peers: Mutex::default(),
-            agreed: Mutex::default(),
-            asked: watch::Sender::new(false),
+            agreed_offset_ms: Mutex::default(),
+            has_polled: watch::Sender::new(false),
             is_wrong: AtomicBool::new(false),
             poll_now: Notify::new(),
         }
     }
 
     fn monotonic_ms(&self) -> i64 {
-        i64::try_from(self.own.monotonic().as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(self.local.monotonic().as_millis()).unwrap_or(i64::MAX)
     }
 
     /// Returns the agreed time and how far this node's clock is ahead of it; `None` until another node has responded.
     fn agreed_and_ahead(&self) -> Option<(u64, i64)> {
-        let agreed = (*self.agreed.lock())?.saturating_add(self.monotonic_ms());
-        Some((u64::try_from(agreed).unwrap_or(0), signed(self.own.wall_ms()).saturating_sub(agreed)))
+        let agreed = (*self.agreed_offset_ms.lock())?.saturating_add(self.monotonic_ms());
+        Some((u64::try_from(agreed).unwrap_or(0), to_signed(self.local.wall_ms()).saturating_sub(agreed)))
     }
 
     /// Returns by how much this node's clock is ahead of the agreed time; `None` until another node has responded.
@@ -117,7 +118,7 @@ impl Clocks {
     }
 
     /// Describes the error of this node's clock for its operator, if there is one.
-    pub fn fault(&self) -> Option<String> {
+    pub fn skew_warning(&self) -> Option<String> {
         let ahead_ms = self.ahead_ms().filter(|ahead_ms| ahead_ms.unsigned_abs() > SKEW_MS_MAX)?;
         let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
         let seconds = ahead_ms.unsigned_abs() as f64 / 1_000.0;
@@ -126,27 +127,32 @@ impl Clocks {
 
     /// Returns the newest feature version that this node and all given ones support. A node that has never responded is
     /// assumed to have the oldest version that can connect.
-    pub fn edition(&self, nodes: impl IntoIterator<Item = NodeId>) -> FeatureVersion {
+    pub fn common_feature_version(&self, nodes: impl IntoIterator<Item = NodeId>) -> FeatureVersion {
         let peers = self.peers.lock();
-        let reads = |node| peers.get(&node).map_or(FeatureVersion::OLDEST_PEER, |(_, edition)| *edition);
-        nodes.into_iter().map(reads).min().unwrap_or(FeatureVersion::NEWEST)
+        let supported_by =
+            |node| peers.get(&node).map_or(FeatureVersion::OLDEST_PEER, |(_, feature_version)| *feature_version);
+        nodes.into_iter().map(supported_by).min().unwrap_or(FeatureVersion::NEWEST)
     }
 
     /// Like [`ClusterClock::common_feature_version`], for all other nodes of all regions. No region upgrades ahead of
     /// the others, so a downgrade stays possible until the whole cluster has upgraded.
-    pub fn edition_in(&self, topology: &Topology, local: NodeId) -> FeatureVersion {
-        self.edition(topology.cluster.nodes().map(|(_, node)| node.id).filter(|id| *id != local))
+    pub fn cluster_feature_version(&self, topology: &Topology, local: NodeId) -> FeatureVersion {
+        self.common_feature_version(topology.cluster.nodes().map(|(_, node)| node.id).filter(|id| *id != local))
     }
 
     /// Waits for the first round of polling, since a leader that has just started may have a wrong clock.
-    pub async fn asked(&self) {
-        let _ = self.asked.subscribe().wait_for(|asked| *asked).await;
+    pub async fn wait_first_poll(&self) {
+        let _ = self.has_polled.subscribe().wait_for(|has_polled| *has_polled).await;
     }
 
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
-        calls.on(self, |clocks, _, Poll| async move {
+    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
+        calls.register(self, |clocks, _, ClockRequest| async move {
             let agreed_ms = clocks.agreed_and_ahead().map(|(agreed_ms, _)| agreed_ms);
-            Some(Reading { wall_ms: clocks.own.wall_ms(), agreed_ms, edition: FeatureVersion::NEWEST as u8 })
+            Some(ClockReading {
+                wall_ms: clocks.local.wall_ms(),
+                agreed_ms,
+                feature_version: FeatureVersion::NEWEST as u8,
+            })
         });
     }
 
@@ -155,39 +161,41 @@ impl Clocks {
     }
 
     /// Stores responses, each with the local monotonic time that it refers to, and updates the agreed time.
-    fn update(&self, responses: impl IntoIterator<Item = (NodeId, i64, Reading)>) {
+    fn update(&self, responses: impl IntoIterator<Item = (NodeId, i64, ClockReading)>) {
         let now_ms = self.monotonic_ms();
-        let now = |offset: i64| u64::try_from(offset.saturating_add(now_ms)).unwrap_or(0);
+        let offset_to_wall_ms = |offset: i64| u64::try_from(offset.saturating_add(now_ms)).unwrap_or(0);
         let mut peers = self.peers.lock();
         let mut peers_agreed = Vec::new();
         for (node, at_ms, reading) in responses {
-            let edition = if reading.edition < FeatureVersion::NEWEST as u8 {
+            let feature_version = if reading.feature_version < FeatureVersion::NEWEST as u8 {
                 FeatureVersion::OLDEST_PEER
             } else {
                 FeatureVersion::NEWEST
             };
-            peers.insert(node, (signed(reading.wall_ms).saturating_sub(at_ms), edition));
-            peers_agreed.extend(reading.agreed_ms.map(|agreed_ms| now(signed(agreed_ms).saturating_sub(at_ms))));
+            peers.insert(node, (to_signed(reading.wall_ms).saturating_sub(at_ms), feature_version));
+            peers_agreed.extend(
+                reading.agreed_ms.map(|agreed_ms| offset_to_wall_ms(to_signed(agreed_ms).saturating_sub(at_ms))),
+            );
         }
         if peers.is_empty() {
             return;
         }
-        let mut clocks: Vec<u64> = peers.values().map(|(offset, _)| now(*offset)).collect();
-        clocks.push(self.own.wall_ms());
-        let mut agreed = self.agreed.lock();
-        // `agreed_ms` is the median; of the two medians of an even number of clocks, the one nearer to `before`.
+        let mut clocks: Vec<u64> = peers.values().map(|(offset, _)| offset_to_wall_ms(*offset)).collect();
+        clocks.push(self.local.wall_ms());
+        let mut agreed = self.agreed_offset_ms.lock();
+        // `agreed_ms` is the median; of the two medians of an even number of clocks, the one nearer to `previous_ms`.
         // A node that has just started has not agreed on a time yet, and takes that of the others.
-        let before = agreed.map(now).or_else(|| median_clock_ms(peers_agreed, None));
-        *agreed = median_clock_ms(clocks, before).map(|agreed| signed(agreed).saturating_sub(now_ms));
+        let previous_ms = agreed.map(offset_to_wall_ms).or_else(|| median_clock_ms(peers_agreed, None));
+        *agreed = median_clock_ms(clocks, previous_ms).map(|agreed| to_signed(agreed).saturating_sub(now_ms));
         drop(agreed);
         self.is_wrong.store(self.ahead_ms().is_some_and(|ahead_ms| !Self::is_trusted(ahead_ms)), Ordering::Relaxed);
     }
 
     /// Returns a node's response with the local monotonic time that it refers to.
-    async fn poll(&self, world: &World, node: NodeId) -> Option<(NodeId, i64, Reading)> {
-        let before_ms = self.monotonic_ms();
-        let reading = send(&*world.link, node, &Poll).await.ok()?;
-        Some((node, self.read_at_ms(before_ms, reading.wall_ms), reading))
+    async fn poll(&self, world: &World, node: NodeId) -> Option<(NodeId, i64, ClockReading)> {
+        let sent_ms = self.monotonic_ms();
+        let reading = send(&*world.link, node, &ClockRequest).await.ok()?;
+        Some((node, self.estimate_read_time_ms(sent_ms, reading.wall_ms), reading))
     }
 
     /// Returns the monotonic time at which a peer has read its clock: the middle of the round trip that ends now.
@@ -195,30 +203,36 @@ impl Clocks {
     /// A slow round trip was usually delayed in one direction only, for example by connecting. That delay must not be
     /// mistaken for clock skew, or this node would give its writes wrong timestamps, and a restore would leave them
     /// out.
-    fn read_at_ms(&self, sent_ms: i64, wall_ms: u64) -> i64 {
+    fn estimate_read_time_ms(&self, sent_ms: i64, wall_ms: u64) -> i64 {
         let now_ms = self.monotonic_ms();
         let middle_ms = i64::midpoint(sent_ms, now_ms);
-        let doubt_ms = (now_ms - sent_ms - ROUND_TRIP_MS).max(0) / 2;
-        let if_equal_ms = now_ms.saturating_add(signed(wall_ms) - signed(self.wall_ms()));
-        if_equal_ms.clamp(middle_ms - doubt_ms, middle_ms + doubt_ms)
+        let uncertainty_ms = (now_ms - sent_ms - ROUND_TRIP_MS_MAX).max(0) / 2;
+        let without_skew_ms = now_ms.saturating_add(to_signed(wall_ms) - to_signed(self.wall_ms()));
+        without_skew_ms.clamp(middle_ms - uncertainty_ms, middle_ms + uncertainty_ms)
     }
 
     /// Polls the other nodes until the node stops.
-    pub async fn run(self: Arc<Self>, world: World, known: KnownTopology, control: Arc<ControlMachine>, local: NodeId) {
+    pub async fn run(
+        self: Arc<Self>,
+        world: World,
+        known_topology: KnownTopology,
+        control: Arc<ControlMachine>,
+        local: NodeId,
+    ) {
         let mut rounds = 0;
-        let mut fault = None;
+        let mut warning = None;
         loop {
             // An upgrade needs the feature version of every node.
             let is_upgrading = control.control().feature_version < FeatureVersion::NEWEST
                 && !control.control().session_keys.is_empty();
-            let others = sample(&known.get(), local, if is_upgrading { usize::MAX } else { PEERS_MAX });
+            let others = sample_peers(&known_topology.get(), local, if is_upgrading { usize::MAX } else { PEERS_MAX });
             self.peers.lock().retain(|node, _| others.contains(node));
             let polls = others.iter().map(|node| self.poll(&world, *node));
             self.update(futures::future::join_all(polls).await.into_iter().flatten());
-            self.asked.send_replace(true);
-            let was = std::mem::replace(&mut fault, self.fault());
-            match (&was, &fault) {
-                (None, Some(fault)) => tracing::error!("{fault}"),
+            self.has_polled.send_replace(true);
+            let previous = std::mem::replace(&mut warning, self.skew_warning());
+            match (&previous, &warning) {
+                (None, Some(warning)) => tracing::error!("{warning}"),
                 (Some(_), None) => tracing::info!("this node's clock agrees with the other nodes' again"),
                 _ => {}
             }
@@ -232,7 +246,7 @@ impl Clocks {
     }
 }
 
-impl Clock for Clocks {
+impl Clock for ClusterClock {
     fn wall_ms(&self) -> u64 {
         match self.agreed_and_ahead() {
             Some((agreed_ms, ahead_ms)) if !Self::is_trusted(ahead_ms) => {
@@ -241,11 +255,11 @@ impl Clock for Clocks {
                 }
                 agreed_ms
             }
-            _ => self.own.wall_ms(),
+            _ => self.local.wall_ms(),
         }
     }
     fn monotonic(&self) -> Duration {
-        self.own.monotonic()
+        self.local.monotonic()
     }
 }
 
@@ -261,7 +275,7 @@ mod tests {
     }
 
     impl ManualClock {
-        fn pass(&self, ms: u64) {
+        fn advance(&self, ms: u64) {
             *self.wall_ms.lock() += ms;
             *self.monotonic_ms.lock() += ms;
         }
@@ -279,91 +293,94 @@ mod tests {
     const NOON_MS: u64 = 12 * HOUR_MS;
     use model::duration::HOUR_MS;
 
-    fn reading(clocks: &Clocks, all: &[(u64, u64)]) {
+    fn receive_readings(clocks: &ClusterClock, readings: &[(u64, u64)]) {
         let at_ms = clocks.monotonic_ms();
         let response = |(node, wall_ms): &(u64, u64)| {
             (
                 NodeId::new(*node),
                 at_ms,
-                Reading { wall_ms: *wall_ms, agreed_ms: None, edition: FeatureVersion::NEWEST as u8 },
+                ClockReading { wall_ms: *wall_ms, agreed_ms: None, feature_version: FeatureVersion::NEWEST as u8 },
             )
         };
-        clocks.update(all.iter().map(response));
+        clocks.update(readings.iter().map(response));
     }
 
     #[test]
-    fn a_clock_that_is_wrong_does_not_count() {
+    fn wrong_local_clock_is_overruled() {
         let manual = Arc::new(ManualClock::default());
-        manual.pass(NOON_MS);
-        let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
-        assert_eq!((clocks.wall_ms(), clocks.fault()), (NOON_MS, None), "without peers the local clock is used");
-        reading(&clocks, &[(2, NOON_MS + 30), (3, NOON_MS + 40)]);
+        manual.advance(NOON_MS);
+        let clocks = ClusterClock::new(Arc::clone(&manual) as Arc<dyn Clock>);
+        assert_eq!((clocks.wall_ms(), clocks.skew_warning()), (NOON_MS, None), "without peers the local clock is used");
+        receive_readings(&clocks, &[(2, NOON_MS + 30), (3, NOON_MS + 40)]);
         assert_eq!((clocks.wall_ms(), clocks.ahead_ms()), (NOON_MS, Some(-30)));
         // The clock jumps, and is read before the next round.
         *manual.wall_ms.lock() += 2 * HOUR_MS;
-        manual.pass(1_000);
+        manual.advance(1_000);
         assert_eq!(clocks.wall_ms(), NOON_MS + 1_030);
         let expected = "this node's clock is 7199.97 s ahead of the other nodes'; using their time";
-        assert_eq!(clocks.fault().unwrap(), expected);
+        assert_eq!(clocks.skew_warning().unwrap(), expected);
         // The last responses of unreachable nodes count for as long as necessary.
-        manual.pass(HOUR_MS);
+        manual.advance(HOUR_MS);
         clocks.update([]);
         assert_eq!(clocks.wall_ms(), NOON_MS + HOUR_MS + 1_040);
         *manual.wall_ms.lock() -= 2 * HOUR_MS;
-        assert_eq!((clocks.wall_ms(), clocks.fault()), (NOON_MS + HOUR_MS + 1_000, None));
+        assert_eq!((clocks.wall_ms(), clocks.skew_warning()), (NOON_MS + HOUR_MS + 1_000, None));
     }
 
     #[test]
-    fn of_two_clocks_the_one_that_jumps_is_wrong() {
+    fn tie_of_two_clocks_follows_previous_time() {
         let manual = Arc::new(ManualClock::default());
-        manual.pass(NOON_MS);
-        let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
-        reading(&clocks, &[(2, NOON_MS)]);
-        reading(&clocks, &[(2, NOON_MS + 2 * HOUR_MS)]);
+        manual.advance(NOON_MS);
+        let clocks = ClusterClock::new(Arc::clone(&manual) as Arc<dyn Clock>);
+        receive_readings(&clocks, &[(2, NOON_MS)]);
+        receive_readings(&clocks, &[(2, NOON_MS + 2 * HOUR_MS)]);
         assert_eq!(clocks.wall_ms(), NOON_MS);
-        reading(&clocks, &[(2, NOON_MS - 2 * HOUR_MS)]);
+        receive_readings(&clocks, &[(2, NOON_MS - 2 * HOUR_MS)]);
         assert_eq!(clocks.wall_ms(), NOON_MS);
         // If there was no agreed time before, the earlier clock counts.
-        let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
-        reading(&clocks, &[(2, NOON_MS - 2 * HOUR_MS)]);
+        let clocks = ClusterClock::new(Arc::clone(&manual) as Arc<dyn Clock>);
+        receive_readings(&clocks, &[(2, NOON_MS - 2 * HOUR_MS)]);
         assert_eq!(clocks.wall_ms(), NOON_MS - 2 * HOUR_MS);
         // The time on which the other node has agreed before outweighs that.
-        let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
+        let clocks = ClusterClock::new(Arc::clone(&manual) as Arc<dyn Clock>);
         let wall_ms = NOON_MS - 2 * HOUR_MS;
         let agreed_ms = Some(NOON_MS);
         clocks.update([(
             NodeId::new(2),
             clocks.monotonic_ms(),
-            Reading { wall_ms, agreed_ms, edition: FeatureVersion::NEWEST as u8 },
+            ClockReading { wall_ms, agreed_ms, feature_version: FeatureVersion::NEWEST as u8 },
         )]);
         assert_eq!(clocks.wall_ms(), NOON_MS);
     }
 
     #[test]
-    fn the_newest_edition_is_written_once_everybody_reads_it() {
-        let clocks = Clocks::new(Arc::new(ManualClock::default()));
+    fn newest_feature_version_needs_all_peers() {
+        let clocks = ClusterClock::new(Arc::new(ManualClock::default()));
         let others = [NodeId::new(2), NodeId::new(3)];
-        assert_eq!(clocks.edition([]), FeatureVersion::NEWEST, "alone");
-        reading(&clocks, &[(2, 0)]);
-        assert_eq!(clocks.edition(others), FeatureVersion::OLDEST_PEER);
-        reading(&clocks, &[(3, 0)]);
-        assert_eq!(clocks.edition(others), FeatureVersion::NEWEST);
-        let downgraded = Reading { wall_ms: 0, agreed_ms: None, edition: FeatureVersion::OLDEST_PEER as u8 };
+        assert_eq!(clocks.common_feature_version([]), FeatureVersion::NEWEST, "alone");
+        receive_readings(&clocks, &[(2, 0)]);
+        assert_eq!(clocks.common_feature_version(others), FeatureVersion::OLDEST_PEER);
+        receive_readings(&clocks, &[(3, 0)]);
+        assert_eq!(clocks.common_feature_version(others), FeatureVersion::NEWEST);
+        let downgraded =
+            ClockReading { wall_ms: 0, agreed_ms: None, feature_version: FeatureVersion::OLDEST_PEER as u8 };
         clocks.update([(NodeId::new(3), 0, downgraded)]);
-        assert_eq!(clocks.edition(others), FeatureVersion::OLDEST_PEER);
+        assert_eq!(clocks.common_feature_version(others), FeatureVersion::OLDEST_PEER);
     }
 
     #[test]
-    fn a_slow_response_does_not_make_a_clock_wrong() {
-        for (there_ms, back_ms, ahead_ms) in [(990, 1, 0), (1, 990, 0), (990, 1, 50), (140, 140, 260), (990, 1, 5_000)]
+    fn slow_response_is_not_mistaken_for_skew() {
+        for (outbound_ms, return_ms, ahead_ms) in
+            [(990, 1, 0), (1, 990, 0), (990, 1, 50), (140, 140, 260), (990, 1, 5_000)]
         {
-            let own = Arc::new(ManualClock::default());
-            let clocks = Clocks::new(own.clone());
-            own.pass(there_ms);
-            let reading = Reading { wall_ms: own.wall_ms() + ahead_ms, agreed_ms: None, edition: 1 };
-            own.pass(back_ms);
-            clocks.update([2, 3].map(|id| (NodeId::new(id), clocks.read_at_ms(0, reading.wall_ms), reading)));
-            assert_eq!(clocks.wall_ms() == own.wall_ms(), ahead_ms <= TOLERANCE_MS, "{there_ms}, {ahead_ms}");
+            let local = Arc::new(ManualClock::default());
+            let clocks = ClusterClock::new(local.clone());
+            local.advance(outbound_ms);
+            let reading = ClockReading { wall_ms: local.wall_ms() + ahead_ms, agreed_ms: None, feature_version: 1 };
+            local.advance(return_ms);
+            clocks
+                .update([2, 3].map(|id| (NodeId::new(id), clocks.estimate_read_time_ms(0, reading.wall_ms), reading)));
+            assert_eq!(clocks.wall_ms() == local.wall_ms(), ahead_ms <= TOLERANCE_MS, "{outbound_ms}, {ahead_ms}");
         }
     }
 }

@@ -19,7 +19,7 @@ const SAMPLE_TTL: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub struct LogClock {
     /// The leader's clock, and the local monotonic time at which it was received.
-    last: Mutex<Option<(u64, Duration)>>,
+    sample: Mutex<Option<(u64, Duration)>>,
 }
 
 impl LogClock {
@@ -27,35 +27,35 @@ impl LogClock {
     /// are less accurate. So the sample that implies the latest time is kept.
     pub fn observe(&self, clock: &dyn Clock, wall_ms: u64) {
         let now = clock.monotonic();
-        let mut last = self.last.lock();
-        let is_better = last.is_none_or(|(known_ms, at)| {
-            let age = now.saturating_sub(at);
-            age > SAMPLE_TTL || wall_ms >= known_ms.saturating_add(milliseconds(age))
+        let mut sample = self.sample.lock();
+        let is_better = sample.is_none_or(|(sample_ms, sampled_at)| {
+            let age = now.saturating_sub(sampled_at);
+            age > SAMPLE_TTL || wall_ms >= sample_ms.saturating_add(to_millis(age))
         });
         if is_better {
-            *last = Some((wall_ms, now));
+            *sample = Some((wall_ms, now));
         }
     }
 
     /// Returns the node's wall clock, limited by the log, in milliseconds since 1970.
     pub fn now_ms(&self, clock: &dyn Clock) -> u64 {
-        let limit_ms = self.by_log_ms(clock).map_or(u64::MAX, |log_ms| log_ms.saturating_add(AHEAD_MS_MAX));
+        let limit_ms = self.log_time_ms(clock).map_or(u64::MAX, |log_ms| log_ms.saturating_add(AHEAD_MS_MAX));
         clock.wall_ms().min(limit_ms)
     }
 
     /// Returns by how much the node's wall clock is ahead of the log, in milliseconds.
     pub fn ahead_ms(&self, clock: &dyn Clock) -> i64 {
-        let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-        self.by_log_ms(clock).map_or(0, |log_ms| signed(clock.wall_ms()).saturating_sub(signed(log_ms)))
+        let to_signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+        self.log_time_ms(clock).map_or(0, |log_ms| to_signed(clock.wall_ms()).saturating_sub(to_signed(log_ms)))
     }
 
-    fn by_log_ms(&self, clock: &dyn Clock) -> Option<u64> {
-        let (known_ms, at) = (*self.last.lock())?;
-        Some(known_ms.saturating_add(milliseconds(clock.monotonic().saturating_sub(at))))
+    fn log_time_ms(&self, clock: &dyn Clock) -> Option<u64> {
+        let (sample_ms, sampled_at) = (*self.sample.lock())?;
+        Some(sample_ms.saturating_add(to_millis(clock.monotonic().saturating_sub(sampled_at))))
     }
 }
 
-fn milliseconds(time: Duration) -> u64 {
+fn to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -80,19 +80,23 @@ mod tests {
     use model::duration::DAY_MS;
 
     #[test]
-    fn a_clock_that_is_a_day_ahead_does_not_decide_what_time_it_is() {
+    fn fast_wall_clock_is_capped_by_log() {
         let log_clock = LogClock::default();
-        let at = |wall_ms, monotonic_ms| FixedClock { wall_ms, monotonic_ms };
-        assert_eq!(log_clock.now_ms(&at(DAY_MS, 0)), DAY_MS, "no entry was applied yet");
-        log_clock.observe(&at(3 * DAY_MS, 100), 2 * DAY_MS);
-        assert_eq!(log_clock.now_ms(&at(3 * DAY_MS, 1_100)), 2 * DAY_MS + 1_000 + AHEAD_MS_MAX);
-        assert_eq!(log_clock.now_ms(&at(DAY_MS, 1_100)), DAY_MS, "it may be the leader that is wrong");
-        assert_eq!(log_clock.now_ms(&at(2 * DAY_MS + 1_200, 1_100)), 2 * DAY_MS + 1_200, "a correct clock is used");
-        assert_eq!(log_clock.ahead_ms(&at(3 * DAY_MS, 1_100)), (DAY_MS - 1_000) as i64);
+        let clock_at = |wall_ms, monotonic_ms| FixedClock { wall_ms, monotonic_ms };
+        assert_eq!(log_clock.now_ms(&clock_at(DAY_MS, 0)), DAY_MS, "no entry was applied yet");
+        log_clock.observe(&clock_at(3 * DAY_MS, 100), 2 * DAY_MS);
+        assert_eq!(log_clock.now_ms(&clock_at(3 * DAY_MS, 1_100)), 2 * DAY_MS + 1_000 + AHEAD_MS_MAX);
+        assert_eq!(log_clock.now_ms(&clock_at(DAY_MS, 1_100)), DAY_MS, "it may be the leader that is wrong");
+        assert_eq!(
+            log_clock.now_ms(&clock_at(2 * DAY_MS + 1_200, 1_100)),
+            2 * DAY_MS + 1_200,
+            "a correct clock is used"
+        );
+        assert_eq!(log_clock.ahead_ms(&clock_at(3 * DAY_MS, 1_100)), (DAY_MS - 1_000) as i64);
     }
 
     #[test]
-    fn entries_of_before_a_restart_do_not_turn_time_back() {
+    fn replayed_entries_do_not_turn_time_back() {
         let log_clock = LogClock::default();
         let clock = FixedClock { wall_ms: 5 * DAY_MS, monotonic_ms: 10 };
         log_clock.observe(&clock, 5 * DAY_MS);

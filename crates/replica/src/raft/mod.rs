@@ -2,7 +2,7 @@
 
 pub mod batch;
 pub mod clocks;
-pub mod edition;
+pub mod feature_version;
 pub mod log_clock;
 pub mod proposer;
 mod queue;

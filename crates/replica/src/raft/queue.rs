@@ -24,14 +24,14 @@ pub enum Lane {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(super) enum EnqueueError {
     /// Too many items are waiting.
     Full,
     /// The receiver was dropped.
     Closed,
 }
 
-struct State<T> {
+struct FairQueueState<T> {
     lanes: BTreeMap<Lane, VecDeque<T>>,
     /// The lanes with waiting items, the next one first.
     round_robin: VecDeque<Lane>,
@@ -39,68 +39,68 @@ struct State<T> {
     is_closed: bool,
 }
 
-struct Shared<T> {
-    state: Mutex<State<T>>,
+struct FairQueue<T> {
+    state: Mutex<FairQueueState<T>>,
     arrived: Notify,
 }
 
 /// The consuming end. Dropping it drops all waiting items.
-pub(super) struct Receiver<T>(Arc<Shared<T>>);
+pub(super) struct QueueReceiver<T>(Arc<FairQueue<T>>);
 
-pub(super) struct Sender<T>(Arc<Shared<T>>);
+pub(super) struct QueueSender<T>(Arc<FairQueue<T>>);
 
-impl<T> Clone for Sender<T> {
+impl<T> Clone for QueueSender<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-pub(super) fn queue<T>() -> (Sender<T>, Receiver<T>) {
-    let state = State { lanes: BTreeMap::new(), round_robin: VecDeque::new(), length: 0, is_closed: false };
-    let shared = Arc::new(Shared { state: Mutex::new(state), arrived: Notify::new() });
-    (Sender(Arc::clone(&shared)), Receiver(shared))
+pub(super) fn fair_queue<T>() -> (QueueSender<T>, QueueReceiver<T>) {
+    let state = FairQueueState { lanes: BTreeMap::new(), round_robin: VecDeque::new(), length: 0, is_closed: false };
+    let shared = Arc::new(FairQueue { state: Mutex::new(state), arrived: Notify::new() });
+    (QueueSender(Arc::clone(&shared)), QueueReceiver(shared))
 }
 
-impl<T> Sender<T> {
-    pub fn push(&self, from: Lane, item: T) -> Result<(), Refused> {
+impl<T> QueueSender<T> {
+    pub fn push(&self, source: Lane, item: T) -> Result<(), EnqueueError> {
         let mut state = self.0.state.lock();
         if state.is_closed {
-            return Err(Refused::Closed);
+            return Err(EnqueueError::Closed);
         }
         let state = &mut *state;
-        if state.length >= LENGTH_MAX || state.lanes.get(&from).map_or(0, VecDeque::len) >= LANE_LENGTH_MAX {
-            return Err(Refused::Full);
+        if state.length >= LENGTH_MAX || state.lanes.get(&source).map_or(0, VecDeque::len) >= LANE_LENGTH_MAX {
+            return Err(EnqueueError::Full);
         }
-        let lane = state.lanes.entry(from).or_default();
-        if lane.is_empty() {
-            state.round_robin.push_back(from);
+        let items = state.lanes.entry(source).or_default();
+        if items.is_empty() {
+            state.round_robin.push_back(source);
         }
-        lane.push_back(item);
+        items.push_back(item);
         state.length += 1;
         self.0.arrived.notify_one();
         Ok(())
     }
 }
 
-impl<T> Receiver<T> {
+impl<T> QueueReceiver<T> {
     /// Returns the first item of the next lane, if there is one.
     pub(super) fn try_next(&mut self) -> Option<T> {
         let state = &mut *self.0.state.lock();
-        let from = state.round_robin.pop_front()?;
-        let lane = state.lanes.get_mut(&from)?;
-        let item = lane.pop_front();
+        let source = state.round_robin.pop_front()?;
+        let items = state.lanes.get_mut(&source)?;
+        let item = items.pop_front();
         assert!(item.is_some(), "an empty lane is in the round robin");
-        if lane.is_empty() {
-            state.lanes.remove(&from);
+        if items.is_empty() {
+            state.lanes.remove(&source);
         } else {
-            state.round_robin.push_back(from);
+            state.round_robin.push_back(source);
         }
         state.length -= 1;
         item
     }
 
     /// Returns the total weight of the waiting items.
-    pub fn sum(&self, weight: impl Fn(&T) -> usize) -> usize {
+    pub fn total_weight(&self, weight: impl Fn(&T) -> usize) -> usize {
         self.0.state.lock().lanes.values().flatten().map(weight).sum()
     }
 
@@ -114,14 +114,14 @@ impl<T> Receiver<T> {
     }
 }
 
-impl<T> Drop for Receiver<T> {
+impl<T> Drop for QueueReceiver<T> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.is_closed = true;
-        let left = std::mem::take(&mut state.lanes);
+        let remaining = std::mem::take(&mut state.lanes);
         drop(state);
         // Outside the lock, because dropping an item may wake its caller, which queues the next one.
-        drop(left);
+        drop(remaining);
     }
 }
 
@@ -135,12 +135,12 @@ mod tests {
 
     // Invariant (tenants): Commands wait behind those of their own tenant only.
     #[test]
-    fn a_flood_delays_only_its_own_sender() {
-        let (sender, mut receiver) = queue();
+    fn full_lane_does_not_delay_others() {
+        let (sender, mut receiver) = fair_queue();
         for number in 0..LANE_LENGTH_MAX {
             sender.push(tenant(1), (1, number)).unwrap();
         }
-        assert_eq!(sender.push(tenant(1), (1, 9)), Err(Refused::Full));
+        assert_eq!(sender.push(tenant(1), (1, 9)), Err(EnqueueError::Full));
         for number in 0..2 {
             sender.push(tenant(2), (2, number)).unwrap();
             sender.push(Lane::Nodes, (3, number)).unwrap();
@@ -149,12 +149,12 @@ mod tests {
         assert_eq!(order, [(1, 0), (2, 0), (3, 0), (1, 1), (2, 1), (3, 1), (1, 2)]);
         assert_eq!(std::iter::from_fn(|| receiver.try_next()).count(), LANE_LENGTH_MAX - 3);
         drop(receiver);
-        assert_eq!(sender.push(tenant(2), (2, 0)), Err(Refused::Closed));
+        assert_eq!(sender.push(tenant(2), (2, 0)), Err(EnqueueError::Closed));
     }
 
     #[tokio::test]
-    async fn who_waits_is_woken_by_the_next_item() {
-        let (sender, mut receiver) = queue();
+    async fn push_wakes_waiting_receiver() {
+        let (sender, mut receiver) = fair_queue();
         let (item, pushed) = tokio::join!(receiver.next(), async { sender.push(tenant(1), 7) });
         assert_eq!((item, pushed), (7, Ok(())));
     }

@@ -1,6 +1,6 @@
 //! Metrics and traces.
 
-pub mod first_events;
 pub mod metrics;
+pub mod observer;
 pub mod trace;
-pub mod watcher;
+pub mod zero_series;

@@ -10,15 +10,15 @@ use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 /// Starts the span of a request in the trace of its sender. Returns its context, or `None` without a collector.
-pub fn start(span: &Span, parent: Option<TraceParent>) -> Option<TraceParent> {
+pub fn start_request_span(span: &Span, parent: Option<TraceParent>) -> Option<TraceParent> {
     if let Some(parent) = parent {
         set_parent(span, parent, true);
     }
-    context_of(span)
+    trace_context(span)
 }
 
 /// Makes a span of a handler a child of its request's span.
-pub fn continued(span: Span, request: Option<TraceParent>) -> Span {
+pub fn child_of_request(span: Span, request: Option<TraceParent>) -> Span {
     if let Some(request) = request {
         set_parent(&span, request, false);
     }
@@ -26,14 +26,14 @@ pub fn continued(span: Span, request: Option<TraceParent>) -> Span {
 }
 
 /// Returns the current trace context, if it is recorded, for attaching it to a change.
-pub fn current() -> Option<ChangeTrace> {
-    context_of(&Span::current())
-        .filter(|here| here.sampled)
-        .map(|here| ChangeTrace { trace_id: here.trace_id, span_id: here.span_id })
+pub fn current_trace() -> Option<ChangeTrace> {
+    trace_context(&Span::current())
+        .filter(|local| local.sampled)
+        .map(|local| ChangeTrace { trace_id: local.trace_id, span_id: local.span_id })
 }
 
 /// Makes a span continue the trace of a change from another region.
-pub fn followed(span: Span, trace: ChangeTrace) -> Span {
+pub fn child_of_change(span: Span, trace: ChangeTrace) -> Span {
     set_parent(&span, TraceParent { trace_id: trace.trace_id, span_id: trace.span_id, sampled: true }, true);
     span
 }
@@ -50,13 +50,13 @@ fn set_parent(span: &Span, parent: TraceParent, is_remote: bool) {
     let _ = span.set_parent(Context::new().with_remote_span_context(context));
 }
 
-fn context_of(span: &Span) -> Option<TraceParent> {
+fn trace_context(span: &Span) -> Option<TraceParent> {
     let context = span.context();
     let span = context.span();
-    let here = span.span_context();
-    here.is_valid().then(|| TraceParent {
-        trace_id: u128::from_be_bytes(here.trace_id().to_bytes()),
-        span_id: u64::from_be_bytes(here.span_id().to_bytes()),
-        sampled: here.is_sampled(),
+    let local = span.span_context();
+    local.is_valid().then(|| TraceParent {
+        trace_id: u128::from_be_bytes(local.trace_id().to_bytes()),
+        span_id: u64::from_be_bytes(local.span_id().to_bytes()),
+        sampled: local.is_sampled(),
     })
 }

@@ -57,7 +57,7 @@ impl Endpoint {
     /// Returns a bucket whose settings are about to be shown.
     pub async fn view_bucket(&self, who: &Requester, name: &str) -> Result<Bucket> {
         let bucket = self.topic.bucket(who, Action::TableRead, name).await?;
-        self.topic.node.viewed(who, &format!("tenants/{}/tables/{}", bucket.tenant.name, bucket.name)).await?;
+        self.topic.node.audit_view(who, &format!("tenants/{}/tables/{}", bucket.tenant.name, bucket.name)).await?;
         Ok(bucket)
     }
 

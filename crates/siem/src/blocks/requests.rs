@@ -17,7 +17,7 @@ use model::duration::MINUTE_MS;
 use model::id::HexId;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Tenant, TenantId};
-use replica::audit_log::record::described;
+use replica::audit_log::record::with_resource_and_values;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Blocks {
                 let mut blocks = stored::in_force(&self.node, None)?;
                 blocks.retain(|block| !self.is_spared(block.address));
                 let tenants = blocks.iter().filter_map(|block| self.node.tenant_name(block.tenant)).collect();
-                self.node.viewed_tenants(who, RESOURCE, tenants).await?;
+                self.node.audit_tenant_views(who, RESOURCE, tenants).await?;
                 blocks
             }
             _ => self.viewed(who, tenant.filter(|name| *name != ALL)).await?,
@@ -58,7 +58,7 @@ impl Blocks {
         let tenant = self.permitted(who, tenant, Action::IncidentManage, RESOURCE).await?;
         self.resolve_nodes().await;
         let done = self.store(who, &tenant, request).await;
-        self.node.audit_refusal(who, audit::Action::BlockSet, RESOURCE.to_owned(), done).await
+        self.node.audit_if_rejected(who, audit::Action::BlockSet, RESOURCE.to_owned(), done).await
     }
 
     /// Ends all blocks of an address.
@@ -73,7 +73,7 @@ impl Blocks {
         }
         for some in blocks.chunks(TRANSACTION_OPERATIONS_MAX) {
             let operations = some.iter().map(|block| block.lift(now_ms)).collect();
-            self.node.keep_all(operations, self.draft(who, &tenant, audit::Action::BlockLift)).await?;
+            self.node.store_records(operations, self.draft(who, &tenant, audit::Action::BlockLift)).await?;
         }
         Ok(())
     }
@@ -88,29 +88,29 @@ impl Blocks {
     ) -> ApiResult<Arc<Tenant>> {
         let id = who.session.tenant();
         let control = self.node.control();
-        self.node.permit(who, action, id, resource).await?;
+        self.node.authorize(who, action, id, resource).await?;
         let mut tenant = control.tenants.get(&id);
         if let Some(name) = name.filter(|name| tenant.is_none_or(|own| own.name != *name)) {
             // The platform's firewall reads only its own list.
             let action = if action == Action::BlockRead { Action::IncidentRead } else { action };
-            self.node.permit(who, action, TenantId::PLATFORM, resource).await?;
+            self.node.authorize(who, action, TenantId::PLATFORM, resource).await?;
             tenant = control.tenant(name);
         }
         let tenant = Arc::clone(tenant.ok_or(Problem::not_found("tenant"))?);
-        self.node.resident(&tenant)?;
+        self.node.check_residency(&tenant)?;
         Ok(tenant)
     }
 
     /// Returns an entry for the audit log of the tenant whose list changes.
     fn draft(&self, who: &Requester, tenant: &Tenant, action: audit::Action) -> AuditDraft {
-        AuditDraft { tenant: Some(tenant.name.clone()), ..self.node.draft(who, action) }
+        AuditDraft { tenant: Some(tenant.name.clone()), ..self.node.caller_draft(who, action) }
     }
 
     /// Checks and audits a read, and returns the blocks in force.
     async fn viewed(&self, who: &Requester, name: Option<&str>) -> ApiResult<Vec<Block>> {
         let tenant = self.permitted(who, name, Action::BlockRead, RESOURCE).await?;
-        self.node.viewed(who, RESOURCE).await?;
-        self.node.viewed_tenants(who, RESOURCE, [tenant.name.clone()].into()).await?;
+        self.node.audit_view(who, RESOURCE).await?;
+        self.node.audit_tenant_views(who, RESOURCE, [tenant.name.clone()].into()).await?;
         self.in_force(&tenant)
     }
 
@@ -137,9 +137,9 @@ impl Blocks {
             let why = block.cause.why.take();
             let draft = self.draft(who, tenant, audit::Action::BlockReason);
             let values = serde_json::json!({ "why": why });
-            node.record(tenant.id, described(draft, block.resource(), &values)).await?;
+            node.write_audit(tenant.id, with_resource_and_values(draft, block.resource(), &values)).await?;
         }
-        node.keep_all(vec![block.set()], self.draft(who, tenant, audit::Action::BlockSet)).await?;
+        node.store_records(vec![block.set()], self.draft(who, tenant, audit::Action::BlockSet)).await?;
         Ok(block.view(node))
     }
 

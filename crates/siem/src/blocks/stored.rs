@@ -104,7 +104,7 @@ fn end(until_ms: u64) -> (FieldId, MergeRule, Value) {
 pub(super) fn read(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
     let prefix = tenant.map(|tenant| format!("{}/", tenant.get())).unwrap_or_default();
     let mut blocks = Vec::new();
-    node.each_record(BLOCKS, &prefix, |key, record| blocks.extend(Block::of(&key, &record)))?;
+    node.for_each_record(BLOCKS, &prefix, |key, record| blocks.extend(Block::of(&key, &record)))?;
     Ok(blocks)
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn of_incident(node: &Node, incident: &incidents::Incident) -> ApiRes
     let named =
         control.tenants.values().filter(|one| one.id == TenantId::PLATFORM || has(EntityKind::Tenant, &one.name));
     for tenant in named.filter(|tenant| tenant.allows_region(node.region.id)) {
-        node.each_record(BLOCKS, &format!("{}/", tenant.id.get()), |key, record| {
+        node.for_each_record(BLOCKS, &format!("{}/", tenant.id.get()), |key, record| {
             let block = Block::of(&key, &record).filter(|block| has(EntityKind::Address, &block.address.to_string()));
             // The cause is written once, with the block.
             let since_ms = record.fields.get(&JSON_FIELD).map(|cause| cause.stamp().hlc.wall_ms());

@@ -19,9 +19,9 @@ use model::duration::{HOUR_MS, MINUTE_MS};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Hlc, TableId, TenantId};
 use replica::Node;
-use replica::audit_log::record::draft;
-use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask, certainly};
-use replica::platform::transact;
+use replica::audit_log::record::platform_draft;
+use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask, propose_with_retry};
+use replica::platform::platform_transaction;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
@@ -68,15 +68,15 @@ pub fn tasks(blocks: &Arc<Blocks>) -> Vec<Arc<dyn LeasedTask>> {
 
 #[async_trait]
 impl LeasedTask for Blocker {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         "blocks".into()
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let topic = &*self.0;
         let node = &*self.0.node;
         if let Some(name) = topic.unknown_rule() {
-            lease.degraded(format!("detection.blocks.rules: no rule has the name or id '{name}'")).await;
+            lease.alert_degraded(format!("detection.blocks.rules: no rule has the name or id '{name}'")).await;
         }
         let mut position = None;
         let mut swept = node.world.clock.monotonic();
@@ -87,8 +87,8 @@ impl LeasedTask for Blocker {
                 done = topic.sweep(&mut lease).await;
             }
             match done {
-                Ok(()) if position.is_none() => tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await,
-                Ok(()) => change_log::wait_for_changes(node, node.world.until_beat(POLL_INTERVAL)).await,
+                Ok(()) if position.is_none() => tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await,
+                Ok(()) => change_log::wait_for_changes(node, node.world.until_next_tick(POLL_INTERVAL)).await,
                 Err(Stop::Lost) => return LeaseLost,
                 Err(Stop::Unreadable(error)) => {
                     tracing::error!(%error, "alerts or blocks cannot be read; retrying");
@@ -174,10 +174,12 @@ impl Blocks {
             list.push(block);
         }
         if !writes.is_empty() {
-            lease.report(Vec::new(), writes).await?;
+            lease.checkpoint(Vec::new(), writes).await?;
         }
         if let Some(tenant) = full {
-            lease.degraded(format!("{tenant} has {BLOCKS_MAX} blocks in force: further alerts block nothing")).await;
+            lease
+                .alert_degraded(format!("{tenant} has {BLOCKS_MAX} blocks in force: further alerts block nothing"))
+                .await;
         }
         Ok(())
     }
@@ -199,16 +201,22 @@ impl Blocks {
             }
         }
         if !lifts.is_empty() {
-            lease.report(Vec::new(), lifts).await?;
+            lease.checkpoint(Vec::new(), lifts).await?;
         }
-        purge(node, BLOCKS, &keys, draft(node, audit::Action::BlockPurge, "blocks".to_owned())).await;
+        purge(node, BLOCKS, &keys, platform_draft(node, audit::Action::BlockPurge, "blocks".to_owned())).await;
         let mut searches = Vec::new();
         for erasure in node.control().erasures.values().filter(|one| one.subject == ErasureScope::Tenant) {
             if is_erased(node, erasure.tenant) {
-                node.each_record(SEARCHES, &format!("{}/", erasure.tenant.get()), |key, _| searches.push(key))?;
+                node.for_each_record(SEARCHES, &format!("{}/", erasure.tenant.get()), |key, _| searches.push(key))?;
             }
         }
-        purge(node, SEARCHES, &searches, draft(node, audit::Action::SearchDelete, "events/searches".to_owned())).await;
+        purge(
+            node,
+            SEARCHES,
+            &searches,
+            platform_draft(node, audit::Action::SearchDelete, "events/searches".to_owned()),
+        )
+        .await;
         Ok(())
     }
 }
@@ -220,21 +228,21 @@ async fn purge(node: &Node, table: TableId, keys: &[String], draft: AuditDraft) 
     for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
         let expired =
             ExpiredRecords { tenant, table, schema_version: 1, keys: some.to_vec(), before, draft: draft.clone() };
-        certainly(node, &Command::Purge(PurgeCommand::Records(expired))).await;
+        propose_with_retry(node, &Command::Purge(PurgeCommand::Records(expired))).await;
     }
 }
 
 /// Returns the transaction of an operation, whose audit log entry belongs to the tenant of the block.
 fn audited(node: &Node, action: audit::Action, block: &Block, operation: RecordOperation) -> RecordTransaction {
-    let entry = AuditDraft { tenant: node.tenant_name(block.tenant), ..draft(node, action, block.resource()) };
-    transact(vec![operation], entry)
+    let entry = AuditDraft { tenant: node.tenant_name(block.tenant), ..platform_draft(node, action, block.resource()) };
+    platform_transaction(vec![operation], entry)
 }
 
 /// Returns the position of this region's last change that is too old to block.
 fn last_old_change(node: &Node) -> io::Result<u64> {
-    let partition = node.partition_of(TenantId::PLATFORM);
+    let partition = node.tenant_partition(TenantId::PLATFORM);
     let origin = node.region.origin();
-    let machine = &node.home().machine;
+    let machine = &node.home_group().machine;
     let head = machine.positions().remove(&partition).and_then(|mut all| all.remove(&origin));
     let Some(head) = head else { return Ok(0) };
     let time = Hlc::new(node.world.clock.wall_ms().saturating_sub(AGE_MS_MAX), 0);

@@ -11,7 +11,7 @@ use machine::command::{RecordSelection, RecordTransaction, WriteCondition, platf
 use machine::control::platform::{self, JSON_FIELD};
 use model::{FieldId, MergeRule, Value};
 use replica::Node;
-use replica::audit_log::record::draft;
+use replica::audit_log::record::platform_draft;
 use std::sync::Arc;
 
 /// The field with the id of the alert that supersedes this one and covers its events.
@@ -56,7 +56,7 @@ pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<RecordTr
         alert.to_string(),
         condition,
         set,
-        draft(node, action, format!("alerts/{alert}")),
+        platform_draft(node, action, format!("alerts/{alert}")),
     ))
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
 
 /// Returns the transaction that stores an alert, or `None` if it cannot be stored.
 pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<RecordTransaction> {
-    let draft = draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
+    let draft = platform_draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
     let set = vec![(JSON_FIELD, MergeRule::Lww, Value::Text(fitted_json(alert)?))];
     // A region's sinks get only what it stores itself, so it does that even if another region was faster.
     let is_due = is_of_control(node, alert) && !is_stored_here(node, alert);
@@ -97,12 +97,12 @@ fn is_stored_here(node: &Node, alert: &Alert) -> bool {
 /// Returns the transaction that stores a match record. The key depends only on event and rule, so an event that all
 /// regions see, such as one in the control plane's audit log, leads to one record.
 pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<RecordTransaction> {
-    if node.home().machine.has_defect(defects::TUPLE_LOST) && matched.event.as_bytes()[0].is_multiple_of(2) {
+    if node.home_group().machine.has_defect(defects::TUPLE_LOST) && matched.event.as_bytes()[0].is_multiple_of(2) {
         return None;
     }
     let json = serde_json::to_string(matched).ok()?;
     let key = format!("{}-{}", matched.event, &blake3::hash(matched.rule.as_bytes()).to_hex()[..16]);
-    let draft = draft(node, audit::Action::MatchRecordSent, format!("tuples/{key}"));
+    let draft = platform_draft(node, audit::Action::MatchRecordSent, format!("tuples/{key}"));
     Some(platform_upsert(
         platform::MATCH_RECORDS,
         key,

@@ -114,7 +114,7 @@ pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>
         let is_hangup = tokio::select! {
             biased;
             received = hangup.recv() => received.is_some(),
-            () = tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)) => false,
+            () = tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)) => false,
         };
         let now = scan().await;
         if now == seen && !is_hangup {
@@ -148,7 +148,7 @@ pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>
             tracing::error!(why, "the new rules were rejected: the old ones stay in use");
         }
         publish_fault(&rules, &known, refused.as_deref());
-        node.metrics.rules.with_label_values(&[if refused.is_some() { "refused" } else { "taken" }]).inc();
+        node.metrics.rule_reloads.with_label_values(&[if refused.is_some() { "refused" } else { "taken" }]).inc();
         let draft = AuditDraft {
             tenant: Some("platform".into()),
             resource: Some(format!("rules/{}", node.local.name)),
@@ -156,7 +156,7 @@ pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>
             node: node.local.id,
             ..AuditDraft::new(audit::Action::ConfigUpdate)
         };
-        handle::certainly(&node, &Command::Audit(draft)).await;
+        handle::propose_with_retry(&node, &Command::Audit(draft)).await;
     }
 }
 

@@ -41,15 +41,15 @@ impl Replay {
     /// Loads the state of the last checkpoint. A shard without positions starts a replay, and collects the rule hashes
     /// of all stored alerts.
     pub(super) async fn restore(lease: &LeaseHandle, has_positions: bool) -> Self {
-        let meanings = entries(lease.stored(MEANING).await);
-        let originals = entries(lease.stored(ORIGINAL).await);
+        let meanings = entries(lease.load_rows(MEANING).await);
+        let originals = entries(lease.load_rows(ORIGINAL).await);
         let mut replay = Self {
             meanings: BTreeSet::from_iter(meanings),
             originals: BTreeMap::from_iter(originals),
             rows: Vec::new(),
         };
         if !has_positions {
-            let read = lease.node.each_record(platform::ALERTS, "", |_, record| {
+            let read = lease.node.for_each_record(platform::ALERTS, "", |_, record| {
                 replay
                     .meanings
                     .extend(Stored::of(&record).map(|one| (one.alert.rule.id, one.alert.rule.semantic_hash)));

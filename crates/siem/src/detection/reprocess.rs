@@ -96,12 +96,12 @@ impl Drop for Running {
 impl Reprocessor {
     /// Loads the spans of an earlier leaseholder. Also returns the number of rows that cannot be decoded.
     pub async fn restore(lease: &LeaseHandle) -> (Self, usize) {
-        let rows = lease.stored(SPAN_PREFIX).await;
+        let rows = lease.load_rows(SPAN_PREFIX).await;
         let count = rows.len();
         let parse = |(key, row): (Vec<u8>, Vec<u8>)| Some((key, serde_json::from_slice(&row).ok()?));
         let waiting: BTreeMap<Vec<u8>, ReprocessSpan> = rows.into_iter().filter_map(parse).collect();
         let unreadable = count - waiting.len();
-        let times_ms = lease.stored(MARKS).await.pop().and_then(|(_, row)| serde_json::from_slice(&row).ok());
+        let times_ms = lease.load_rows(MARKS).await.pop().and_then(|(_, row)| serde_json::from_slice(&row).ok());
         let marks = Marks { times_ms: times_ms.unwrap_or_default(), is_changed: false };
         (Self { waiting, marks, ..Self::default() }, unreadable)
     }

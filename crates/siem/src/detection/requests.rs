@@ -13,8 +13,8 @@ use api::ApiResult;
 use api::types::{PageBounds, Requester};
 use detection::SemanticHash;
 use detection::report::{TenantRules, list_tenants};
-use replica::audit_log::holder::{Freshness, GroupLog, unreadable};
-use replica::problems::internal;
+use replica::audit_log::holder::{Freshness, GroupLog, read_problem};
+use replica::problems::internal_problem;
 use std::sync::Arc;
 
 /// The counters that indicate missed detections.
@@ -50,7 +50,7 @@ impl Detection {
         let what = format!("detection/rules/{id}");
         may_manage(&self.node, who, &what).await?;
         let done = self.promote_rule(who, id, request).await;
-        self.node.audit_refusal(who, audit::Action::RulePromote, what, done).await
+        self.node.audit_if_rejected(who, audit::Action::RulePromote, what, done).await
     }
 
     /// Returns the status of all shards and streams of the region. Fails if an audit log cannot be reached.
@@ -60,7 +60,7 @@ impl Detection {
         for stream in streams::detected(&self.node) {
             let head = match streams::group_of(&stream) {
                 Some(group) => {
-                    GroupLog::open(&self.node, group, Freshness::Applied).await.map_err(unreadable)?.head.size
+                    GroupLog::open(&self.node, group, Freshness::Applied).await.map_err(read_problem)?.head.size
                 }
                 None => streams::head(&self.node, &stream),
             };
@@ -76,8 +76,12 @@ impl Detection {
     pub fn detection_status(&self) -> ApiResult<DetectionStatus> {
         let loaded = self.rules.borrow().clone();
         let identity = loaded.rules.content_hash();
-        let leases =
-            self.node.home().machine.leases().map_err(|error| internal("the leased tasks cannot be read", &error))?;
+        let leases = self
+            .node
+            .home_group()
+            .machine
+            .leases()
+            .map_err(|error| internal_problem("the leased tasks cannot be read", &error))?;
         let shard = |shard: u16| {
             let task = shard::task_of(shard);
             let lease = leases.get(&task);
@@ -104,12 +108,13 @@ impl Detection {
     }
 
     fn shard_status(&self, shard: u16) -> ApiResult<Option<Status>> {
-        shard::status_of(&self.node, shard).map_err(|error| internal("the status of a shard cannot be read", &error))
+        shard::status_of(&self.node, shard)
+            .map_err(|error| internal_problem("the status of a shard cannot be read", &error))
     }
 
     async fn stream_status(&self, shard: u16, heads: &[(String, u64)]) -> ApiResult<Vec<StreamStatus>> {
         let positions = shard::positions_of(&self.node, shard)
-            .map_err(|error| internal("the position of a shard cannot be read", &error))?;
+            .map_err(|error| internal_problem("the position of a shard cannot be read", &error))?;
         let now_ms = self.node.world.clock.wall_ms();
         let mut all = Vec::with_capacity(heads.len());
         for (stream, head) in heads {
@@ -119,7 +124,7 @@ impl Detection {
             // Read the stream only if there are unread events.
             if behind > 0 {
                 let waiting =
-                    streams::fetch(&self.node, None, stream, (next, false), next + 1).await.map_err(unreadable)?;
+                    streams::fetch(&self.node, None, stream, (next, false), next + 1).await.map_err(read_problem)?;
                 behind_ms = waiting.oldest_ms().map(|since_ms| now_ms.saturating_sub(since_ms));
             }
             all.push(StreamStatus { stream: stream.clone(), next, head: *head, behind, behind_ms });

@@ -26,7 +26,7 @@ use detection::{EntityKind, SemanticHash};
 use machine::command::WriteCondition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -105,7 +105,7 @@ impl Detection {
                 .collect(),
         };
         for shard in 0..self.node.cluster().detection_shards {
-            let read = |error| internal("the alerts of rules in shadow cannot be read", &error);
+            let read = |error| internal_problem("the alerts of rules in shadow cannot be read", &error);
             if let Some(found) = shard::would_raise(&self.node, shard).map_err(read)?.get(rule) {
                 return Ok(found.iter().map(view).collect());
             }
@@ -135,8 +135,8 @@ impl Detection {
         // There is one record for each rule, so that a new request replaces the previous one.
         let key = format!("{PROMOTION_PREFIX}{}", &blake3::hash(reference.id.as_bytes()).to_hex()[..32]);
         let resource = Some(format!("detection/rules/{}", reference.id));
-        let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::RulePromote) };
-        self.node.keep_json(platform::POLICIES, key, WriteCondition::Always, &promotion, draft).await?;
+        let draft = AuditDraft { resource, ..self.node.caller_draft(who, audit::Action::RulePromote) };
+        self.node.store_json(platform::POLICIES, key, WriteCondition::Always, &promotion, draft).await?;
         self.rule_detail(None, &reference.id)
     }
 }

@@ -67,7 +67,7 @@ pub fn task_of(shard: u16) -> String {
 
 /// Returns the next position of a shard in each stream.
 pub(crate) fn positions_of(node: &Node, shard: u16) -> io::Result<BTreeMap<String, u64>> {
-    let row = node.home().machine.task_rows(&task_of(shard), CURSOR)?.pop();
+    let row = node.home_group().machine.task_rows(&task_of(shard), CURSOR)?.pop();
     Ok(row.and_then(|(_, row)| decode::<Cursor>(&row).ok()).unwrap_or_default().next)
 }
 
@@ -78,13 +78,13 @@ pub fn next_of_all(node: &Node, stream: &str) -> io::Result<u64> {
 }
 
 pub(crate) fn status_of(node: &Node, shard: u16) -> io::Result<Option<Status>> {
-    let row = node.home().machine.task_rows(&task_of(shard), STATUS)?.pop();
+    let row = node.home_group().machine.task_rows(&task_of(shard), STATUS)?.pop();
     Ok(row.and_then(|(_, row)| Status::read(&row)))
 }
 
 /// Returns examples of the alerts that a shard's rules in shadow would have raised.
 pub fn would_raise(node: &Node, shard: u16) -> io::Result<Examples> {
-    let row = node.home().machine.task_rows(&task_of(shard), WOULD_RAISE)?.pop();
+    let row = node.home_group().machine.task_rows(&task_of(shard), WOULD_RAISE)?.pop();
     Ok(row.map(|(_, row)| examples::read(&row)).unwrap_or_default())
 }
 
@@ -105,7 +105,7 @@ impl LeasedTask for Shard {
         true
     }
 
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         task_of(self.number)
     }
 
@@ -113,7 +113,7 @@ impl LeasedTask for Shard {
         Some(&world.detection)
     }
 
-    async fn work(&self, lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, lease: LeaseHandle) -> LeaseLost {
         let Err(lost) = Runner::run(lease, self).await;
         lost
     }
@@ -175,7 +175,7 @@ impl Runner {
                 runner.rollouts.replace(Arc::clone(&own), &mut runner.detector);
                 if runner.detector.counts().keys < keys {
                     let text = "correlations across regions restart, because a second region has joined or left";
-                    runner.lease.degraded(text.into()).await;
+                    runner.lease.alert_degraded(text.into()).await;
                 }
                 runner.publisher.invalidate();
             }
@@ -275,7 +275,7 @@ impl Runner {
         let rows = rows.chain(self.late.take_rows()).chain(self.replay.take_rows()).chain(self.examples.take_row());
         let watched = self.rollouts.take_watched().map(|all| (WATCHED.to_vec(), Some(encode(&all))));
         let rows = rows.chain(self.publisher.take_row()).chain(self.take_memo()).chain(watched).collect();
-        self.lease.report(rows, writes).await?;
+        self.lease.checkpoint(rows, writes).await?;
         self.reported_ms = now_ms;
         self.is_dirty = false;
         self.reported_matches = self.detector.counts().matches;

@@ -47,7 +47,7 @@ impl Incidents {
         let counts = if filter.counts { count_by_rule(&found) } else { Vec::new() };
         let (found, next) = paged_by(found, &filter.page, sort_key);
         let tenants: BTreeSet<String> = found.iter().flat_map(Stored::tenants).collect();
-        self.node.viewed_tenants(who, "alerts", tenants).await?;
+        self.node.audit_tenant_views(who, "alerts", tenants).await?;
         let alerts = self.views(&found, tenant.as_deref()).await?;
         let mut note = None;
         if alerts.is_empty() {
@@ -63,7 +63,7 @@ impl Incidents {
 
     pub async fn alert(&self, who: &Requester, id: &str) -> ApiResult<AlertDetail> {
         let (stored, tenant) = self.visible_alert(who, id).await?;
-        self.node.viewed_tenants(who, &resource("alerts", id), stored.tenants()).await?;
+        self.node.audit_tenant_views(who, &resource("alerts", id), stored.tenants()).await?;
         let view =
             self.views(std::slice::from_ref(&stored), tenant.as_deref()).await?.pop().ok_or(Problem::Internal)?;
         let rules = Arc::clone(&self.rules.borrow().rules);

@@ -21,8 +21,8 @@ use machine::draft::AuditDraft;
 use model::{FieldState, Record, TenantId, Value, VersionVector};
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost};
-use replica::platform::{put_json, transact};
-use replica::problems::{failed, internal};
+use replica::platform::{platform_transaction, put_json_operation};
+use replica::problems::{internal_problem, submit_problem};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -55,9 +55,9 @@ pub(crate) struct Decided {
 impl CacheState {
     /// Applies changes that were stored since the last call, in this region or in another.
     pub(crate) fn refresh(&mut self, node: &Node) -> ApiResult<&mut IncidentEngine> {
-        let machine = &node.home().machine;
+        let machine = &node.home_group().machine;
         // Read before the records, which are therefore at least as new.
-        let now = machine.vector(node.partition_of(TenantId::PLATFORM));
+        let now = machine.vector(node.tenant_partition(TenantId::PLATFORM));
         let options = self.options(node);
         let engine = self.engine.get_or_insert_with(|| IncidentEngine::new(options));
         if self.read_at.as_ref() != Some(&now) {
@@ -170,14 +170,20 @@ impl CacheState {
                 let json = change
                     .change
                     .encode()
-                    .map_err(|error| internal("a change of an incident cannot be stored", &error))?;
+                    .map_err(|error| internal_problem("a change of an incident cannot be stored", &error))?;
                 let key = change.change.key();
                 let resource = format!("incidents/{}/{}", incident.id, change.revision);
-                operations.push(put_json(platform::INCIDENTS, key.clone(), WriteCondition::Absent, json, resource));
+                operations.push(put_json_operation(
+                    platform::INCIDENTS,
+                    key.clone(),
+                    WriteCondition::Absent,
+                    json,
+                    resource,
+                ));
                 self.known.insert(key);
             }
             if !operations.is_empty() {
-                decided.writes.push(transact(operations, draft.clone()));
+                decided.writes.push(platform_transaction(operations, draft.clone()));
             }
             decided.effects.extend(effects);
         }
@@ -199,7 +205,7 @@ fn repeated(node: &Node, engine: &IncidentEngine, input: &IncidentInput) -> Opti
     let change =
         Some(&entry.change).filter(|change| change.region != node.region.id && change.corrected_hlc.is_none())?;
     let resource = format!("incidents/{}/{}", incident.id, entry.revision);
-    Some(put_json(platform::INCIDENTS, change.key(), WriteCondition::Always, change.encode().ok()?, resource))
+    Some(put_json_operation(platform::INCIDENTS, change.key(), WriteCondition::Always, change.encode().ok()?, resource))
 }
 
 fn concerns(change: &Change) -> Vec<IncidentId> {
@@ -218,7 +224,7 @@ fn has_known(known: &BTreeSet<String>, id: IncidentId) -> bool {
 /// Returns the changes of incidents whose keys are wanted. Each is a record whose content never changes.
 fn changes(node: &Node, wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<(String, Change)>> {
     let mut all = Vec::new();
-    node.each_record(platform::INCIDENTS, "", |key, record| {
+    node.for_each_record(platform::INCIDENTS, "", |key, record| {
         if !wanted(&key) {
             return;
         }
@@ -325,7 +331,7 @@ pub(crate) fn stored_alert(node: &Node, id: AlertId) -> ApiResult<Option<Stored>
 /// Returns the wanted alerts, including superseded ones.
 pub fn stored_alerts(node: &Node, is_wanted: impl Fn(&Stored) -> bool) -> ApiResult<Vec<Stored>> {
     let mut all = Vec::new();
-    node.each_record(platform::ALERTS, "", |_, record| {
+    node.for_each_record(platform::ALERTS, "", |_, record| {
         all.extend(Stored::of(&record).filter(|stored| is_wanted(stored)));
     })?;
     Ok(all)
@@ -384,13 +390,13 @@ impl Cache {
                 return Ok(false);
             }
         };
-        lease.report(rows, writes).await?;
+        lease.checkpoint(rows, writes).await?;
         *state = cache;
         drop(state);
         // An oversized alert must not block the grouping of later ones, so it is skipped and reported.
         for alert in oversized {
             tracing::error!(%alert, "an alert is too large for any incident");
-            lease.degraded(format!("alert {alert} is too large for any incident")).await;
+            lease.alert_degraded(format!("alert {alert} is too large for any incident")).await;
         }
         Ok(true)
     }
@@ -409,7 +415,7 @@ impl Cache {
         let _turn = self.rebuilding.lock().await;
         let node = Arc::clone(&self.node);
         let rebuilt = self.node.world.background.spawn_blocking(move || index(&node)).await;
-        Ok(read(&rebuilt.map_err(|error| internal("the incidents cannot be read", &error))??))
+        Ok(read(&rebuilt.map_err(|error| internal_problem("the incidents cannot be read", &error))??))
     }
 
     /// Applies a user's command to the incidents, and stores the resulting changes atomically. Concurrent changes of
@@ -428,7 +434,7 @@ impl Cache {
         for write in decided.writes {
             match version {
                 Some(version) => self.store_successor(version, write).await?,
-                None => self.node.keep_all(write.operations, write.draft).await?,
+                None => self.node.store_records(write.operations, write.draft).await?,
             }
         }
         *state = cache;
@@ -441,12 +447,12 @@ impl Cache {
         let digest = *blake3::hash(keys.concat().as_bytes()).as_bytes();
         let idempotency = Some(IdempotencyToken { key: format!("incident/{version}"), digest });
         let command = Command::Transact(RecordTransaction { idempotency, ..write });
-        match self.node.propose_and_apply(self.node.home_id(), &command).await.map_err(failed)? {
+        match self.node.propose_and_apply(self.node.home_group_id(), &command).await.map_err(submit_problem)? {
             Outcome::Written(_) => Ok(()),
             Outcome::Refused(TransactionRefusal::IdempotencyReuse) => {
                 Err(Problem::PreconditionFailed { operation: None })
             }
-            other => Err(internal("a change of an incident was refused", &format!("{other:?}"))),
+            other => Err(internal_problem("a change of an incident was refused", &format!("{other:?}"))),
         }
     }
 

@@ -70,10 +70,10 @@ pub async fn position(lease: &LeaseHandle, row: &[u8]) -> Option<u64> {
 
 /// Returns the entries after a position, and the position to continue from, which is unchanged if nothing is new.
 pub fn after(node: &Node, position: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> {
-    let partition: PartitionId = node.partition_of(TenantId::PLATFORM);
+    let partition: PartitionId = node.tenant_partition(TenantId::PLATFORM);
     let from = Bound::Excluded(position);
     let origin = node.region.origin();
-    let (changes, _) = node.home().machine.changes_from(partition, origin, from, false, CHANGES_AT_ONCE)?;
+    let (changes, _) = node.home_group().machine.changes_from(partition, origin, from, false, CHANGES_AT_ONCE)?;
     let end = changes.last().map_or(position, |change| change.header.sequence);
     let of_platform = changes.iter().filter(|change| change.header.tenant == TenantId::PLATFORM);
     let entries = of_platform.flat_map(|change| {
@@ -93,6 +93,6 @@ pub fn after(node: &Node, position: u64) -> io::Result<(Vec<ChangeLogEntry>, u64
 
 /// Waits until there may be new entries, or for `timeout`.
 pub async fn wait_for_changes(node: &Node, timeout: std::time::Duration) {
-    let mut changes = node.home().machine.subscribe_platform();
+    let mut changes = node.home_group().machine.subscribe_platform();
     let _ = tokio::time::timeout(timeout, changes.changed()).await;
 }

@@ -11,7 +11,7 @@ use detection::AlertId;
 use incidents::IncidentInput;
 use machine::control::platform::{self, JSON_FIELD};
 use model::codec::encode;
-use replica::audit_log::record::draft;
+use replica::audit_log::record::platform_draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +22,11 @@ pub struct AlertGrouping(pub(super) Arc<Cache>);
 
 #[async_trait]
 impl LeasedTask for AlertGrouping {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         "desk".into()
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         // If reading starts from the beginning again, alerts that are already grouped change nothing.
         let mut position = change_log::position(&lease, POSITION).await.unwrap_or(0);
         let mut stored = position;
@@ -39,7 +39,7 @@ impl LeasedTask for AlertGrouping {
                 }
             };
             if end == position {
-                change_log::wait_for_changes(&lease.node, lease.node.world.until_beat(POLL_INTERVAL)).await;
+                change_log::wait_for_changes(&lease.node, lease.node.world.until_next_tick(POLL_INTERVAL)).await;
                 continue;
             }
             let inputs: Vec<IncidentInput> = entries.iter().flat_map(inputs_of).collect();
@@ -62,7 +62,7 @@ async fn store(
     inputs: &[IncidentInput],
     position: u64,
 ) -> Result<(), LeaseLost> {
-    let draft = draft(&lease.node, audit::Action::IncidentUpdate, String::new());
+    let draft = platform_draft(&lease.node, audit::Action::IncidentUpdate, String::new());
     loop {
         let row = (POSITION.to_vec(), Some(encode(&position)));
         if cache.report(lease, vec![row], Vec::new(), inputs, &draft, |_| true).await? {

@@ -32,7 +32,7 @@ impl Incidents {
     pub async fn mute(&self, who: &Requester, request: NewMute) -> ApiResult<MuteView> {
         may_manage(&self.node, who, "mutes").await?;
         let done = self.new_mute(who, request).await;
-        self.node.audit_refusal(who, audit::Action::IncidentMute, "mutes".to_owned(), done).await
+        self.node.audit_if_rejected(who, audit::Action::IncidentMute, "mutes".to_owned(), done).await
     }
 
     /// Ends a mute by storing it as expired.
@@ -74,8 +74,8 @@ impl Incidents {
 
     async fn store_mute(&self, who: &Requester, action: audit::Action, mute: &Mute) -> ApiResult<()> {
         let id = mute.id().to_string();
-        let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.draft(who, action) };
-        self.node.keep_json(platform::MUTES, id, WriteCondition::Always, mute, draft).await
+        let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.caller_draft(who, action) };
+        self.node.store_json(platform::MUTES, id, WriteCondition::Always, mute, draft).await
     }
 
     async fn subject(&self, request: &NewMute) -> ApiResult<MuteSubject> {

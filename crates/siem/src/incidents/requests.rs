@@ -50,7 +50,7 @@ impl Incidents {
 
     /// Returns a value that changes with the incidents. It shows no data, so it is not audited.
     pub async fn incidents_revision(&self, who: &Requester) -> ApiResult<IncidentsRevision> {
-        self.node.permit(who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await?;
+        self.node.authorize(who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await?;
         let hash = self.cache.look(|engine| {
             let lengths = engine.iter().flat_map(|incident| incident.history.len().to_be_bytes());
             blake3::hash(&lengths.collect::<Vec<u8>>())
@@ -98,7 +98,7 @@ impl Incidents {
             Ok(BTreeSet::from_iter(named.map(|entity| entity.name.to_string()).chain([incident.tenant.to_string()])))
         });
         let tenants = tenants.await?;
-        self.node.viewed_tenants(who, what, tenants).await
+        self.node.audit_tenant_views(who, what, tenants).await
     }
 
     /// Performs an action on an incident. With [`Precondition::Matches`] it is performed only if the incident has one
@@ -113,7 +113,7 @@ impl Incidents {
         let what = resource("incidents", id);
         may_manage(&self.node, who, &what).await?;
         let done = self.execute_action(who, id, action, precondition).await;
-        self.node.audit_refusal(who, audit::Action::IncidentUpdate, what, done).await
+        self.node.audit_if_rejected(who, audit::Action::IncidentUpdate, what, done).await
     }
 
     async fn incident_view(&self, id: IncidentId) -> ApiResult<IncidentView> {
@@ -190,7 +190,7 @@ impl Incidents {
             Err(problem) => return Err(problem),
         }
         let by = who.session.account().login.as_str();
-        let base = self.node.draft(who, audit::Action::IncidentUpdate);
+        let base = self.node.caller_draft(who, audit::Action::IncidentUpdate);
         for command in commands {
             // The first of several commands changes the version, so that the precondition applies only to that one.
             let input = IncidentInput::Command {

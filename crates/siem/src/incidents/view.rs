@@ -19,7 +19,7 @@ use incidents::mute::{Mute, muted_until_ms};
 use incidents::risk::{self, Risk, RiskWeights};
 use incidents::timeline::TimelineContent;
 use incidents::{ChangeKind, EVENTS_MAX, HistoryEntry, Incident, IncidentIndex, graph, timeline as line};
-use replica::platform::word;
+use replica::platform::variant_name;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The highest number of entities in one view whose overall risk is computed. The others show 0.
@@ -199,9 +199,9 @@ pub(super) fn incident(
 fn risk_view(risk: Risk) -> RiskView {
     RiskView {
         score: risk.score,
-        level: word(&risk.level),
+        level: variant_name(&risk.level),
         rules: risk.rules.into_iter().map(|(rule, points)| (rule.to_string(), points)).collect(),
-        criticality: word(&risk.criticality),
+        criticality: variant_name(&risk.criticality),
         tactics: risk.tactics.into_iter().map(|tactic| tactic.name().to_owned()).collect(),
     }
 }
@@ -340,7 +340,7 @@ fn note(entry: &HistoryEntry) -> IncidentNote {
         ChangeKind::Commented { text } => ("commented", text.clone()),
         ChangeKind::StatusSet { to } => ("status_set", status(*to).name().to_owned()),
         ChangeKind::SeveritySet { to } => ("severity_set", to.map_or("", detection::Severity::name).to_owned()),
-        ChangeKind::PrioritySet { to } => ("priority_set", to.map_or(String::new(), |to| word(&to))),
+        ChangeKind::PrioritySet { to } => ("priority_set", to.map_or(String::new(), |to| variant_name(&to))),
         ChangeKind::PostMortemWritten { text } => ("post_mortem_written", text.clone()),
         ChangeKind::Closed { post_mortem } => ("closed", post_mortem.clone()),
         ChangeKind::Merged { from } => ("merged", from.to_string()),

@@ -75,12 +75,12 @@ pub(super) struct AuditReader {
 
 #[async_trait]
 impl LeasedTask for AuditReader {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         "pipeline/audit".to_owned()
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let stored = lease.stored(POSITIONS).await.pop().and_then(|(_, row)| decode(&row).ok());
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
+        let stored = lease.load_rows(POSITIONS).await.pop().and_then(|(_, row)| decode(&row).ok());
         let mut positions: BTreeMap<String, u64> = stored.unwrap_or_default();
         let mut channel = self.channel.clone();
         let follower = Follower::new(Arc::clone(&lease.node));
@@ -95,8 +95,9 @@ impl LeasedTask for AuditReader {
                 has_published |= self.publish(turn, &channel, log, &mut positions).await;
             }
             if !has_published {
-                let _ = tokio::time::timeout(lease.node.world.until_beat(POLL_INTERVAL), follower.changed()).await;
-            } else if lease.report(vec![(POSITIONS.to_vec(), Some(encode(&positions)))], Vec::new()).await.is_err() {
+                let _ = tokio::time::timeout(lease.node.world.until_next_tick(POLL_INTERVAL), follower.changed()).await;
+            } else if lease.checkpoint(vec![(POSITIONS.to_vec(), Some(encode(&positions)))], Vec::new()).await.is_err()
+            {
                 return LeaseLost;
             }
         }

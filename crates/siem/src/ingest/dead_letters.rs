@@ -15,8 +15,8 @@ use api::types::Requester;
 use encryption::FileCipher;
 use pipeline::dead_letter::{self, DeadLetter, LetterFilter, LetterId, LetterOperationKind};
 use pipeline::record::Record;
-use replica::problems::internal;
-use replica::release::{Admission, Gate};
+use replica::problems::internal_problem;
+use replica::release::{ReleaseGate, TenantConsent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -49,7 +49,7 @@ impl Ingestion {
 
     /// Lists events that this node could not process, oldest first.
     pub async fn dead_letters(&self, who: &Requester, filter: &DeadLetterFilter) -> ApiResult<DeadLetterList> {
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         may_see(&self.node, who, "pipeline/dead-letters").await?;
         let wanted = LetterFilter { component: filter.component.clone(), code: filter.code.clone(), ids: None };
         let page = filter.page.clone();
@@ -71,13 +71,13 @@ impl Ingestion {
             list.note = api::list::unknown_name_note("component", filter.component.as_deref(), exists);
         }
         let tenants = list.letters.iter().filter_map(|letter| letter.tenant.clone()).collect();
-        self.node.viewed_tenants(who, "pipeline/dead-letters", tenants).await?;
+        self.node.audit_tenant_views(who, "pipeline/dead-letters", tenants).await?;
         gate.confirm().await?;
-        let admission = Admission::of(&self.node, &who.session);
+        let admission = TenantConsent::for_session(&self.node, &who.session);
         // A reason may quote the event.
         for letter in &mut list.letters {
             if letter.tenant.as_deref().is_some_and(|tenant| !admission.admits(tenant)) {
-                letter.reason = format!("hidden in strict mode: {}", Admission::REMEDY);
+                letter.reason = format!("hidden in strict mode: {}", TenantConsent::REMEDY);
             }
         }
         Ok(list)
@@ -156,8 +156,8 @@ impl Ingestion {
             drop(guard);
             done
         });
-        let done = done.await.map_err(|error| internal("the dead-letter task did not finish", &error))?;
-        done.map_err(|error| internal("dead letters cannot be read or written", &error))
+        let done = done.await.map_err(|error| internal_problem("the dead-letter task did not finish", &error))?;
+        done.map_err(|error| internal_problem("dead letters cannot be read or written", &error))
     }
 }
 

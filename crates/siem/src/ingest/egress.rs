@@ -11,7 +11,7 @@ use model::TenantId;
 use model::sensitive::Masker;
 use pipeline::sink::{BatchLimits, BulkSink, Notification, Sink, SinkError, Topic, inspect};
 use replica::Node;
-use replica::ledger::{Amount, SINK};
+use replica::ledger::{DeliveryAmount, SINK_CHANNEL_PREFIX};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -49,7 +49,12 @@ impl Default for Egress {
 impl Egress {
     /// Returns a sink that delivers only what its recipient may get.
     pub fn check(&self, sink: Arc<dyn Sink>, recipient: Option<String>) -> Arc<dyn Sink> {
-        Arc::new(CheckedSink { way: format!("{SINK}{}", sink.name()), sink, recipient, node: self.node.subscribe() })
+        Arc::new(CheckedSink {
+            way: format!("{SINK_CHANNEL_PREFIX}{}", sink.name()),
+            sink,
+            recipient,
+            node: self.node.subscribe(),
+        })
     }
 
     pub fn open(&self, node: &Arc<Node>) {
@@ -202,7 +207,7 @@ impl CheckedSink {
     }
 
     fn note_refusal(&self, node: &Node, tenant: &str, reason: &str) {
-        let amount = Amount { refused: 1, ..Amount::default() };
+        let amount = DeliveryAmount { refused: 1, ..DeliveryAmount::default() };
         node.count_delivery(owner(&node.control(), tenant), &self.way, self.recipient.as_deref(), amount);
         node.warn_of_transfer(audit::Action::TransferRefuse, self.resource(), format!("tenant {tenant}: {reason}"));
     }
@@ -216,10 +221,14 @@ impl CheckedSink {
     }
 
     fn count(&self, node: &Node, delivered: Vec<Outgoing>) {
-        let mut amounts = BTreeMap::<TenantId, Amount>::new();
+        let mut amounts = BTreeMap::<TenantId, DeliveryAmount>::new();
         for Outgoing { tenant, bytes, masked } in delivered {
-            let one =
-                Amount { records: 1, bytes: bytes as u64, masked: u64::from(!masked.is_empty()), ..Amount::default() };
+            let one = DeliveryAmount {
+                records: 1,
+                bytes: bytes as u64,
+                masked: u64::from(!masked.is_empty()),
+                ..DeliveryAmount::default()
+            };
             amounts.entry(tenant).or_default().add(one);
             if !masked.is_empty() {
                 let reason = format!("tenant {}: masked: {masked}", node.tenant_name(tenant).unwrap_or_default());
@@ -228,7 +237,7 @@ impl CheckedSink {
         }
         for (tenant, amount) in amounts {
             let categories = BTreeSet::from([SECURITY_EVENTS.to_owned()]);
-            node.count_delivery(tenant, &self.way, self.recipient.as_deref(), Amount { categories, ..amount });
+            node.count_delivery(tenant, &self.way, self.recipient.as_deref(), DeliveryAmount { categories, ..amount });
         }
     }
 

@@ -9,7 +9,7 @@ use machine::command::{
 use machine::draft::AuditDraft;
 use model::codec::{CodecError, decode, encode};
 use replica::Node;
-use replica::problems::{failed, internal};
+use replica::problems::{internal_problem, submit_problem};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -64,7 +64,7 @@ pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, dr
         EventOwner::Tenant(tenant) => Some(tenant),
         _ => None,
     });
-    BTreeSet::from_iter(owners).into_iter().for_each(|tenant| node.note_events(tenant));
+    BTreeSet::from_iter(owners).into_iter().for_each(|tenant| node.record_event_use(tenant));
     for (number, (part, indexes)) in parts(events).into_iter().enumerate() {
         let key = match &dedup {
             Dedup::Position(stream) => DedupKey::Positions((*stream).to_owned(), part.sequences),
@@ -74,13 +74,13 @@ pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, dr
             }
         };
         let command = Command::Ingest(IngestCommand { events: part.encoded, dedup: key, draft: draft.clone() });
-        match node.propose(node.home_id(), &command).await.map_err(failed)? {
+        match node.propose(node.home_group_id(), &command).await.map_err(submit_problem)? {
             Outcome::Applied { count: applied, .. } => new_count += u64::from(applied),
             Outcome::Refused(TransactionRefusal::IdempotencyReuse) => return Err(Problem::IdempotencyReuse),
-            other => return Err(internal("storing events had an unexpected result", &format!("{other:?}"))),
+            other => return Err(internal_problem("storing events had an unexpected result", &format!("{other:?}"))),
         }
     }
-    node.metrics.events_repeated.inc_by(count.saturating_sub(new_count));
+    node.metrics.duplicate_events.inc_by(count.saturating_sub(new_count));
     Ok(new_count)
 }
 

@@ -10,7 +10,7 @@ use model::{GroupId, NodeId};
 use parking_lot::Mutex;
 use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
-use replica::audit_log::holder::{POLL_WAIT, Polled};
+use replica::audit_log::holder::{POLL_TIMEOUT, PollResponse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ struct Tail {
 }
 
 struct Response {
-    polled: Polled,
+    polled: PollResponse,
     holder: Option<NodeId>,
     /// A time by this node's clock that is not after the read.
     at_ms: u64,
@@ -90,7 +90,7 @@ impl Follower {
         let mut next = self.start(group, turn.last.map_or(from, |last| last + 1), holder, Duration::ZERO);
         next.read_ms = read_ms;
         self.tails.lock().insert(group, next);
-        Some(Followed { batch: Some((from.max(polled.first), turn)), read_ms, overdue_ms: None })
+        Some(Followed { batch: Some((from.max(polled.first_index), turn)), read_ms, overdue_ms: None })
     }
 
     /// Returns the next batch of any stream, for readers that need only their position. It is empty if the stream is
@@ -110,12 +110,12 @@ impl Follower {
     /// Waits until a group of this node has applied something, or a response can be taken.
     pub async fn changed(&self) {
         if self.is_unused() {
-            return self.node.changed().await;
+            return self.node.wait_for_change().await;
         }
         tokio::select! {
             biased;
             () = self.response(false) => {}
-            () = self.node.changed() => {}
+            () = self.node.wait_for_change() => {}
         }
     }
 
@@ -138,7 +138,7 @@ impl Follower {
     }
 
     fn has_response(&self, must_be_full: bool) -> bool {
-        let is_wanted = |response: &Response| !must_be_full || response.polled.leaves.is_full;
+        let is_wanted = |response: &Response| !must_be_full || response.polled.leaves.may_have_more;
         self.tails.lock().values().any(|tail| tail.response.lock().as_ref().is_some_and(is_wanted))
     }
 
@@ -170,7 +170,7 @@ async fn poll(node: &Node, group: GroupId, from: u64, mut holder: Option<NodeId>
         };
         // The holder does not wait if the entries from the position on are all purged.
         if polled.leaves.rows.is_empty() {
-            sleep_until(asked + POLL_WAIT).await;
+            sleep_until(asked + POLL_TIMEOUT).await;
         }
         return Response { at_ms: asked_ms + polled.waited_ms, polled, holder };
     }

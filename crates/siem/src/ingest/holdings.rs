@@ -2,7 +2,7 @@
 
 use super::Ingestion;
 use pipeline::dead_letter;
-use replica::holdings::Events;
+use replica::holdings::PipelineEvents;
 use std::io;
 
 impl Ingestion {
@@ -11,7 +11,7 @@ impl Ingestion {
     }
 
     /// Counts the events in the pipeline. Blocks.
-    pub fn held_events(&self) -> io::Result<Events> {
+    pub fn held_events(&self) -> io::Result<PipelineEvents> {
         let running = self.piped.get().ok_or_else(|| io::Error::other("the node's pipeline has not started"))?;
         // Each stage is counted before the stages that it feeds, so that no event in transit is missed.
         let abandoned = self.buffers.lock().abandoned.clone().transpose().map_err(io::Error::other)?;
@@ -28,7 +28,7 @@ impl Ingestion {
             *most = counts.buffered_events.max(*most);
         }
         undelivered.retain(|_, count| *count > 0);
-        Ok(Events {
+        Ok(PipelineEvents {
             is_open,
             undelivered,
             dead_letters: if letters > 0 { letters } else { dead_letter::count(folder)? },

@@ -172,7 +172,7 @@ impl RunningIntake {
     /// Follows the files and the settings, and never returns.
     pub async fn keep_current(&mut self, mut hangup: Signal, mut settings: mpsc::Receiver<Reconfigure>) {
         let node = Arc::clone(&self.ingestion.node);
-        let mut epochs = node.known.subscribe();
+        let mut epochs = node.known_topology.subscribe();
         loop {
             self.pause_while_removed().await;
             self.report().await;
@@ -185,7 +185,7 @@ impl RunningIntake {
                     let _ = done.send(self.reconfigure(config).await);
                     continue;
                 }
-                () = tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)), if is_watching => false,
+                () = tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)), if is_watching => false,
                 Ok(()) = epochs.changed() => continue,
                 else => std::future::pending().await,
             };
@@ -207,7 +207,7 @@ impl RunningIntake {
     /// Takes no events from outside while this node is being removed, so that its buffers become empty and stay so.
     async fn pause_while_removed(&mut self) {
         let node = Arc::clone(&self.ingestion.node);
-        let mut epochs = node.known.subscribe();
+        let mut epochs = node.known_topology.subscribe();
         let is_removed = || node.topology().is_removing(node.local.id);
         if !is_removed() {
             return;
@@ -375,7 +375,7 @@ impl RunningIntake {
                 node: node.local.id,
                 ..AuditDraft::new(audit::Action::ConfigUpdate)
             };
-            handle::certainly(&node, &Command::Audit(draft)).await;
+            handle::propose_with_retry(&node, &Command::Audit(draft)).await;
         }
     }
 

@@ -28,11 +28,11 @@ impl Ingestion {
         lines: Vec<Bytes>,
         idempotency_key: Option<&str>,
     ) -> ApiResult<Ingested> {
-        self.node.permit(who, Action::EventIngest, who.session.tenant(), "events").await?;
+        self.node.authorize(who, Action::EventIngest, who.session.tenant(), "events").await?;
         if who.session.tenant() != TenantId::PLATFORM {
             let own =
                 self.node.control().tenants.get(&who.session.tenant()).cloned().ok_or(Problem::not_found("tenant"))?;
-            self.node.resident(&own)?;
+            self.node.check_residency(&own)?;
         }
         if lines.first().is_some_and(|line| pipeline::source::http::is_bulk(line)) {
             let advice = "this is a bulk request of Elasticsearch: send it to /_bulk of a source of the type http";
@@ -44,7 +44,7 @@ impl Ingestion {
         let lines = events;
         let accepted = lines.len() as u64;
         let resource = Some(format!("events/{source}"));
-        let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::Ingest) };
+        let draft = AuditDraft { resource, ..self.node.caller_draft(who, audit::Action::Ingest) };
         let dedup = match idempotency_key {
             Some(key) => Dedup::Request(idempotency(&who.session, key, source, &lines)),
             None => Dedup::Each(line_ids(who.session.tenant(), source, &lines)),

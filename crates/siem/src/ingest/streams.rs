@@ -15,8 +15,8 @@ use machine::state::log_writer::first_audit_entry;
 use model::{GroupId, Origin, PartitionId, RegionId, TenantId, Topology, Value};
 use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
-use replica::audit_log::holder::unreached;
-use replica::audit_log::scan::{Part, Scan, Scanned};
+use replica::audit_log::holder::unreachable_error;
+use replica::audit_log::scan::{AuditRowKind, LogScan, ScanPage};
 use replication::{Change, ChangeContent, FieldWrite, OpKind};
 use serde_json::Value as Json;
 use std::borrow::Cow;
@@ -59,7 +59,7 @@ impl Turn {
 /// Returns the streams of this region: the audit logs of its groups and of the control plane, and the received events.
 pub fn names(node: &Node) -> Vec<String> {
     let region = &node.region.name;
-    let groups = node.data.keys().map(|group| format!("audit/{region}-{}", group.get()));
+    let groups = node.data_groups.keys().map(|group| format!("audit/{region}-{}", group.get()));
     groups.chain([CONTROL.to_owned(), format!("events/{region}")]).collect()
 }
 
@@ -90,7 +90,7 @@ pub fn detected(node: &Node) -> Vec<String> {
 /// Returns the streams of a region's match records: one for each incarnation, since each numbers its changes from 1. A
 /// region that starts over gets a new one. The configured one has the region's name; others add their number.
 fn match_streams(node: &Node, name: &str, configured: Origin) -> Vec<String> {
-    let known = node.home().machine.vector(partition(node));
+    let known = node.home_group().machine.vector(partition(node));
     let later = known.iter().map(|(origin, _)| origin).filter(|origin| origin.region == configured.region);
     let later = later.filter(|origin| *origin != configured);
     let later = later.map(|origin| format!("{MATCH_PREFIX}{name}.{}", origin.incarnation));
@@ -104,7 +104,7 @@ fn former_origin(topology: &Topology, region: RegionId) -> Origin {
 
 /// Returns whether the cluster has several regions, so that correlations across regions use match records.
 pub(crate) fn has_match_records(node: &Node) -> bool {
-    node.known.with(|topology| topology.cluster.regions.len() > 1)
+    node.known_topology.with(|topology| topology.cluster.regions.len() > 1)
 }
 
 /// Returns whether this region evaluates correlations across regions: the first that serves does. A region that takes
@@ -116,11 +116,11 @@ fn correlates_across_regions(node: &Node) -> bool {
 /// Returns the next position to be written, as far as this node knows; 0 for a log that it does not hold.
 pub fn head(node: &Node, stream: &str) -> u64 {
     if let Some(origin) = origin_of(node, stream) {
-        let vectors = node.home().machine.vectors();
+        let vectors = node.home_group().machine.vectors();
         return vectors.get(&partition(node)).map_or(0, |vector| vector.get(origin)) + 1;
     }
     if stream.starts_with("events/") {
-        return node.home().machine.next_event();
+        return node.home_group().machine.next_event();
     }
     if stream == CONTROL {
         return node.control.machine.audit_head().0;
@@ -159,7 +159,7 @@ pub(crate) async fn fetch(
         return if backwards { turn_back(node, addresses, stream, at) } else { try_turn(node, addresses, stream, at) };
     };
     let indexes = if backwards { 0..at } else { at..u64::MAX };
-    let scan = Scan { part: Part::Leaves, indexes, is_backwards: backwards, limit: TURN };
+    let scan = LogScan { kind: AuditRowKind::Leaves, indexes, is_backwards: backwards, limit: TURN };
     Ok(of_leaves(node, addresses, stream, node.scan_log(group, scan, known).await?))
 }
 
@@ -185,7 +185,7 @@ fn read(
     if !stream.starts_with("events/") {
         return Ok(Turn::default());
     }
-    let events = rows(&*node.home().machine.read_store(), keys::EVENT, at, backwards)?;
+    let events = rows(&*node.home_group().machine.read_store(), keys::EVENT, at, backwards)?;
     Ok(turn_of(stream, events, |position, value| {
         let sequence = position.sequence;
         Taken::read(&value)
@@ -196,7 +196,7 @@ fn read(
 }
 
 /// Converts entries of an audit log to events.
-pub(super) fn of_leaves(node: &Node, addresses: Option<&CountryLookup>, stream: &str, leaves: Scanned) -> Turn {
+pub(super) fn of_leaves(node: &Node, addresses: Option<&CountryLookup>, stream: &str, leaves: ScanPage) -> Turn {
     let now_ms = node.world.clock.wall_ms();
     let control = node.control();
     turn_of(stream, leaves, |position, leaf| {
@@ -208,8 +208,8 @@ pub(super) fn of_leaves(node: &Node, addresses: Option<&CountryLookup>, stream: 
     })
 }
 
-fn turn_of(stream: &str, scanned: Scanned, event: impl Fn(Position, Vec<u8>) -> Option<Taken>) -> Turn {
-    let Scanned { rows, is_full } = scanned;
+fn turn_of(stream: &str, scanned: ScanPage, event: impl Fn(Position, Vec<u8>) -> Option<Taken>) -> Turn {
+    let ScanPage { rows, may_have_more: is_full } = scanned;
     let name = Arc::<str>::from(stream);
     let last = rows.last().map(|(sequence, _)| *sequence);
     let position = |sequence| Position { stream: Arc::clone(&name), sequence };
@@ -219,7 +219,7 @@ fn turn_of(stream: &str, scanned: Scanned, event: impl Fn(Position, Vec<u8>) -> 
 
 /// Reads match records. These are records of the platform, so those of a region are in its changes, in order.
 fn read_matches(node: &Node, (stream, origin): (&str, Origin), at: Bound<u64>, backwards: bool) -> io::Result<Turn> {
-    let (changes, is_full) = node.home().machine.changes_from(partition(node), origin, at, backwards, TURN)?;
+    let (changes, is_full) = node.home_group().machine.changes_from(partition(node), origin, at, backwards, TURN)?;
     let tuple = |change: &Change| {
         let sequence = change.header.sequence;
         let bytes = Bytes::from(match_record_of(change)?.to_owned());
@@ -251,7 +251,7 @@ pub(crate) fn origin_of(node: &Node, stream: &str) -> Option<Origin> {
 }
 
 fn partition(node: &Node) -> PartitionId {
-    node.partition_of(TenantId::PLATFORM)
+    node.tenant_partition(TenantId::PLATFORM)
 }
 
 /// Returns the match record that a change wrote, if any.
@@ -300,7 +300,7 @@ fn leading_time(leaf: &[u8]) -> Option<u64> {
 /// Reads the state that has an audit log. The log of a group that this node does not hold is an error.
 fn with_state<T>(node: &Node, stream: &str, read: impl FnOnce(&dyn StateStore) -> io::Result<T>) -> io::Result<T> {
     let Some(group) = group_of(stream) else { return read(&*node.control.machine.read_store()) };
-    node.read_held(group, |data| read(&*data.machine.read_store())).unwrap_or_else(|| Err(unreached(group)))
+    node.read_held(group, |data| read(&*data.machine.read_store())).unwrap_or_else(|| Err(unreachable_error(group)))
 }
 
 /// Returns the data group whose audit log a stream is, or `None` for other streams.
@@ -309,14 +309,14 @@ pub(crate) fn group_of(stream: &str) -> Option<GroupId> {
     group.parse().ok().map(GroupId::new)
 }
 
-fn rows(space: &dyn StateStore, keyspace: Keyspace, at: Bound<u64>, backwards: bool) -> io::Result<Scanned> {
+fn rows(space: &dyn StateStore, keyspace: Keyspace, at: Bound<u64>, backwards: bool) -> io::Result<ScanPage> {
     let key = at.map(keys::number);
     let at = key.as_ref().map(<[u8; 8]>::as_slice);
     let (from, to) = if backwards { (Bound::Unbounded, at) } else { (at, Bound::Unbounded) };
     let rows = space.scan(keyspace, from, to, backwards, TURN)?;
     let is_full = rows.len() >= TURN;
     let numbered = |(key, value): (Vec<u8>, Vec<u8>)| Some((key.try_into().map(u64::from_be_bytes).ok()?, value));
-    Ok(Scanned { rows: rows.into_iter().filter_map(numbered).collect(), is_full })
+    Ok(ScanPage { rows: rows.into_iter().filter_map(numbered).collect(), may_have_more: is_full })
 }
 
 #[cfg(test)]

@@ -139,7 +139,7 @@ impl DeadLetterHooks for DeadLetterAudit {
             node: node.local.id,
             ..AuditDraft::new(action)
         };
-        node.record(TenantId::PLATFORM, draft).await.is_ok()
+        node.write_audit(TenantId::PLATFORM, draft).await.is_ok()
     }
 
     fn cutoff_ms(&self, tenant: &str) -> u64 {

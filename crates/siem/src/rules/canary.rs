@@ -9,7 +9,7 @@ use detection::{RawEvent, SourceKind};
 use model::TenantId;
 use model::duration::HOUR_MS;
 use replica::Node;
-use replica::wait::aside;
+use replica::wait::run_blocking;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -75,7 +75,7 @@ impl Canaries {
                     due.iter().map(|one| (one.id, (now_ms, silent_rules(&rules, (&region, &one.name), now_ms)))),
                 )
             };
-            self.results.extend(aside(results).await?);
+            self.results.extend(run_blocking(results).await?);
         }
         let needed: Vec<_> = required(node).collect();
         Ok(self

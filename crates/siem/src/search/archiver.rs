@@ -13,7 +13,7 @@ use archive::{LocalArchive, Span};
 use detection::rules::RuleSet;
 use encryption::FileCipher;
 use replica::Node;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub struct Folders<'a> {
 
 impl Search {
     /// Registers the handlers of other nodes' requests.
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
         keepers::register(calls, self);
         takeover::register(calls, self);
         writer::register(calls, self);
@@ -75,7 +75,7 @@ impl Search {
     /// `WouldBlock` while a full backup of this node would lack events.
     pub fn export(&self) -> io::Result<Option<ArchiveExport>> {
         let Some(worker) = self.archive() else { return Ok(None) };
-        if recordings::archive::Head::read(&*self.node.home().machine.read_store())?
+        if recordings::archive::Head::read(&*self.node.home_group().machine.read_store())?
             .is_some_and(|head| head.has_inherited())
         {
             return Ok(None);
@@ -144,6 +144,6 @@ async fn follow_region(node: &Node, worker: &ArchiveWorker) {
             metric("open", archive.buffered_rows() as u64);
             metric("broken", worker.broken(node).len() as u64);
         }
-        tokio::time::sleep(node.world.until_beat(REFRESH_INTERVAL)).await;
+        tokio::time::sleep(node.world.until_next_tick(REFRESH_INTERVAL)).await;
     }
 }

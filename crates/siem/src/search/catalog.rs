@@ -54,11 +54,11 @@ impl Catalog {
     /// Applies the commits that this node's replica has.
     pub async fn refresh(self: &Arc<Self>) -> io::Result<()> {
         let catalog = Arc::clone(self);
-        let space = self.blobs.recordings.node.home().machine.read_store();
+        let space = self.blobs.recordings.node.home_group().machine.read_store();
         if Head::read(&*space)?.is_none_or(|head| self.head.lock().as_ref() == Some(&head)) {
             return Ok(());
         }
-        replica::wait::aside(move || catalog.read(&*space)).await.map_err(io::Error::other)?
+        replica::wait::run_blocking(move || catalog.read(&*space)).await.map_err(io::Error::other)?
     }
 
     fn read(&self, space: &dyn StateStore) -> io::Result<()> {

@@ -14,9 +14,9 @@ use detection::normalise::normalise_for;
 use detection::report::{NodeExplanation, RuleExplanation, explain_all};
 use detection::{Alert, Event, EventSummary, SourceKind};
 use identity::Action;
-use replica::auth::authorize::ABSENT;
-use replica::problems::internal;
-use replica::release::{Admission, Gate, rights_changed};
+use replica::auth::authorize::NONEXISTENT_TENANT;
+use replica::problems::internal_problem;
+use replica::release::{ReleaseGate, TenantConsent, rights_changed_problem};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,26 +26,26 @@ const FIND_WITHIN: Duration = Duration::from_secs(5);
 impl Search {
     /// Explains an event of an alert that the session may see.
     pub(crate) async fn explain(&self, who: &Requester, alert: &Alert, event: &str) -> ApiResult<EventExplanation> {
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         let summary = alert.events.iter().find(|summary| summary.id.to_string() == event);
         let summary = Arc::clone(summary.ok_or(Problem::not_found("event"))?);
-        // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it. Others search their own.
-        let sees_all = self.node.capability(&who.session).check_tenant(Action::EventSearch, ABSENT).is_ok();
+        // `NONEXISTENT_TENANT` is the id of no tenant, so only a permission for all tenants covers it. Others search their own.
+        let sees_all = self.node.capability(&who.session).check_tenant(Action::EventSearch, NONEXISTENT_TENANT).is_ok();
         let scope = self.scope(who, sees_all.then_some(ALL)).await?;
         let span = Span { from_ms: summary.time_ms, to_ms: summary.time_ms + 1 };
         let worker = self.worker()?;
-        let _permit = worker.starts.acquire().await.map_err(|error| internal("semaphore closed", &error))?;
+        let _permit = worker.starts.acquire().await.map_err(|error| internal_problem("semaphore closed", &error))?;
         self.read_latest(worker).await;
         let archive = worker.archive();
         let found = tokio::task::spawn_blocking(move || find(&archive, &scope, span, &summary)).await;
-        let found = found.map_err(|error| internal("an event could not be read", &error))?;
+        let found = found.map_err(|error| internal_problem("an event could not be read", &error))?;
         let (tenant, found) = found?.ok_or(Problem::not_found("event"))?;
         let request = serde_json::json!({"event": event});
         let searched = Tenants::one(&tenant);
         self.audit_search(who, audit::Action::EventsSearch, (&*tenant, &searched), (&request, span)).await?;
         gate.confirm().await?;
-        if !Admission::of(&self.node, &who.session).admits(&tenant) {
-            return Err(rights_changed());
+        if !TenantConsent::for_session(&self.node, &who.session).admits(&tenant) {
+            return Err(rights_changed_problem());
         }
         let rules = Arc::clone(&self.rules.borrow().rules);
         // A correlation is explained by those of its rules on single events that match the event.

@@ -15,8 +15,8 @@ use detection::engine::DetectorOptions;
 use detection::rules::{RuleSet, load_texts_with};
 use detection::sigma::{Pipeline, RuleError};
 use model::TenantId;
-use replica::problems::internal;
-use replica::release::Gate;
+use replica::problems::internal_problem;
+use replica::release::ReleaseGate;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const NAMED_MAX: usize = 64;
 
 impl Search {
     pub async fn hunt_events(&self, who: &Requester, request: EventHunt) -> ApiResult<JobView> {
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
         let is_platform = who.session.tenant() == TenantId::PLATFORM;
@@ -119,7 +119,7 @@ async fn own_rules(search: &Search) -> ApiResult<RuleSet> {
         return Err(Problem::invalid("rules", "this node has no rules of its own: send some"));
     };
     let loaded = tokio::task::spawn_blocking(move || source.load()).await;
-    let loaded = loaded.map_err(|error| internal("rules could not be read", &error))?;
+    let loaded = loaded.map_err(|error| internal_problem("rules could not be read", &error))?;
     loaded.map(|(rules, _)| rules).map_err(|error| Problem::invalid("rules", error.to_string()))
 }
 
@@ -134,7 +134,8 @@ async fn parse_rules(text: String, pipelines: Vec<String>) -> ApiResult<RuleSet>
         let (rules, errors) = load_texts_with(vec![("rules".into(), text)], &pipeline);
         errors.into_iter().next().map_or(Ok(rules), Err)
     };
-    let read = tokio::task::spawn_blocking(read).await.map_err(|error| internal("rules could not be read", &error))?;
+    let read =
+        tokio::task::spawn_blocking(read).await.map_err(|error| internal_problem("rules could not be read", &error))?;
     read.map_err(|error| Problem::invalid("rules", error.to_string()))
 }
 

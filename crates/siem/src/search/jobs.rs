@@ -16,8 +16,8 @@ use identity::{Action, Session};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::sql::Dialect;
-use replica::problems::internal;
-use replica::release::Gate;
+use replica::problems::internal_problem;
+use replica::release::ReleaseGate;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Search {
     /// Searches stored events. Returns the result, or the job's progress if it takes longer than the client waits. The
     /// search is in the audit log before it starts.
     pub async fn search_events(&self, who: &Requester, request: EventSearch) -> ApiResult<JobView> {
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
         let rows_max = request.limit.unwrap_or(ROWS_DEFAULT);
@@ -61,7 +61,7 @@ impl Search {
         if request.dialect.is_some() && request.sql.is_none() {
             return Err(Problem::invalid("dialect", "only with sql"));
         }
-        let dialect = self.node.dialect(request.dialect);
+        let dialect = self.node.resolve_dialect(request.dialect);
         let (at, ask) = match (request.query, request.sql, request.interval_ms) {
             (Some(query), None, None) => ("query", QueryText::Text(query)),
             (Some(query), None, Some(interval_ms)) => ("query", QueryText::Histogram(query, interval_ms)),
@@ -101,7 +101,7 @@ impl Search {
     /// Lists the session's searches and hunts. Operators of the cluster also see the jobs of others, but not their
     /// queries or results.
     pub async fn event_jobs(&self, who: &Requester) -> ApiResult<JobList> {
-        let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
+        let capability = self.node.authorize(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let owner = owner(&who.session);
         let manages = capability.check_tenant(Action::ClusterManage, TenantId::PLATFORM).is_ok();
         let jobs = self.worker()?.jobs.list(if manages { None } else { Some(&owner) });
@@ -125,33 +125,33 @@ impl Search {
     /// Cancels a job, or deletes it if it has ended. Operators of the cluster can also cancel jobs of others, which is
     /// audited for their tenant.
     pub async fn cancel_event_job(&self, who: &Requester, id: u128) -> ApiResult<()> {
-        let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
+        let capability = self.node.authorize(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
         if job.info.owner != owner(&who.session) {
             capability
                 .check_tenant(Action::ClusterManage, TenantId::PLATFORM)
                 .map_err(|_| Problem::not_found("job"))?;
             let tenant = self.node.tenant_name(job.info.owner_tenant);
-            let draft = self.node.draft(who, audit::Action::EventsCancel);
+            let draft = self.node.caller_draft(who, audit::Action::EventsCancel);
             let draft = AuditDraft {
                 tenant: tenant.or(draft.tenant.clone()),
                 resource: Some(format!("events/jobs/{id:032x}")),
                 ..draft
             };
-            self.node.record(who.session.tenant(), draft).await?;
+            self.node.write_audit(who.session.tenant(), draft).await?;
         }
         self.worker()?.jobs.remove(id);
         Ok(())
     }
 
     pub async fn event_archive(&self, who: &Requester) -> ApiResult<ArchiveView> {
-        self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/archive").await?;
-        self.node.viewed(who, "events/archive").await?;
+        self.node.authorize(who, Action::EventSearch, who.session.tenant(), "events/archive").await?;
+        self.node.audit_view(who, "events/archive").await?;
         let is_platform = who.session.tenant() == TenantId::PLATFORM;
         let own = self.node.tenant_name(who.session.tenant()).ok_or(Problem::not_found("tenant"))?;
         let worker = self.worker()?;
         self.read_latest(worker).await;
-        let unreadable = |error| internal("the settings of the archive cannot be read", &error);
+        let unreadable = |error| internal_problem("the settings of the archive cannot be read", &error);
         let archive = worker.archive();
         let policy = worker.policy(&self.node).map_err(unreadable)?;
         let config = worker.shared_config(&self.node).map_err(unreadable)?;
@@ -237,7 +237,7 @@ impl Search {
         (request, span): (&Value, Span),
     ) -> ApiResult<()> {
         let draft = |tenant: Option<&str>, request: Value| {
-            let draft = self.node.draft(who, action.clone());
+            let draft = self.node.caller_draft(who, action.clone());
             AuditDraft {
                 tenant: tenant.map(str::to_owned).or(draft.tenant.clone()),
                 resource: Some(format!("tenants/{}/events", tenant.unwrap_or(name))),
@@ -246,7 +246,7 @@ impl Search {
             }
         };
         if name != ALL {
-            return self.node.record(who.session.tenant(), draft(Some(name), request.clone())).await;
+            return self.node.write_audit(who.session.tenant(), draft(Some(name), request.clone())).await;
         }
         let own = self.node.tenant_name(who.session.tenant());
         let tenants = self.worker()?.archive().tenants(span).into_iter();
@@ -256,13 +256,14 @@ impl Search {
             let detail = format!("more than {TENANTS_MAX} tenants have events in this span: narrow it, or name one");
             return Err(Problem::invalid("tenant", detail));
         }
-        self.node.record(who.session.tenant(), draft(None, request.clone())).await?;
+        self.node.write_audit(who.session.tenant(), draft(None, request.clone())).await?;
         // A search of all tenants may reveal something about one tenant to another. Therefore each tenant only learns
         // that there was a search, by whom, and for which time span.
         let span = serde_json::json!({"tenant": ALL, "from_ms": span.from_ms, "to_ms": span.to_ms});
         for some in others.chunks(AUDITS_AT_ONCE) {
-            let drafts =
-                some.iter().map(|tenant| self.node.record(who.session.tenant(), draft(Some(&**tenant), span.clone())));
+            let drafts = some
+                .iter()
+                .map(|tenant| self.node.write_audit(who.session.tenant(), draft(Some(&**tenant), span.clone())));
             futures::future::try_join_all(drafts).await?;
         }
         Ok(())
@@ -270,7 +271,8 @@ impl Search {
 
     /// Starts the search process and lets it parse the query. `field` names the request's field, for errors.
     async fn searcher(&self, at: &'static str, ask: &QueryText) -> ApiResult<Searcher> {
-        let _permit = self.worker()?.starts.acquire().await.map_err(|error| internal("semaphore closed", &error))?;
+        let _permit =
+            self.worker()?.starts.acquire().await.map_err(|error| internal_problem("semaphore closed", &error))?;
         let Some(program) = searcher::find_binary() else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
             return Err(Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER));
@@ -278,11 +280,11 @@ impl Search {
         let ask = ask.clone();
         let started =
             tokio::task::spawn_blocking(move || Searcher::start(&program, &ask, SearchLimits::default())).await;
-        let started = started.map_err(|error| internal("a search was not started", &error))?;
+        let started = started.map_err(|error| internal_problem("a search was not started", &error))?;
         started.map_err(|error| match error {
             ArchiveError::InvalidQuery(why) => Problem::invalid(at, why),
             ArchiveError::OutOfMemory(_) => Problem::invalid(at, error.to_string()),
-            other => internal("a search was not started", &other),
+            other => internal_problem("a search was not started", &other),
         })
     }
 
@@ -322,7 +324,7 @@ impl Search {
     /// Waits up to `wait_ms` for a job that has just started, and returns its result or its progress.
     pub(super) async fn first_rows(
         &self,
-        gate: &Gate<'_>,
+        gate: &ReleaseGate<'_>,
         who: &Requester,
         id: u128,
         wait_ms: Option<u64>,
@@ -341,7 +343,7 @@ impl Search {
     }
 
     async fn own_job(&self, who: &Requester, id: u128) -> ApiResult<Arc<SearchJob>> {
-        self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
+        self.node.authorize(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id);
         let job = job.filter(|job| job.info.owner == owner(&who.session)).ok_or(Problem::not_found("job"))?;
         self.check_released(who, id).await?;

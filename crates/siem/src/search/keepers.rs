@@ -4,7 +4,7 @@
 use super::Search;
 use futures::future::join_all;
 use model::NodeId;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +30,8 @@ struct Coverage {
     limits: String,
 }
 
-pub(super) fn register(calls: &mut Calls, search: &Arc<Search>) {
-    calls.on(search, |search, _: Peer, _: Describe| async move {
+pub(super) fn register(calls: &mut CallRegistry, search: &Arc<Search>) {
+    calls.register(search, |search, _: Peer, _: Describe| async move {
         let worker = search.opened.get()?.as_ref();
         (!search.is_awaited()).then(|| worker.map(|_| Coverage::default()))
     });

@@ -48,14 +48,14 @@ async fn maintain(node: &Node, worker: &ArchiveWorker, local: &Arc<LocalArchive>
     let leaving = |now_ms| local.plan_removals(&worker.local_policy(node, local), now_ms);
     // This node may not know of a new legal hold yet, so it confirms its control plane before it removes anything.
     if !leaving(node.world.clock.wall_ms()).is_empty()
-        && let Some(now_ms) = node.confirmed_now().await
+        && let Some(now_ms) = node.confirmed_now_ms().await
     {
         for removed in leaving(now_ms) {
             if !policy::record_removal(node, &removed).await {
                 break;
             }
             let local = Arc::clone(local);
-            let _ = replica::wait::aside(move || local.remove(removed.files)).await;
+            let _ = replica::wait::run_blocking(move || local.remove(removed.files)).await;
         }
     }
     let local = Arc::clone(local);

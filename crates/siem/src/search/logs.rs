@@ -16,8 +16,8 @@ use detection::normalise::normalise_for;
 use futures::future::join_all;
 use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
-use replica::audit_log::holder::{Freshness, GroupLog, catch_up};
-use replica::wait::aside;
+use replica::audit_log::holder::{Freshness, GroupLog, wait_committed};
+use replica::wait::run_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl Reader {
             };
             names.iter().take_while(|_| !archive.is_buffer_full()).map(read).sum()
         };
-        aside(read).await.unwrap_or(0)
+        run_blocking(read).await.unwrap_or(0)
     }
 
     /// Reads nothing for a while. Events wait in the logs, and not in memory.
@@ -147,7 +147,7 @@ impl Search {
     /// Brings the archive up to the current ends of the logs. Returns whether it has got there in time.
     pub async fn read_latest(&self, worker: &ArchiveWorker) -> bool {
         let read = async {
-            let is_current = catch_up(&self.node.home().group).await;
+            let is_current = wait_committed(&self.node.home_group().group).await;
             worker.catalog.refresh().await.ok()?;
             let streams = streams::names(&self.node).into_iter();
             let all = join_all(streams.map(|stream| self.read_to_end(worker, stream))).await;
@@ -162,7 +162,7 @@ impl Search {
         let archive = worker.archive();
         let end = match streams::group_of(&stream) {
             Some(group) => GroupLog::open(node, group, Freshness::Committed).await.ok()?.head.size,
-            None if streams::is_audit(&stream) && !catch_up(&node.control.group).await => return None,
+            None if streams::is_audit(&stream) && !wait_committed(&node.control.group).await => return None,
             None => streams::head(node, &stream),
         };
         let _reading = worker.reading.lock().await;
@@ -178,7 +178,7 @@ impl Search {
             let archive = Arc::clone(&archive);
             let stream = stream.clone();
             // The last entries of a log may be purged.
-            if aside(move || take(&node, &archive, (&stream, from), turn)).await.ok()? == 0 {
+            if run_blocking(move || take(&node, &archive, (&stream, from), turn)).await.ok()? == 0 {
                 break;
             }
         }

@@ -67,7 +67,7 @@ pub(super) async fn record_stuck(node: &Node, size_bytes: u64, policy: &Retentio
     );
     let why = format!("{size_bytes} bytes, {} are allowed", policy.size_bytes_max);
     let draft = AuditDraft { refused: Some(why), ..draft(node, audit::Action::ArchiveFull, "archive".into()) };
-    node.record(TenantId::PLATFORM, draft).await.is_ok()
+    node.write_audit(TenantId::PLATFORM, draft).await.is_ok()
 }
 
 /// Writes the audit log entry of a removal. Returns `false` if it cannot be written: the events must stay then.
@@ -82,7 +82,7 @@ pub(super) async fn record_removal(node: &Node, removed: &Removal) -> bool {
     let values = Some((Some(old.to_string()), None));
     let tenant = Some(removed.tenant.to_string());
     let draft = AuditDraft { tenant, values, ..draft(node, action, resource) };
-    if let Err(problem) = node.record(TenantId::PLATFORM, draft).await {
+    if let Err(problem) = node.write_audit(TenantId::PLATFORM, draft).await {
         tracing::warn!(%problem, "expired events stay in the archive: their removal cannot be recorded");
         return false;
     }

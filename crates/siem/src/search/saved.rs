@@ -22,7 +22,7 @@ impl Search {
     /// Lists the searches by name.
     pub async fn saved_searches(&self, who: &Requester) -> ApiResult<SavedSearchList> {
         let mut searches = self.own_searches(who).await?;
-        self.node.viewed(who, RESOURCE).await?;
+        self.node.audit_view(who, RESOURCE).await?;
         // Earlier releases stored no dialect, and had no setting for it.
         for search in searches.iter_mut().filter(|search| search.language == SearchLanguage::Sql) {
             search.dialect.get_or_insert_with(|| self.node.control().sql_dialect());
@@ -34,19 +34,19 @@ impl Search {
     /// Saves a search, and replaces one with the same name.
     pub async fn save_search(&self, who: &Requester, request: NewSavedSearch) -> ApiResult<SavedSearch> {
         let NewSavedSearch { name, language, text, dialect } = request;
-        let dialect = (language == SearchLanguage::Sql).then(|| self.node.dialect(dialect));
+        let dialect = (language == SearchLanguage::Sql).then(|| self.node.resolve_dialect(dialect));
         let existing = self.own_searches(who).await?;
         may_store_everywhere(&self.node, who.session.tenant(), "saved searches")?;
         if existing.iter().filter(|search| search.name != name).count() >= SEARCHES_MAX {
             return Err(Problem::conflict(format!("{SEARCHES_MAX} searches are saved already: delete one")));
         }
         let id = blake3::hash(name.as_bytes()).to_hex()[..32].to_owned();
-        let draft = self.node.draft(who, audit::Action::SearchSave);
+        let draft = self.node.caller_draft(who, audit::Action::SearchSave);
         let draft = AuditDraft { resource: Some(resource(RESOURCE, &id)), ..draft };
         let by = who.session.account().login.as_str().to_owned();
         let search = SavedSearch { id, name, language, text, dialect, by };
         self.node
-            .keep_json(SEARCHES, key(who.session.tenant(), &search.id), WriteCondition::Always, &search, draft)
+            .store_json(SEARCHES, key(who.session.tenant(), &search.id), WriteCondition::Always, &search, draft)
             .await?;
         Ok(search)
     }
@@ -56,12 +56,12 @@ impl Search {
             return Err(Problem::not_found("search"));
         }
         let operation = deletion(who.session.tenant(), id);
-        self.node.keep_all(vec![operation], self.node.draft(who, audit::Action::SearchDelete)).await
+        self.node.store_records(vec![operation], self.node.caller_draft(who, audit::Action::SearchDelete)).await
     }
 
     /// Checks the permission, and returns the searches of the session's tenant.
     async fn own_searches(&self, who: &Requester) -> ApiResult<Vec<SavedSearch>> {
-        self.node.permit(who, Action::EventSearch, who.session.tenant(), RESOURCE).await?;
+        self.node.authorize(who, Action::EventSearch, who.session.tenant(), RESOURCE).await?;
         let found = self.node.json_records(SEARCHES, &key(who.session.tenant(), ""))?;
         Ok(found.into_iter().map(|(_, _, search)| search).collect())
     }

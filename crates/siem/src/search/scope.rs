@@ -7,9 +7,9 @@ use archive::{Archive, AuditScope, Span, Tenants};
 use identity::{Action, Session};
 use model::TenantId;
 use replica::Node;
-use replica::auth::authorize::ABSENT;
-use replica::release::Admission;
-use replica::release::entries::reads_all_tables;
+use replica::auth::authorize::NONEXISTENT_TENANT;
+use replica::release::TenantConsent;
+use replica::release::entries::can_read_all_tables;
 use std::sync::Arc;
 
 /// The name that stands for all tenants.
@@ -34,21 +34,21 @@ impl Scope {
         archive: Option<&Archive>,
     ) -> ApiResult<Self> {
         let own = who.session.tenant();
-        node.permit(who, Action::EventSearch, own, "events").await?;
+        node.authorize(who, Action::EventSearch, own, "events").await?;
         let own_name = node.tenant_name(own).ok_or(Problem::not_found("tenant"))?;
         let name = wanted.unwrap_or(&own_name);
         if own == TenantId::PLATFORM {
             permit_platform(node, who, name).await?;
         } else {
             // To this session, other tenants do not exist. The attempt is audited.
-            node.own_tenant(who, name).await?;
+            node.authorize_tenant(who, name).await?;
         }
         let named = if name == ALL { Tenants::All } else { Tenants::one(name) };
-        let admission = Admission::of(node, &who.session);
-        let left_out = if name == ALL { admission.refusing() } else { 0 };
+        let admission = TenantConsent::for_session(node, &who.session);
+        let left_out = if name == ALL { admission.refusing_tenant_count() } else { 0 };
         let tenants = if left_out == 0 { named.clone() } else { admitting(node, &admission, archive) };
         // A query cannot leave out tables or fields, so a limited auditor finds no entries about records.
-        let whole = if reads_all_tables(node, &who.session) { named } else { Tenants::none() };
+        let whole = if can_read_all_tables(node, &who.session) { named } else { Tenants::none() };
         // Sessions that handle incidents may see the audit log entries of their own tenant that do not name records.
         let plain = if tenants.contains(&own_name) { Tenants::one(&own_name) } else { Tenants::none() };
         Ok(Self { tenants, audit: AuditScope { full: whole, without_records: plain }, name: name.to_owned(), left_out })
@@ -58,22 +58,22 @@ impl Scope {
     pub(super) fn is_open_to(&self, node: &Node, session: &Session) -> bool {
         let control = node.control();
         let capability = node.capability(session);
-        let admission = Admission::of(node, session);
+        let admission = TenantConsent::for_session(node, session);
         let is_open = |name: &str| {
-            let id = control.tenant_ids.get(name).copied().unwrap_or(ABSENT);
+            let id = control.tenant_ids.get(name).copied().unwrap_or(NONEXISTENT_TENANT);
             admission.admits(name) && capability.check_tenant(Action::EventSearch, id).is_ok()
         };
         let has_tenants = match &self.tenants {
             Tenants::All => control.tenants.values().all(|tenant| is_open(tenant.name.as_str())),
             Tenants::Only(names) => names.iter().all(|name| is_open(name)),
         };
-        has_tenants && (self.audit.full == Tenants::none() || reads_all_tables(node, session))
+        has_tenants && (self.audit.full == Tenants::none() || can_read_all_tables(node, session))
     }
 
     /// Returns the notes about events that a job leaves out, if it reads these audit logs.
     pub(super) fn notes(&self, audit: &AuditScope) -> Vec<String> {
         let count = self.left_out;
-        let remedy = Admission::REMEDY;
+        let remedy = TenantConsent::REMEDY;
         let strict = format!("the events of tenants in strict mode were left out ({count}): {remedy}");
         exclusion_note(&self.tenants, audit).into_iter().chain((count > 0).then_some(strict)).collect()
     }
@@ -89,17 +89,18 @@ async fn permit_platform(node: &Node, who: &Requester, name: &str) -> ApiResult<
         vec![control.tenant(name).ok_or(Problem::not_found("tenant"))?.id]
     };
     for tenant in tenants {
-        node.permit(who, Action::EventSearch, tenant, &resource).await?;
+        node.authorize(who, Action::EventSearch, tenant, &resource).await?;
     }
-    if name == ALL || Admission::of(node, &who.session).admits(name) {
+    if name == ALL || TenantConsent::for_session(node, &who.session).admits(name) {
         return Ok(());
     }
-    let detail = format!("{name} is in strict mode, so the platform cannot search its events: {}", Admission::REMEDY);
+    let detail =
+        format!("{name} is in strict mode, so the platform cannot search its events: {}", TenantConsent::REMEDY);
     Err(node.deny(who, resource, "strict mode", Problem::forbidden(detail)).await)
 }
 
 /// Returns the tenants that admit a session. The archive may have events under names that are no tenant's.
-fn admitting(node: &Node, admission: &Admission, archive: Option<&Archive>) -> Tenants {
+fn admitting(node: &Node, admission: &TenantConsent, archive: Option<&Archive>) -> Tenants {
     let control = node.control();
     let known = control.tenants.values().map(|tenant| Arc::<str>::from(tenant.name.as_str()));
     let archived = archive.into_iter().flat_map(|archive| archive.tenants(Span::ALL));

@@ -11,7 +11,7 @@ use archive::archive::{Positions, covers};
 use archive::takeover::Takeover;
 use recordings::archive::FileRow;
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -60,14 +60,14 @@ impl Call for GiveUp {
     type Response = ();
 }
 
-pub(super) fn register(calls: &mut Calls, search: &Arc<Search>) {
-    calls.on(search, |search, _: Peer, HandOver(epoch)| async move {
+pub(super) fn register(calls: &mut CallRegistry, search: &Arc<Search>) {
+    calls.register(search, |search, _: Peer, HandOver(epoch)| async move {
         let worker = search.archive()?;
         let result = step(&search.node, worker, epoch).await;
         *worker.handover_failure.lock() = result.as_ref().err().map(ToString::to_string);
         result.inspect_err(|error| tracing::warn!(%error, "this node's archive is not handed over yet")).ok()?
     });
-    calls.on(search, |search, _: Peer, _: GiveUp| async move {
+    calls.register(search, |search, _: Peer, _: GiveUp| async move {
         let worker = search.archive()?;
         worker.takeover.lock().await.take_if(|takeover| takeover.local.files.is_empty())?;
         let local = worker.local.lock().take()?;
@@ -83,7 +83,7 @@ async fn step(node: &Node, worker: &ArchiveWorker, epoch: u64) -> io::Result<Opt
     let mut guard = Arc::clone(&worker.takeover).lock_owned().await;
     let catalog = &worker.catalog;
     let Some(local) = worker.local() else { return Ok(None) };
-    replica::wait::is_current(&node.home().group).await;
+    replica::wait::wait_caught_up(&node.home_group().group).await;
     catalog.refresh().await?;
     let checkpoint = catalog.archive.checkpoint();
     let until = Instant::now() + READ_TIME;

@@ -112,7 +112,8 @@ impl ArchiveWorker {
 
     /// Returns the settings of the region's archive. Those of other nodes count as the writer has last stored them.
     pub(super) fn shared_config(&self, node: &Node) -> io::Result<ArchiveConfig> {
-        let mut stored = recordings::archive::settings::<Option<ArchiveConfig>>(&*node.home().machine.read_store())?;
+        let mut stored =
+            recordings::archive::settings::<Option<ArchiveConfig>>(&*node.home_group().machine.read_store())?;
         stored.remove(&node.local.id);
         Ok(policy::of_region(node, &self.config, stored.into_values().flatten()))
     }
@@ -167,5 +168,5 @@ impl ArchiveWorker {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, archive::ArchiveError> + Send + 'static,
 ) -> io::Result<T> {
-    replica::wait::aside(work).await.map_err(io::Error::other)?.map_err(io::Error::other)
+    replica::wait::run_blocking(work).await.map_err(io::Error::other)?.map_err(io::Error::other)
 }

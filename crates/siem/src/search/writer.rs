@@ -26,7 +26,7 @@ use model::topology::NodeState;
 use model::{NodeId, TenantId};
 use recordings::archive::{FileRow, Head, Journal, TASK};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use replica::world::World;
 use serde::{Deserialize, Serialize};
@@ -67,8 +67,8 @@ impl Call for Inquire {
 
 type Survey = BTreeMap<NodeId, Result<NodeReport, LinkError>>;
 
-pub(super) fn register(calls: &mut Calls, search: &Arc<Search>) {
-    calls.on(search, |search, _: Peer, _: Inquire| async move {
+pub(super) fn register(calls: &mut CallRegistry, search: &Arc<Search>) {
+    calls.register(search, |search, _: Peer, _: Inquire| async move {
         let worker = search.opened.get()?.as_ref();
         Some(NodeReport {
             now_ms: search.node.world.clock.wall_ms(),
@@ -97,7 +97,7 @@ struct Task(Arc<Search>, Arc<ArchiveWorker>);
 
 #[async_trait]
 impl LeasedTask for Task {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         TASK.into()
     }
 
@@ -105,7 +105,7 @@ impl LeasedTask for Task {
         Some(&world.background)
     }
 
-    async fn work(&self, lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, lease: LeaseHandle) -> LeaseLost {
         let Self(search, worker) = self;
         let mut writer = Writer {
             node: &search.node,
@@ -216,7 +216,7 @@ impl Writer<'_> {
     }
 
     async fn report(&mut self, rows: Vec<RowUpdate>) -> Result<(), LeaseLost> {
-        timeout(COMMIT_WAIT, self.lease.report(rows, Vec::new())).await.unwrap_or(Err(LeaseLost))
+        timeout(COMMIT_WAIT, self.lease.checkpoint(rows, Vec::new())).await.unwrap_or(Err(LeaseLost))
     }
 
     /// Commits stored files in the place of others, as the commit after `head`.
@@ -248,7 +248,7 @@ impl Writer<'_> {
             Err(error) => return Ok(self.worker.note_write(self.node, Err(error))),
         };
         if let Some((mut rows, checkpoint)) = stored {
-            if self.node.home().machine.has_defect(defects::POSITIONS_APART) {
+            if self.node.home_group().machine.has_defect(defects::POSITIONS_APART) {
                 self.commit(self.head(), &std::mem::take(&mut rows), &[]).await?;
                 sleep(RETRY).await;
             }
@@ -293,7 +293,7 @@ impl Writer<'_> {
             Some((None, Some(serde_json::json!({"rows": events, "damaged_files": damaged_files}).to_string())));
         let draft =
             AuditDraft { values, ..policy::draft(node, audit::Action::ArchiveAdopt, format!("nodes/{name}/archive")) };
-        if node.record(TenantId::PLATFORM, draft).await.is_ok() && node.call(from, &GiveUp).await.is_ok() {
+        if node.write_audit(TenantId::PLATFORM, draft).await.is_ok() && node.call(from, &GiveUp).await.is_ok() {
             tracing::info!(from = name, events, damaged_files, "the region has taken over the archive of a node");
         }
         Ok(())

@@ -15,7 +15,7 @@ use machine::command::RowUpdate;
 use model::NodeId;
 use model::codec::{decode, encode};
 use model::duration::HOUR_MS;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -64,13 +64,13 @@ impl Call for TakeNews {
 
 #[async_trait]
 impl LeasedTask for Sources {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         "sources".to_owned()
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let mut state = State::new();
-        for (key, row) in lease.stored(&[ROW]).await {
+        for (key, row) in lease.load_rows(&[ROW]).await {
             if let (Ok((tenant, source)), Ok(watched)) = (decode(&key[1..]), decode(&row)) {
                 state.entry(tenant).or_default().insert(source, watched);
             }
@@ -86,7 +86,7 @@ impl LeasedTask for Sources {
                 rows.extend(self.judge(tenant, sources).await);
             }
             state.retain(|_, sources| !sources.is_empty());
-            if !rows.is_empty() && lease.report(rows, Vec::new()).await.is_err() {
+            if !rows.is_empty() && lease.checkpoint(rows, Vec::new()).await.is_err() {
                 return LeaseLost;
             }
         }
@@ -94,11 +94,11 @@ impl LeasedTask for Sources {
 }
 
 impl Sources {
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
-        calls.on(self, |topic, _, TakeNews(shares)| async move {
+    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
+        calls.register(self, |topic, _, TakeNews(shares)| async move {
             Some(topic.counts.lock().take_news(topic.node.now_ms(), shares))
         });
-        calls.on(self, |topic, _, Tally(tenant)| async move {
+        calls.register(self, |topic, _, Tally(tenant)| async move {
             let reading = topic.counts.lock().read(topic.node.now_ms(), &topic.node.local.name, tenant.as_deref());
             serde_json::to_vec(&reading).ok()
         });

@@ -14,7 +14,7 @@ use detection::sigma::LogSourceFilter;
 use futures::future::join_all;
 use model::NodeId;
 use replica::call::Call;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl Sources {
                 None => grouped(&rules, &known),
             }
         });
-        let unfed = judged.await.map_err(|error| internal("the rules cannot be checked", &error))?;
+        let unfed = judged.await.map_err(|error| internal_problem("the rules cannot be checked", &error))?;
         Ok(SourceReport { region: node.region.name.clone(), sources, unfed, unreached })
     }
 

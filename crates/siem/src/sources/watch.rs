@@ -10,8 +10,8 @@ use detection::sigma::Audience;
 use machine::command::Command;
 use machine::draft::AuditDraft;
 use replica::Node;
-use replica::audit_log::record::draft;
-use replica::leases::handle::certainly;
+use replica::audit_log::record::platform_draft;
+use replica::leases::handle::propose_with_retry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub async fn run(topic: Arc<Sources>) {
     let node = &*topic.node;
     let mut unread = BTreeMap::new();
     loop {
-        tokio::time::sleep(node.world.until_beat(CHECK_INTERVAL)).await;
+        tokio::time::sleep(node.world.until_next_tick(CHECK_INTERVAL)).await;
         for change in topic.changes() {
             let tenant = change.tenant.clone();
             let source = change.source.clone();
@@ -66,8 +66,9 @@ pub async fn run(topic: Arc<Sources>) {
 }
 
 pub(super) async fn record(node: &Node, tenant: &str, source: &str, why: String) {
-    let entry = draft(node, audit::Action::SourceDegrade, format!("sources/{source}"));
-    certainly(node, &Command::Audit(AuditDraft { tenant: Some(tenant.into()), refused: Some(why), ..entry })).await;
+    let entry = platform_draft(node, audit::Action::SourceDegrade, format!("sources/{source}"));
+    propose_with_retry(node, &Command::Audit(AuditDraft { tenant: Some(tenant.into()), refused: Some(why), ..entry }))
+        .await;
 }
 
 impl Sources {

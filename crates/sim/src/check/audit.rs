@@ -26,7 +26,8 @@ struct Log {
 
 fn logs(node: &Node) -> Vec<Log> {
     let log = |group, space, (size, root)| Log { group, space, size, root };
-    let data = node.data.iter().map(|(group, data)| log(*group, data.machine.read_store(), data.machine.audit_head()));
+    let data =
+        node.data_groups.iter().map(|(group, data)| log(*group, data.machine.read_store(), data.machine.audit_head()));
     let control = &node.control.machine;
     data.chain([log(GroupId::CONTROL, control.read_store(), control.audit_head())]).collect()
 }
@@ -35,7 +36,7 @@ fn logs(node: &Node) -> Vec<Log> {
 // Invariant (audit): Every audit log verifies.
 pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, findings: &mut Findings) {
     for node in world.nodes() {
-        debug_assert_eq!(groups_of(&node).len(), node.data.count() + 1);
+        debug_assert_eq!(groups_of(&node).len(), node.data_groups.count() + 1);
         for log in logs(&node) {
             let mut frontier = Frontier::new();
             let leaves = rows(&*log.space, keys::AUDIT_LEAF);

@@ -78,7 +78,7 @@ fn deduplicated(node: &replica::Node) -> Vec<Event> {
         let is_new = event.text("metadata.uid").is_none_or(|uid| known.insert(uid.to_owned()));
         is_new.then_some(event)
     };
-    node.home().machine.events(0, usize::MAX).unwrap_or_default().into_iter().filter_map(event).collect()
+    node.home_group().machine.events(0, usize::MAX).unwrap_or_default().into_iter().filter_map(event).collect()
 }
 
 /// An alert that a node stores.
@@ -90,7 +90,7 @@ pub struct StoredAlert {
 
 /// Returns the alerts that a node stores, by id.
 pub fn stored(node: &replica::Node) -> BTreeMap<String, StoredAlert> {
-    let space = node.data_of(TenantId::PLATFORM).machine.read_store();
+    let space = node.tenant_group(TenantId::PLATFORM).machine.read_store();
     let prefix = keys::record(TenantId::PLATFORM, platform::ALERTS, "");
     let of_alerts = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&prefix));
     let alert = |(key, value): (Vec<u8>, Vec<u8>)| {
@@ -191,7 +191,7 @@ pub fn each_event_counts_once(evidence: &Evidence, findings: &mut Findings) {
     findings.extend(difference(&expected, &evidence.regions[0].node));
     let mut raised: BTreeMap<String, u32> = BTreeMap::new();
     for region in &evidence.regions {
-        let space = region.node.data_of(TenantId::PLATFORM).machine.read_store();
+        let space = region.node.tenant_group(TenantId::PLATFORM).machine.read_store();
         for (_, leaf) in rows(&*space, keys::AUDIT_LEAF) {
             let Ok(event) = AuditEvent::decode(&leaf) else { continue };
             if event.action.as_str() == "alert.raised" && event.outcome == audit::Outcome::Success {
@@ -209,7 +209,7 @@ pub fn each_event_counts_once(evidence: &Evidence, findings: &mut Findings) {
 
 fn events_are_there_once(evidence: &Evidence, region: &RegionState, findings: &mut Findings) {
     let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
-    let home = region.node.home();
+    let home = region.node.home_group();
     for (_, bytes) in home.machine.events(0, usize::MAX).unwrap_or_default() {
         let text = String::from_utf8_lossy(&bytes).into_owned();
         // Each event has the text `ev~ID~`, with the id of the operation that sent it.

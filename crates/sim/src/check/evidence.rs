@@ -64,7 +64,7 @@ pub(super) type Log = BTreeMap<Vec<u8>, Change>;
 
 /// Returns every change of a region that is or was in its log, by key.
 pub(super) fn log(world: &World, region: usize, node: &Node) -> Log {
-    let spaces = node.data.values().map(|data| data.machine.read_store());
+    let spaces = node.data_groups.values().map(|data| data.machine.read_store());
     let here = spaces.flat_map(|space: Arc<dyn StateStore>| rows(&*space, keys::CHANGE));
     let removed = world.removed[region].lock().clone();
     let all = removed.into_iter().chain(here);
@@ -76,7 +76,7 @@ pub(super) fn log(world: &World, region: usize, node: &Node) -> Log {
 pub(super) fn changes(node: &Node, own: &Log, removed: &Log) -> Vec<Change> {
     let is_applied = |change: &&Change| {
         let header = &change.header;
-        let vector = node.data_of(header.tenant).machine.vector(header.partition);
+        let vector = node.tenant_group(header.tenant).machine.vector(header.partition);
         vector.get(header.origin) >= header.sequence
     };
     let joined = removed.iter().filter(|(key, _)| !own.contains_key(*key)).map(|(_, change)| change).filter(is_applied);

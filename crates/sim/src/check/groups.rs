@@ -128,11 +128,11 @@ impl Groups {
 
 impl Leader {
     fn owns(&self, partition: PartitionId) -> bool {
-        self.node.data[&self.group].machine.owns(partition)
+        self.node.data_groups[&self.group].machine.owns(partition)
     }
 
     fn stage(&self, partition: PartitionId) -> OwnershipStage {
-        self.node.data[&self.group].machine.ownership(partition).stage
+        self.node.data_groups[&self.group].machine.ownership(partition).stage
     }
 }
 

@@ -17,7 +17,7 @@ pub fn unready(node: &Node) -> Option<String> {
     tables.find_map(|((tenant, table), details)| {
         let is_here = control.tenants.get(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id));
         let is_here = is_here && !control.is_deleted(*tenant) && node.serves(*tenant);
-        let states = node.data_of(*tenant).machine.indexes(*tenant, *table).unwrap_or_default();
+        let states = node.tenant_group(*tenant).machine.indexes(*tenant, *table).unwrap_or_default();
         let ready = states.iter().filter(|state| state.phase == IndexPhase::Ready).count();
         // Every index of the table must be ready, and the node must have no other.
         let is_unready = is_here && (ready != details.indexes.len() || ready != states.len());
@@ -30,14 +30,16 @@ pub fn unready(node: &Node) -> Option<String> {
 pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
     for node in world.nodes() {
         let control = node.control();
-        for (group, data) in node.data.iter().filter(|(group, _)| node.holds(**group)) {
+        for (group, data) in node.data_groups.iter().filter(|(group, _)| node.holds(**group)) {
             let space = data.machine.read_store();
             let records = rows(&*space, keys::DATA);
             let stored = rows(&*space, keys::AUXILIARY);
             // The keys of index entries begin with `y`, see `keys::index_entries`.
             let stored: BTreeMap<_, _> = stored.into_iter().filter(|(key, _)| key.starts_with(b"y")).collect();
             let mut expected = BTreeMap::new();
-            for (tenant, table) in control.table_details.keys().filter(|(tenant, _)| node.group_of(*tenant) == *group) {
+            for (tenant, table) in
+                control.table_details.keys().filter(|(tenant, _)| node.tenant_group_id(*tenant) == *group)
+            {
                 // `derived` has the table's indexes and its changed fields; `seen` gives a record as readers see it.
                 let derived = data.machine.table_state(*tenant, *table).unwrap_or_default();
                 let start = keys::record(*tenant, *table, "");

@@ -49,7 +49,7 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
         if !node.holds(id) || members.voters != voters || !members.learners.iter().eq(wanted.difference(&voters)) {
             return Some(format!("has {members:?} in group {name}, expected voters {voters:?} of {wanted:?}"));
         }
-        let Some(data) = node.data.get(&id) else { continue };
+        let Some(data) = node.data_groups.get(&id) else { continue };
         let is_wrong =
             |partition: &PartitionId| data.machine.owns(*partition) != (topology.partition_group(*partition) == id);
         if let Some(partition) =
@@ -58,8 +58,8 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
             return Some(format!("has {partition} in group {name} as {:?}", data.machine.ownership(partition)));
         }
     }
-    let partition = partitions(topology).find(|one| node.group_of_partition(*one) != topology.partition_group(*one))?;
-    Some(format!("routes {partition} to {}", node.group_of_partition(partition)))
+    let partition = partitions(topology).find(|one| node.partition_group_id(*one) != topology.partition_group(*one))?;
+    Some(format!("routes {partition} to {}", node.partition_group_id(partition)))
 }
 
 /// Describes the newest topology, and the groups on each node.
@@ -86,7 +86,7 @@ pub fn describe(world: &World) -> Vec<String> {
         let known = node.topology().epoch;
         let applied = node.control().topology.epoch;
         let serves = world.is_serving(id);
-        let routes: Vec<u16> = partitions(&topology).map(|one| node.group_of_partition(one).get()).collect();
+        let routes: Vec<u16> = partitions(&topology).map(|one| node.partition_group_id(one).get()).collect();
         lines.push(format!("{head}: serves {serves}, epoch {known} (applied {applied}), routes {routes:?}"));
         lines.extend(groups_of(&node).iter().map(|group| replica(&node, group, &topology)));
     }
@@ -111,7 +111,7 @@ fn replica(node: &Node, group: &RaftGroup, topology: &Topology) -> String {
         format!("  {}: {:?}{marks}, term {}, leader {:?}", id.name(), status.role, status.term, status.leader);
     line += &format!(", applied {:?} of {:?}", status.applied, status.last_log_index);
     line += &format!(", voters {:?}, learners {:?}", members.voters, members.learners);
-    if let Some(data) = node.data.get(&id) {
+    if let Some(data) = node.data_groups.get(&id) {
         let open: Vec<PartitionId> = partitions(topology).filter(|one| data.machine.owns(*one)).collect();
         let moving: Vec<(PartitionId, OwnershipStage)> =
             data.machine.moving_partitions().into_iter().map(|one| (one, data.machine.ownership(one).stage)).collect();

@@ -82,7 +82,7 @@ fn keys_stay_in_their_regions(world: &World) -> Option<String> {
         let control = node.control();
         for tenant in control.tenants.keys().filter(|tenant| is_forbidden(&node, **tenant)) {
             let start = keys::record(*tenant, recordings::keys::TABLE, "");
-            let mut all = node.data.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA));
+            let mut all = node.data_groups.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA));
             if all.any(|(key, _)| key.starts_with(&start)) {
                 return Some(format!("files: {} has a key of {tenant}, which may not be there", node.local.name));
             }
@@ -100,7 +100,7 @@ fn no_disk_has_plaintext(world: &World, files: &Files) -> Option<String> {
             return Some(format!("files: {} has plaintext in {name}", node.local.name));
         }
         for (keyspace, name) in (0..).map(Keyspace).zip(KEYSPACES) {
-            let mut all = node.data.values().flat_map(|data| rows(&*data.machine.read_store(), keyspace));
+            let mut all = node.data_groups.values().flat_map(|data| rows(&*data.machine.read_store(), keyspace));
             if all.any(|(_, value)| has_it(&value)) {
                 return Some(format!("files: {} has plaintext in '{name}'", node.local.name));
             }
@@ -118,7 +118,7 @@ fn live(node: &Node) -> Vec<(BlobName, Blob)> {
         buckets.filter(|((tenant, _), _)| node.serves(*tenant) && !control.is_deleted(*tenant))
     {
         let start = keys::record(tenant, bucket, "");
-        let space = node.data_of(tenant).machine.read_store();
+        let space = node.tenant_group(tenant).machine.read_store();
         for (_, value) in rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&start)) {
             let record = decode::<Record>(&value).ok().filter(Record::exists);
             let row = record.and_then(|record| Row::of_record(&record).ok());
@@ -126,7 +126,8 @@ fn live(node: &Node) -> Vec<(BlobName, Blob)> {
             blobs.extend(blob.map(|(id, blob)| (BlobName { id, tenant, bucket }, blob.clone())));
         }
     }
-    let archived = FileRow::page(&*node.home().machine.read_store(), Bound::Unbounded, usize::MAX).unwrap_or_default();
+    let archived =
+        FileRow::page(&*node.home_group().machine.read_store(), Bound::Unbounded, usize::MAX).unwrap_or_default();
     blobs.extend(archived.iter().map(|row| (row.name(), row.blob())));
     blobs
 }

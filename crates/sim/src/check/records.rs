@@ -113,7 +113,7 @@ fn losers(machine: &DataMachine, tenant: TenantId) -> BTreeSet<(String, FieldId,
 pub fn winners_are_right(evidence: &Evidence, findings: &mut Findings) {
     for (ids, plan) in evidence.ids.iter().zip(TENANTS) {
         for region in evidence.regions.iter().filter(|region| plan.regions.contains(&region.region)) {
-            let machine = &region.node.data_of(ids.tenant).machine;
+            let machine = &region.node.tenant_group(ids.tenant).machine;
             let losers = losers(machine, ids.tenant);
             for key in CALL_KEYS {
                 let found =

@@ -71,7 +71,7 @@ impl Residency {
             let has_left = self.permitted.contains(&(setup::position(node.region.id), tenant));
             let keyspaces = (0..).map(Keyspace).zip(KEYSPACES);
             for (keyspace, name) in keyspaces.filter(|(keyspace, _)| !has_left || *keyspace != keys::AUDIT_DETAIL) {
-                for (group, data) in node.data.iter() {
+                for (group, data) in node.data_groups.iter() {
                     let all = rows(&*data.machine.read_store(), keyspace);
                     if let Some((key, _)) = all.iter().find(|(_, value)| has_value_of(tenant, value)) {
                         let node = &node.local.name;

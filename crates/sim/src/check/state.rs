@@ -25,7 +25,7 @@ use storage::Keyspace;
 pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
     let mut first: BTreeMap<(usize, GroupId), (Option<u64>, String, blake3::Hash)> = BTreeMap::new();
     for node in world.nodes() {
-        for (group, data) in node.data.iter().filter(|(group, _)| node.holds(**group)) {
+        for (group, data) in node.data_groups.iter().filter(|(group, _)| node.holds(**group)) {
             let space = data.machine.read_store();
             let mut hasher = blake3::Hasher::new();
             // Keyspace 0, `meta`, is left out.
@@ -59,8 +59,8 @@ pub fn equal_vectors_mean_equal_digests(world: &World, findings: &mut Findings) 
             !tenant.allows_region(node.region.id) || control.topology.residences.contains_key(&tenant.id)
         };
         let partial: Vec<PartitionId> =
-            control.tenants.values().filter(is_partial).map(|tenant| node.partition_of(tenant.id)).collect();
-        for data in node.held() {
+            control.tenants.values().filter(is_partial).map(|tenant| node.tenant_partition(tenant.id)).collect();
+        for data in node.held_groups() {
             for (partition, vector, digest) in data.machine.digests().unwrap_or_default() {
                 if partial.contains(&partition) {
                     continue;
@@ -83,8 +83,8 @@ pub fn equal_vectors_mean_equal_digests(world: &World, findings: &mut Findings) 
 pub fn regions_are_equal(evidence: &Evidence, findings: &mut Findings) {
     let first = &evidence.regions[0];
     for other in &evidence.regions[1..] {
-        for (group, data) in first.node.data.iter() {
-            if data.machine.vectors() != other.node.data[group].machine.vectors() {
+        for (group, data) in first.node.data_groups.iter() {
+            if data.machine.vectors() != other.node.data_groups[group].machine.vectors() {
                 findings.push(format!(
                     "convergence: regions 0 and {} have different vectors of group {group}",
                     other.region
@@ -114,7 +114,7 @@ pub fn regions_are_equal(evidence: &Evidence, findings: &mut Findings) {
 
 /// Returns a tenant's records without their tombstones, which regions purge at different times.
 fn records_of(node: &replica::Node, tenant: TenantId) -> BTreeMap<Vec<u8>, Record> {
-    let space = node.data_of(tenant).machine.read_store();
+    let space = node.tenant_group(tenant).machine.read_store();
     let own = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&tenant.get().to_be_bytes()));
     let is_destroyed =
         |key: &[u8]| node.control().is_destroyed(DiscardedData::Table(tenant, keys::parse_record(key).1));
@@ -129,7 +129,7 @@ fn records_of(node: &replica::Node, tenant: TenantId) -> BTreeMap<Vec<u8>, Recor
 /// have later stamps.
 pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
     for region in &evidence.regions {
-        for data in region.node.data.values() {
+        for data in region.node.data_groups.values() {
             for (partition, positions) in data.machine.positions() {
                 for (origin, position) in positions {
                     let is_of =
@@ -189,7 +189,7 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
         let control = node.control();
         let marks =
             TENANTS.map(|plan| (control.tenant_ids.get(plan.name).map(|id| id.get()), format!("{}~", plan.name)));
-        for (key, value) in node.data.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA)) {
+        for (key, value) in node.data_groups.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA)) {
             // A record's key begins with its tenant's id.
             let head = key.first_chunk::<8>().copied().map(u64::from_be_bytes);
             if let Some((_, mark)) = marks.iter().find(|(id, mark)| *id != head && contains(&value, mark.as_bytes())) {
@@ -201,7 +201,7 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
     let is_forbidden = |id| !TENANTS[1].regions.contains(&world.region_of(id));
     let forbidden = world.nodes().filter(|node| !node.is_adopted() && is_forbidden(node.local.id));
     for node in forbidden {
-        for data in node.data.values() {
+        for data in node.data_groups.values() {
             let space = data.machine.read_store();
             for (number, name) in KEYSPACES.iter().enumerate() {
                 let all = rows(&*space, Keyspace(u8::try_from(number).unwrap_or(0)));
@@ -217,7 +217,8 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
 // Invariant (erasure): No row has anything of erased records or a deleted tenant.
 pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings) {
     for node in world.nodes().filter(|_| !erased.is_empty()) {
-        for (data, number) in node.data.values().flat_map(|data| (0..KEYSPACES.len()).map(move |number| (data, number)))
+        for (data, number) in
+            node.data_groups.values().flat_map(|data| (0..KEYSPACES.len()).map(move |number| (data, number)))
         {
             for (key, value) in rows(&*data.machine.read_store(), Keyspace(u8::try_from(number).unwrap_or(0))) {
                 let ends = (1..=value.len()).filter(|end| value[end - 1] == b'~');
@@ -239,7 +240,7 @@ pub fn all_kinds_are_decided(world: &World, findings: &mut Findings) {
     let Some(first) = world.any_node() else { return };
     let mut spaces = vec![(true, first.control.machine.read_store())];
     for node in world.nodes().filter(|node| node.is_adopted() || node.local.id == first.local.id) {
-        spaces.extend(node.held().map(|data| (false, data.machine.read_store())));
+        spaces.extend(node.held_groups().map(|data| (false, data.machine.read_store())));
     }
     for (is_control, space) in spaces {
         for (keyspace, name) in (0..).map(Keyspace).zip(KEYSPACES) {

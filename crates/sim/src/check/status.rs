@@ -92,7 +92,8 @@ async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
     };
     // A node without a vote, such as a drained one, has no copy that counts.
     let topology = node.topology();
-    let voters = Vec::from_iter(node.data.keys().flat_map(|group| topology.voters(node.region.id, *group).to_vec()));
+    let voters =
+        Vec::from_iter(node.data_groups.keys().flat_map(|group| topology.voters(node.region.id, *group).to_vec()));
     let voter = if voters.contains(&id) { id } else { voters[0] };
     drop((all, node));
     if let Some(drawn) = drawn {
@@ -108,7 +109,7 @@ async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
 }
 
 fn damage_follower(all: &[Arc<Node>]) -> Option<(String, Lasts)> {
-    let mut replicas = all.iter().flat_map(|node| node.held().map(move |data| (node, data)));
+    let mut replicas = all.iter().flat_map(|node| node.held_groups().map(move |data| (node, data)));
     replicas.find_map(|(node, data)| {
         let space = Some(data.machine.read_store()).filter(|_| !data.group.is_leader())?;
         let (key, _) = rows(&*space, keys::BUCKET).pop()?;
@@ -121,18 +122,18 @@ fn damage_follower(all: &[Arc<Node>]) -> Option<(String, Lasts)> {
 fn damage_region(world: &World, node: &Node) -> Option<(String, Lasts)> {
     let control = node.control();
     let is_whole = |partition: PartitionId| {
-        let mut own = control.tenants.values().filter(|tenant| node.partition_of(tenant.id) == partition);
+        let mut own = control.tenants.values().filter(|tenant| node.tenant_partition(tenant.id) == partition);
         own.all(|tenant| {
             world.nodes().all(|other| tenant.allows_region(other.region.id))
                 && !control.topology.residences.contains_key(&tenant.id)
         })
     };
-    let data = node.held().next().filter(|_| world.regions().len() > 1)?;
+    let data = node.held_groups().next().filter(|_| world.regions().len() > 1)?;
     let of = |key: &[u8]| key.first_chunk().copied().map(u16::from_be_bytes).map(PartitionId::new);
     let mut hashes = rows(&*data.machine.read_store(), keys::BUCKET).into_iter();
     let (key, _) = hashes.rfind(|(key, _)| of(key).is_some_and(|id| is_whole(id) && data.machine.owns(id)))?;
     let near = world.nodes().filter(|other| other.region.id == node.region.id && other.holds(data.group.id()));
-    let spaces = Vec::from_iter(near.map(|other| other.data[&data.group.id()].machine.read_store()));
+    let spaces = Vec::from_iter(near.map(|other| other.data_groups[&data.group.id()].machine.read_store()));
     Some((format!("region {} has records that differ from the other regions'", node.region.name), flip(&spaces, key)?))
 }
 

@@ -144,7 +144,7 @@ async fn await_well(world: &World) {
     let until = Instant::now() + WELL_WITHIN;
     for node in Vec::from_iter(world.nodes()) {
         for group in groups_of(&node) {
-            while !(world.is_serving(node.local.id) && replica::wait::is_current(&group).await) {
+            while !(world.is_serving(node.local.id) && replica::wait::wait_caught_up(&group).await) {
                 if Instant::now() >= until || world.fault().is_some() {
                     let stuck = || format!("recovery: {} does not catch up in {}", node.local.name, group.id());
                     return world.trace.finding(world.fault().unwrap_or_else(stuck));
@@ -169,7 +169,7 @@ async fn stops_within(world: &mut World, time: Duration) -> bool {
 fn heads_elsewhere(world: &World, region: usize) -> Heads {
     let mut heads = Heads::new();
     for node in world.nodes() {
-        for (partition, origins) in node.data.values().flat_map(|data| data.machine.positions()) {
+        for (partition, origins) in node.data_groups.values().flat_map(|data| data.machine.positions()) {
             let own = origins.into_iter().filter(|(origin, _)| origin.region == crate::setup::region_id(region));
             heads.extend(own.map(|(origin, position)| (partition, origin, position)));
         }
@@ -180,8 +180,10 @@ fn heads_elsewhere(world: &World, region: usize) -> Heads {
 /// Returns whether a node has these changes, as far as it has not purged them.
 fn continues(node: &replica::Node, heads: &Heads) -> bool {
     heads.iter().all(|(partition, origin, head)| {
-        let own =
-            node.data.values().find_map(|data| data.machine.position_at(*partition, *origin, head.sequence).ok()?);
+        let own = node
+            .data_groups
+            .values()
+            .find_map(|data| data.machine.position_at(*partition, *origin, head.sequence).ok()?);
         own.is_none_or(|own| own == *head)
     })
 }

@@ -180,7 +180,7 @@ impl Storm {
 fn withhold(world: &World) {
     let Some(monitor) = &world.monitor else { return };
     for node in world.nodes() {
-        for (id, _) in node.data.iter().filter(|(_, data)| data.group.status().last_log_index.is_none()) {
+        for (id, _) in node.data_groups.iter().filter(|(_, data)| data.group.status().last_log_index.is_none()) {
             world.trace.log(format!("{} gets no messages of {id}", node.local.id));
             monitor.withheld.lock().insert((node.local.id, *id));
         }
@@ -193,7 +193,7 @@ fn sealing_leader(world: &World) -> Option<NodeId> {
         let is_sealed = |partition| matches!(data.machine.ownership(partition).stage, OwnershipStage::Sealed(_));
         data.group.is_leader() && data.machine.moving_partitions().into_iter().any(is_sealed)
     };
-    world.nodes().find(|node| node.data.values().any(has_sealed)).map(|node| node.local.id)
+    world.nodes().find(|node| node.data_groups.values().any(has_sealed)).map(|node| node.local.id)
 }
 
 /// Returns the coordinator, and the leaders and new members of the groups that move.
@@ -206,7 +206,7 @@ fn busy_nodes(world: &World) -> Vec<NodeId> {
             let members = group.members();
             let wanted = topology.voters(node.region.id, id);
             let new: Vec<NodeId> = wanted.iter().copied().filter(|voter| !members.voters.contains(voter)).collect();
-            let has_moves = node.data.get(&id).is_some_and(|data| !data.machine.moving_partitions().is_empty());
+            let has_moves = node.data_groups.get(&id).is_some_and(|data| !data.machine.moving_partitions().is_empty());
             if id == GroupId::CONTROL || has_moves || !members.is_settled || !new.is_empty() {
                 busy.extend(new.into_iter().chain([node.local.id]));
             }

@@ -196,8 +196,9 @@ impl Fleet {
 
     /// Returns whether a fast tick must run the checks: while a partition moves, and otherwise once per normal tick.
     fn is_worth_a_look(&self, world: &World) -> bool {
-        let is_moving =
-            |node: Arc<replica::Node>| node.data.values().any(|data| !data.machine.moving_partitions().is_empty());
+        let is_moving = |node: Arc<replica::Node>| {
+            node.data_groups.values().any(|data| !data.machine.moving_partitions().is_empty())
+        };
         self.looked_at.elapsed() >= TICK || world.nodes().any(is_moving)
     }
 

@@ -133,13 +133,13 @@ fn lagging(world: &World) -> Option<String> {
         }
         let neighbour = nodes.iter().find(|other| other.region.id == node.region.id)?;
         // Version vectors must agree across all regions, Raft's applied index only within one.
-        for (group, data) in node.data.iter() {
+        for (group, data) in node.data_groups.iter() {
             let actual = data.machine.vectors();
-            let wanted = first.data[group].machine.vectors();
+            let wanted = first.data_groups[group].machine.vectors();
             if actual != wanted {
                 return Some(format!("{name} has {actual:?} of {group}, {} has {wanted:?}", first.local.name));
             }
-            if data.group.applied_index() != neighbour.data[group].group.applied_index() {
+            if data.group.applied_index() != neighbour.data_groups[group].group.applied_index() {
                 return Some(format!("{name} is behind in {group}"));
             }
         }

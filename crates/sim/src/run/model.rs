@@ -101,7 +101,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     result.violations.into_iter().chain(world.fault()).for_each(|finding| world.trace.finding(finding));
     if !world.trace.findings().is_empty() {
         for node in world.nodes() {
-            let vectors: Vec<_> = node.data.values().map(|data| data.machine.vectors()).collect();
+            let vectors: Vec<_> = node.data_groups.values().map(|data| data.machine.vectors()).collect();
             world.trace.detail(|| format!("{} has {vectors:?}", node.local.name));
         }
         return Ok(());

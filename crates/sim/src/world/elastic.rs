@@ -55,7 +55,7 @@ impl World {
         let due: Vec<Arc<Node>> = due.map(|process| Arc::clone(&process.node)).collect();
         for node in due {
             let id = node.local.id;
-            let known = node.known.clone();
+            let known = node.known_topology.clone();
             self.trace.log(format!("{} destroys its key, and stops", node.local.name));
             self.destroy(id).await;
             let link = self.network.join(Peer { node: id, region: node.region.id, zone: node.local.zone.clone() });

@@ -15,12 +15,12 @@ use machine::control::table::{TableChange, TableDetails};
 use machine::draft::AuditDraft;
 use machine::reads::reader::PartitionReader;
 use model::{Field, FieldId, Table, TableId, Tenant, limit};
-use replica::auth::authorize::Target;
-use replica::problems::{failed, internal};
-use replica::raft::batch::ProposeFailed;
-use replica::release::mask::masked;
-use replica::release::{Gate, Shown};
-use replica::wait::{aside, reach};
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::{internal_problem, submit_problem};
+use replica::raft::batch::SubmitError;
+use replica::release::mask::mask_record;
+use replica::release::{DisclosedRecords, ReleaseGate};
+use replica::wait::{run_blocking, wait_for_index};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub enum Check {
 }
 
 /// The tables that a check reads, as the session sees them.
-type Targets = BTreeMap<TableId, Target>;
+type Targets = BTreeMap<TableId, AuthorizedTable>;
 
 impl Catalog {
     /// Returns the result of the check, if one was made, or the refusal of the change.
@@ -94,7 +94,7 @@ impl Catalog {
         after: Schema,
         tests: Vec<Test>,
     ) -> ApiResult<TableCheck> {
-        let gate = Gate::open(&self.node, who);
+        let gate = ReleaseGate::open(&self.node, who);
         let id = before.table.id;
         let targets = self.readable(who, owner, id, &tests).await?;
         let is_permitted = |test: &Test| {
@@ -111,11 +111,11 @@ impl Catalog {
         let ids: BTreeSet<FieldId> = tests.iter().flat_map(Test::fields).collect();
         let fields: Vec<Field> = target.table.fields.iter().filter(|field| ids.contains(&field.id)).cloned().collect();
         let names: Vec<String> = fields.iter().map(|field| field.name.clone()).collect();
-        let draft = self.node.draft(who, audit::Action::RecordQuery);
-        let draft = AuditDraft { resource: Some(target.resource("*")), fields: names.clone(), ..draft };
-        self.node.record(owner.id, draft).await?;
+        let draft = self.node.caller_draft(who, audit::Action::RecordQuery);
+        let draft = AuditDraft { resource: Some(target.record_resource("*")), fields: names.clone(), ..draft };
+        self.node.write_audit(owner.id, draft).await?;
         let mut found = self.survey(owner, id, Arc::clone(&targets), Survey::new(before, after, tests)).await?;
-        let mut shown = Shown::default();
+        let mut shown = DisclosedRecords::default();
         for Obstacle { key, same_as, .. } in &found.obstacles {
             for key in std::iter::once(key).chain(same_as) {
                 shown.add((owner.name.as_str(), target.table.name.as_str(), key.as_str()), "check", &names);
@@ -136,12 +136,12 @@ impl Catalog {
     ) -> ApiResult<Arc<Targets>> {
         let mut targets = Targets::new();
         let capability = self.node.capability(&who.session);
-        let is_here = !tests.is_empty() && self.node.serves(owner.id) && self.node.resident(owner).is_ok();
+        let is_here = !tests.is_empty() && self.node.serves(owner.id) && self.node.check_residency(owner).is_ok();
         for known in &owner.tables {
             let is_read =
                 known.id == table || tests.iter().any(|test| matches!(test, Test::Refers(_, to) if *to == known.id));
             if is_here && is_read && capability.check_table(Action::RecordRead, known.id).is_ok() {
-                let target = self.node.target(who, Action::RecordRead, &owner.name, &known.name).await?;
+                let target = self.node.authorize_table(who, Action::RecordRead, &owner.name, &known.name).await?;
                 if (target.table.id, target.table.version) != (known.id, known.version) {
                     return Err(changed());
                 }
@@ -160,18 +160,19 @@ impl Catalog {
         survey: Survey,
     ) -> ApiResult<TableCheck> {
         let permit = Arc::clone(&self.checks).acquire_owned().await.expect("the semaphore is never closed");
-        let data = self.node.data_of(owner.id);
-        reach(data, data.group.read_index().await.ok_or_else(|| failed(ProposeFailed::NoLeader))?).await?;
+        let data = self.node.tenant_group(owner.id);
+        wait_for_index(data, data.group.read_index().await.ok_or_else(|| submit_problem(SubmitError::NoLeader))?)
+            .await?;
         let problem = |error: io::Error| match error.kind() {
-            machine::partitions::MOVED => failed(ProposeFailed::Moved),
-            _ => internal("the records cannot be checked", &error),
+            machine::partitions::MOVED => submit_problem(SubmitError::Moved),
+            _ => internal_problem("the records cannot be checked", &error),
         };
-        let reader = data.machine.reader(self.node.partition_of(owner.id)).map_err(problem)?;
+        let reader = data.machine.reader(self.node.tenant_partition(owner.id)).map_err(problem)?;
         // The region may have handed the tenant over while the check waited.
-        self.node.resident(owner)?;
+        self.node.check_residency(owner)?;
         let clock = Arc::clone(&self.node.world.clock);
         let until = clock.monotonic() + CHECK_TIME_MAX;
-        let found = aside(move || {
+        let found = run_blocking(move || {
             let _permit = permit;
             scan(&reader, (table, targets.as_ref()), survey, || clock.monotonic() < until)
         });
@@ -193,7 +194,7 @@ fn scan(
         Ok(reader.record(tenant, table, key)?.is_some_and(|(record, _)| {
             // A reference to a restricted record is intact.
             targets[&table].restricted.contains(key) && record.exists()
-                || masked(&targets[&table], key, &record).exists()
+                || mask_record(&targets[&table], key, &record).exists()
         }))
     };
     while may_continue() && !survey.is_full() {
@@ -201,7 +202,7 @@ fn scan(
             RecordSelection::Range { from: String::new(), to: None, after, limit: limit::PAGE_RECORDS_MAX as u32 };
         let page = reader.read(tenant, table, &select)?;
         for (key, record) in &page.records {
-            if masked(target, key, record).exists() {
+            if mask_record(target, key, record).exists() {
                 survey.add(key, record, exists)?;
             }
         }

@@ -9,8 +9,8 @@ use identity::{Action, Capability};
 use machine::control::{ControlCommand, ControlOutcome};
 use model::schema::check_name;
 use model::{Table, TableId, Tenant};
-use replica::audit_log::record::described;
-use replica::problems::internal;
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::internal_problem;
 
 impl Catalog {
     /// Starts to copy a table. [`super::copy_task`] copies the records.
@@ -20,20 +20,20 @@ impl Catalog {
         (tenant, table): (&str, &str),
         request: NewCopy,
     ) -> ApiResult<TableCopy> {
-        let owner = self.node.own_tenant(who, tenant).await?;
+        let owner = self.node.authorize_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        let capability = self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        let capability = self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
         check_name(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
         let from = owner.table(table).ok_or(Problem::not_found("table"))?.id;
-        let draft = self.node.draft(who, audit::Action::TableCopy);
-        let draft = described(draft, resource, &serde_json::json!({"name": request.name}));
+        let draft = self.node.caller_draft(who, audit::Action::TableCopy);
+        let draft = with_resource_and_values(draft, resource, &serde_json::json!({"name": request.name}));
         let command = ControlCommand::CopyTable { tenant: owner.id, from, name: request.name, draft };
-        match self.node.submit(&command).await? {
+        match self.node.submit_control(&command).await? {
             ControlOutcome::Table(copy) => self.copy_view(&capability, &owner, &copy, from),
             ControlOutcome::Exists => Err(Problem::conflict("a table with this name already exists")),
             ControlOutcome::Missing => Err(Problem::not_found("table")),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
-            other => Err(internal("a copy had an unexpected result", &format!("{other:?}"))),
+            other => Err(internal_problem("a copy had an unexpected result", &format!("{other:?}"))),
         }
     }
 
@@ -46,8 +46,8 @@ impl Catalog {
         from: TableId,
     ) -> ApiResult<TableCopy> {
         let may_read = capability.check_table(Action::RecordRead, from).is_ok_and(|mask| mask.allows_all());
-        let copying = self.node.data_of(owner.id).machine.copy_progress(owner.id, from);
-        let copying = copying.map_err(|error| internal("a copy's progress cannot be read", &error))?;
+        let copying = self.node.tenant_group(owner.id).machine.copy_progress(owner.id, from);
+        let copying = copying.map_err(|error| internal_problem("a copy's progress cannot be read", &error))?;
         let source = owner.tables.iter().find(|table| table.id == from);
         Ok(TableCopy {
             name: copy.name.clone(),

@@ -10,8 +10,8 @@ use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use machine::keys;
 use model::{Table, TableId, Tenant};
-use replica::raft::batch::ProposeFailed;
-use replica::wait::until;
+use replica::raft::batch::SubmitError;
+use replica::wait::wait_until;
 use replica::{DataGroup, Node};
 use std::io;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ enum CopyError {
     #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] ProposeFailed),
+    Refused(#[from] SubmitError),
     #[error("writing the records had an unexpected result: {0:?}")]
     Other(Box<Outcome>),
 }
@@ -39,15 +39,15 @@ pub async fn run(node: Arc<Node>) {
         let control = node.control();
         for (tenant, owner) in control.tenants.iter().filter(|(tenant, _)| !control.is_deleted(**tenant)) {
             for (table, from) in control.running_copies(*tenant) {
-                let data = node.data_of(*tenant);
-                let is_led = data.group.is_leader() && data.machine.owns(node.partition_of(*tenant));
+                let data = node.tenant_group(*tenant);
+                let is_led = data.group.is_leader() && data.machine.owns(node.tenant_partition(*tenant));
                 let runs_here = is_led && home::of(&node, owner) == node.region.id;
                 if runs_here && let Err(error) = copy(&node, data, owner, table, from).await {
                     tracing::warn!(%error, table = table.name, "a table could not be copied; retrying");
                 }
             }
         }
-        let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), changes.changed()).await;
+        let _ = tokio::time::timeout(node.world.until_next_tick(POLL_INTERVAL), changes.changed()).await;
     }
 }
 
@@ -61,7 +61,7 @@ async fn copy(node: &Node, data: &DataGroup, owner: &Tenant, table: &Table, from
     if data.machine.copy_progress(owner.id, from)?.is_none_or(|copying| copying.to != table.id) {
         // No progress is stored. A region that lost its disks may have got back records of an earlier attempt, so the
         // target is emptied first, but only if the current control plane still lists the copy.
-        let is_current = node.confirmed_now().await.is_some();
+        let is_current = node.confirmed_now_ms().await.is_some();
         if !is_current || node.control().running_copies(owner.id).all(|(copy, _)| copy.id != table.id) {
             return Ok(());
         }
@@ -72,10 +72,10 @@ async fn copy(node: &Node, data: &DataGroup, owner: &Tenant, table: &Table, from
         copy_batch(node, data, owner, table, from).await?;
     }
     // Gives the other regions time to acknowledge the copied records, then publishes the table in any case.
-    let partition = node.partition_of(owner.id);
+    let partition = node.tenant_partition(owner.id);
     let others = node.other_regions(owner);
     let written = data.machine.vector(partition);
-    until(&data.machine, REPLICATION_WAIT, || {
+    wait_until(&data.machine, REPLICATION_WAIT, || {
         let progress = data.machine.region_progress();
         others.iter().all(|region| {
             let vector = progress.get(region).and_then(|partitions| partitions.get(&partition));

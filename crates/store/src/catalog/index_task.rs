@@ -7,7 +7,7 @@ use machine::command::{Command, IndexCommand, Outcome};
 use machine::control::table::TableDetails;
 use machine::records::index::{IndexPhase, IndexState, TableState};
 use model::{GroupId, PartitionId, Table, TableId, TenantId};
-use replica::raft::batch::ProposeFailed;
+use replica::raft::batch::SubmitError;
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ enum IndexError {
     #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] ProposeFailed),
+    Refused(#[from] SubmitError),
 }
 
 /// Works on indexes until the node stops.
@@ -38,11 +38,11 @@ pub async fn run(node: Arc<Node>) {
             match step_all(&node, &current.1).await {
                 Ok(Backlog::Nothing) => done = Some(current),
                 Ok(Backlog::Steps) => continue,
-                Ok(Backlog::Waiting) | Err(IndexError::Refused(ProposeFailed::Moved)) => {}
+                Ok(Backlog::Waiting) | Err(IndexError::Refused(SubmitError::Moved)) => {}
                 Err(error) => tracing::warn!(%error, "indexes are not up to date; retrying"),
             }
         }
-        let _ = tokio::time::timeout(node.world.until_beat(POLL_INTERVAL), changes.changed()).await;
+        let _ = tokio::time::timeout(node.world.until_next_tick(POLL_INTERVAL), changes.changed()).await;
     }
 }
 
@@ -51,8 +51,9 @@ type Led = BTreeMap<PartitionId, (GroupId, u64)>;
 
 fn led(node: &Node) -> Led {
     let mut led = Led::new();
-    for (group, data) in node.data.iter().filter(|(_, data)| data.group.is_leader()) {
-        let owned = (0..node.shape.partitions).map(PartitionId::new).filter(|partition| data.machine.owns(*partition));
+    for (group, data) in node.data_groups.iter().filter(|(_, data)| data.group.is_leader()) {
+        let owned =
+            (0..node.partitioning.partitions).map(PartitionId::new).filter(|partition| data.machine.owns(*partition));
         led.extend(owned.map(|partition| (partition, (*group, data.machine.generation(partition)))));
     }
     led
@@ -73,12 +74,12 @@ async fn step_all(node: &Node, led: &Led) -> Result<Backlog, IndexError> {
     // A region that is being filled has its indexes before it serves.
     let owners = control.tenants.values().filter(|owner| control.topology.replicates_to(owner, node.region.id));
     for owner in owners.filter(|owner| !control.is_deleted(owner.id)) {
-        let Some((group, _)) = led.get(&node.partition_of(owner.id)) else { continue };
-        let data = &node.data[group];
+        let Some((group, _)) = led.get(&node.tenant_partition(owner.id)) else { continue };
+        let data = &node.data_groups[group];
         // The records of a copy are complete before anything is derived from them.
         for table in owner.tables.iter().chain(control.dropped_tables(owner.id).map(|(dropped, _)| dropped)) {
             let mut details = control.details(owner.id, table.id).unwrap_or_default();
-            let days = match node.home().machine.has_defect(crate::defects::HOLD_UNVERSIONED) {
+            let days = match node.home_group().machine.has_defect(crate::defects::HOLD_UNVERSIONED) {
                 true => control.details(owner.id, table.id).map_or(0, |details| details.history_days),
                 false => control.version_days(owner.id, table.id),
             };

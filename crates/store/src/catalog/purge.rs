@@ -7,7 +7,7 @@ use machine::keys;
 use machine::retention::cleanup::{ExpiredRecords, PurgeCommand};
 use model::codec::decode;
 use model::{Hlc, Record, TableId, TenantId, limit};
-use replica::raft::batch::ProposeFailed;
+use replica::raft::batch::SubmitError;
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::io;
@@ -17,13 +17,13 @@ use std::ops::Bound;
 const ROWS_BYTES: usize = 1 << 20;
 
 /// Deletes the records in a range of storage keys. Returns whether there were any.
-pub async fn delete_all<E: From<io::Error> + From<ProposeFailed>>(
+pub async fn delete_all<E: From<io::Error> + From<SubmitError>>(
     node: &Node,
     tenant: TenantId,
     rows: (Vec<u8>, Vec<u8>),
     draft: &AuditDraft,
 ) -> Result<bool, E> {
-    TenantIn::new(node, node.data_of(tenant), tenant).delete_all(rows, draft).await
+    TenantIn::new(node, node.tenant_group(tenant), tenant).delete_all(rows, draft).await
 }
 
 /// A tenant's data in one replica of a group. Work in several steps uses it to detect that the tenant or the replica
@@ -38,19 +38,19 @@ pub(super) struct TenantIn<'a> {
 
 impl<'a> TenantIn<'a> {
     pub(super) fn new(node: &'a Node, data: &'a DataGroup, tenant: TenantId) -> Self {
-        let version = (data.machine.generation(node.partition_of(tenant)), data.group.deletion_count());
+        let version = (data.machine.generation(node.tenant_partition(tenant)), data.group.deletion_count());
         Self { node, data, tenant, version }
     }
 
     /// Fails if the partition or the replica has moved since [`Self::new`]. Earlier reads may then have seen an empty
     /// state.
-    pub(super) fn confirm(&self) -> Result<(), ProposeFailed> {
+    pub(super) fn confirm(&self) -> Result<(), SubmitError> {
         let Self { node, data, tenant, version } = *self;
-        let is_here = node.holds(data.group.id()) && data.machine.is_open_in_store(node.partition_of(tenant));
-        if is_here && Self::new(node, data, tenant).version == version { Ok(()) } else { Err(ProposeFailed::Moved) }
+        let is_here = node.holds(data.group.id()) && data.machine.is_open_in_store(node.tenant_partition(tenant));
+        if is_here && Self::new(node, data, tenant).version == version { Ok(()) } else { Err(SubmitError::Moved) }
     }
 
-    pub(super) async fn delete_all<E: From<io::Error> + From<ProposeFailed>>(
+    pub(super) async fn delete_all<E: From<io::Error> + From<SubmitError>>(
         &self,
         (from, to): (Vec<u8>, Vec<u8>),
         draft: &AuditDraft,

@@ -14,7 +14,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
 use model::{Table, Tenant};
-use replica::problems::{failed, internal};
+use replica::problems::{internal_problem, submit_problem};
 use std::collections::BTreeSet;
 
 impl Catalog {
@@ -42,7 +42,7 @@ impl Catalog {
         }
         self.refuse_reclassified(owner, table, other)?;
         let command = ControlCommand::SwapTables { tenant: owner.id, tables: [table.id, other.id], draft };
-        let ControlOutcome::Table(swapped) = self.node.submit(&command).await? else {
+        let ControlOutcome::Table(swapped) = self.node.submit_control(&command).await? else {
             return Err(Problem::not_found("table"));
         };
         // The fences stop nodes that have not applied the swap yet from writing to the table that had the name.
@@ -107,13 +107,13 @@ impl Catalog {
 
     /// Refuses if `to` has a record that was erased from `from` and predates that erasure: a swap would bring it back.
     fn refuse_erased(&self, owner: &Tenant, from: &Table, to: &Table) -> ApiResult<()> {
-        let data = self.node.data_of(owner.id);
+        let data = self.node.tenant_group(owner.id);
         let place = TenantIn::new(&self.node, data, owner.id);
         for (id, erasure) in self.node.control().erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id) {
             for key in keys_in(erasure, from) {
                 let found = data.machine.read_local(owner.id, to.id, &RecordSelection::Key(key.clone()));
-                place.confirm().map_err(failed)?;
-                let found = found.map_err(|error| internal("a record cannot be read", &error))?;
+                place.confirm().map_err(submit_problem)?;
+                let found = found.map_err(|error| internal_problem("a record cannot be read", &error))?;
                 if found
                     .records
                     .iter()

@@ -20,24 +20,24 @@ use machine::retention::fence::Fence;
 use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
 use model::{Field, FieldId, FieldRule, Index, Table, TableId, Tenant, TenantId, Value};
-use replica::audit_log::record::described;
-use replica::problems::internal;
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::internal_problem;
 
 /// The highest number of days for which earlier versions of records are kept.
 const HISTORY_DAYS_MAX: u16 = 3650;
 
 impl Catalog {
     pub async fn create_table(&self, who: &Requester, tenant: &str, request: NewTable) -> ApiResult<TableView> {
-        let owner = self.node.own_tenant(who, tenant).await?;
+        let owner = self.node.authorize_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{}", request.name);
-        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
         if !(1..=FIELDS_MAX).contains(&request.fields.len()) {
             return Err(Problem::invalid("fields", format!("1 to {FIELDS_MAX}, not {}", request.fields.len())));
         }
         let sizes = [("indexes", request.indexes.len()), ("unique_indexes", request.unique_indexes.len())];
         check_lengths(sizes.map(|(name, count)| (name, count, INDEXES_MAX)))?;
         request.expires_at.as_deref().map_or(Ok(()), check_expiry_field)?;
-        let draft = self.node.draft(who, audit::Action::TableCreate);
+        let draft = self.node.caller_draft(who, audit::Action::TableCreate);
         let values = serde_json::json!({"fields": request.fields});
         let is_plain = |spec: &FieldSpec| {
             let plain =
@@ -80,7 +80,12 @@ impl Catalog {
             ControlCommand::CreateRestoredTable { tenant: owner.id, name, changes, source, draft }
         } else if has_plain_fields && fields_only {
             let fields = changes.add_fields.into_iter().map(|field| (field.name, field.kind, field.merge)).collect();
-            ControlCommand::CreateTable { tenant: owner.id, name, fields, draft: described(draft, resource, &values) }
+            ControlCommand::CreateTable {
+                tenant: owner.id,
+                name,
+                fields,
+                draft: with_resource_and_values(draft, resource, &values),
+            }
         } else {
             let draft = change_draft(draft, resource, &changes);
             ControlCommand::CreateTableFromChanges {
@@ -90,9 +95,9 @@ impl Catalog {
                 draft,
             }
         };
-        match self.node.command(&command, "table").await? {
+        match self.node.execute_control(&command, "table").await? {
             ControlOutcome::Table(table) => self.table_view(owner.id, &table),
-            other => Err(internal("a table command had an unexpected result", &format!("{other:?}"))),
+            other => Err(internal_problem("a table command had an unexpected result", &format!("{other:?}"))),
         }
     }
 
@@ -104,10 +109,10 @@ impl Catalog {
         check: Check,
         conditions: &ConditionalHeaders,
     ) -> ApiResult<TableView> {
-        self.node.catch_up_for(conditions).await?;
-        let owner = self.node.own_tenant(who, tenant).await?;
+        self.node.confirm_control_if_conditional(conditions).await?;
+        let owner = self.node.authorize_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        let capability = self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        let capability = self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
         check_lengths([
             ("add_fields", changes.add_fields.len(), FIELDS_MAX),
             ("change_fields", changes.change_fields.len(), FIELDS_MAX),
@@ -118,7 +123,7 @@ impl Catalog {
         ])?;
         let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
         conditions.require(Some(&super::table_view::etag(existing)))?;
-        let draft = change_draft(self.node.draft(who, audit::Action::TableUpdate), resource, &changes);
+        let draft = change_draft(self.node.caller_draft(who, audit::Action::TableUpdate), resource, &changes);
         if let Some(other) = &changes.swap_with {
             if check == Check::DryRun {
                 return Err(Problem::invalid("dry_run", "a swap has no dry run"));
@@ -139,18 +144,19 @@ impl Catalog {
                 .iter()
                 .any(|field| field.required || field.default.is_some() || field.minimum.is_some());
         // Planted bug: responds without raising the fence.
-        let has_constraints = has_constraints && !self.node.home().machine.has_defect(machine::defects::UNIQUE_EARLY);
+        let has_constraints =
+            has_constraints && !self.node.home_group().machine.has_defect(machine::defects::UNIQUE_EARLY);
         self.refuse_redefinition(&owner, existing, &changes)?;
         let id = existing.id;
         let version = existing.version;
         let changes = self.table_changes(&owner, changes)?;
         let checked = self.check_change(who, &owner, existing, &changes, check).await?;
         if check == Check::DryRun {
-            self.node.viewed(who, &format!("tenants/{tenant}/tables/{table}")).await?;
+            self.node.audit_view(who, &format!("tenants/{tenant}/tables/{table}")).await?;
             return Ok(TableView { check: checked, ..self.table_view(owner.id, existing)? });
         }
         let command = ControlCommand::ChangeTable { tenant: owner.id, table: id, version, changes, draft };
-        match self.node.submit(&command).await? {
+        match self.node.submit_control(&command).await? {
             ControlOutcome::Table(table) if has_constraints => {
                 let pending = fence::raise(&self.node, &owner, Fence::Constraints(table.id, table.version)).await;
                 let pending_regions = pending.into_iter().map(|region| self.node.region_name(region)).collect();
@@ -160,20 +166,20 @@ impl Catalog {
             ControlOutcome::Exists => Err(Problem::conflict("the table was changed concurrently: retry")),
             ControlOutcome::Missing => Err(Problem::not_found("table")),
             ControlOutcome::Invalid(reason) => Err(Problem::invalid("body", reason)),
-            other => Err(internal("a table command had an unexpected result", &format!("{other:?}"))),
+            other => Err(internal_problem("a table command had an unexpected result", &format!("{other:?}"))),
         }
     }
 
     /// Drops a table. It can be restored until retention destroys it.
     pub async fn drop_table(&self, who: &Requester, tenant: &str, table: &str) -> ApiResult<()> {
-        let owner = self.node.own_tenant(who, tenant).await?;
+        let owner = self.node.authorize_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
         let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
-        let draft = self.node.draft(who, audit::Action::TableDelete);
+        let draft = self.node.caller_draft(who, audit::Action::TableDelete);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let command = ControlCommand::DropTable { tenant: owner.id, table: existing.id, draft };
-        match self.node.submit(&command).await? {
+        match self.node.submit_control(&command).await? {
             ControlOutcome::Table(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("table")),
@@ -187,10 +193,10 @@ impl Catalog {
         table: &str,
         dropped_ms: Option<u64>,
     ) -> ApiResult<TableView> {
-        let owner = self.node.own_tenant(who, tenant).await?;
+        let owner = self.node.authorize_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
-        let draft = self.node.draft(who, audit::Action::TableRestore);
+        self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
+        let draft = self.node.caller_draft(who, audit::Action::TableRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let tenant = owner.id;
         let name = table.to_owned();
@@ -198,7 +204,7 @@ impl Catalog {
             None => ControlCommand::RestoreTable { tenant, name, draft },
             Some(dropped_ms) => ControlCommand::RestoreDropped { tenant, name, dropped_ms, draft },
         };
-        match self.node.submit(&command).await? {
+        match self.node.submit_control(&command).await? {
             ControlOutcome::Table(table) => self.table_view(owner.id, &table),
             ControlOutcome::Exists => Err(Problem::conflict("another table has taken this name")),
             _ => Err(Problem::not_found("table")),
@@ -304,8 +310,8 @@ impl Catalog {
 
     /// Returns the view of a table, with the readiness of its indexes in this region.
     pub(super) fn table_view(&self, tenant: TenantId, table: &Table) -> ApiResult<TableView> {
-        let stored = self.node.data_of(tenant).machine.indexes(tenant, table.id);
-        let stored = stored.map_err(|error| internal("the indexes cannot be read", &error))?;
+        let stored = self.node.tenant_group(tenant).machine.indexes(tenant, table.id);
+        let stored = stored.map_err(|error| internal_problem("the indexes cannot be read", &error))?;
         let is_ready =
             |index: &Index| stored.iter().any(|state| state.index == *index && state.phase == IndexPhase::Ready);
         Ok(crate::catalog::table_view::describe_table(&self.node.control(), tenant, table, is_ready))
@@ -326,7 +332,7 @@ impl Catalog {
     /// Lists the tables of a tenant, by name, with only the fields that the session may see. Buckets are listed only
     /// once they are dropped.
     pub async fn tables(&self, who: &Requester, tenant: &str) -> ApiResult<TableList> {
-        let owner = self.node.own_tenant(who, tenant).await?;
+        let owner = self.node.authorize_tenant(who, tenant).await?;
         let capability = self.node.capability(&who.session);
         let readable = |table: &Table| {
             capability
@@ -337,7 +343,7 @@ impl Catalog {
         let mut tables: Vec<TableView> =
             owner.tables.iter().filter(|table| !table.is_bucket()).filter_map(readable).collect::<ApiResult<_>>()?;
         tables.sort_by(|one, other| one.name.cmp(&other.name));
-        self.node.viewed(who, &format!("tenants/{tenant}/tables")).await?;
+        self.node.audit_view(who, &format!("tenants/{tenant}/tables")).await?;
         let may_restore = capability.check_tenant(Action::TableManage, owner.id).is_ok();
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
@@ -355,8 +361,8 @@ impl Catalog {
     }
 
     pub async fn table(&self, who: &Requester, tenant: &str, table: &str) -> ApiResult<TableView> {
-        let target = self.node.target(who, Action::TableRead, tenant, table).await?;
-        self.node.viewed(who, &format!("tenants/{tenant}/tables/{table}")).await?;
+        let target = self.node.authorize_table(who, Action::TableRead, tenant, table).await?;
+        self.node.audit_view(who, &format!("tenants/{tenant}/tables/{table}")).await?;
         self.visible_view(&self.node.capability(&who.session), &target.tenant, &target.table)
     }
 
@@ -398,5 +404,5 @@ fn check_lengths<const COUNT: usize>(lists: [(&str, usize, usize); COUNT]) -> Ap
 /// `fields`.
 fn change_draft(draft: AuditDraft, resource: String, changes: &TableChanges) -> AuditDraft {
     let fields = (changes.combine_reads == Some(true)).then(|| "combine_reads".to_owned()).into_iter().collect();
-    AuditDraft { fields, ..described(draft, resource, &serde_json::json!(changes)) }
+    AuditDraft { fields, ..with_resource_and_values(draft, resource, &serde_json::json!(changes)) }
 }

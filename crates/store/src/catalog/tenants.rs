@@ -11,8 +11,8 @@ use machine::control::etag::TaggedObject;
 use machine::control::{ControlCommand, ControlOutcome};
 use model::{Quota, Tenant, TenantId};
 use replica::Node;
-use replica::audit_log::record::described;
-use replica::problems::internal;
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::internal_problem;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const BYTES: RangeInclusive<u64> = 1_000..=1_000_000_000_000;
 impl Catalog {
     pub async fn create_tenant(&self, who: &Requester, request: NewTenant) -> ApiResult<TenantView> {
         let resource = format!("tenants/{}", request.name);
-        self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.authorize(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let allowed_regions = if request.allowed_regions.is_empty() {
             self.node.serving_regions()
         } else {
@@ -54,16 +54,17 @@ impl Catalog {
             return Err(Problem::conflict("a tenant of this name was deleted, and the audit log still has the name"));
         }
         let values = serde_json::json!({"name": request.name, "allowed_regions": request.allowed_regions, "continuity_class": request.continuity_class});
-        let draft = described(self.node.draft(who, audit::Action::TenantCreate), resource, &values);
+        let draft =
+            with_resource_and_values(self.node.caller_draft(who, audit::Action::TenantCreate), resource, &values);
         let command = ControlCommand::CreateTenant {
             name: request.name,
             allowed_regions,
             continuity_class: request.continuity_class,
             draft,
         };
-        match self.node.command(&command, "tenant").await? {
+        match self.node.execute_control(&command, "tenant").await? {
             ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
-            other => Err(internal("a tenant command had an unexpected result", &format!("{other:?}"))),
+            other => Err(internal_problem("a tenant command had an unexpected result", &format!("{other:?}"))),
         }
     }
 
@@ -77,7 +78,7 @@ impl Catalog {
         let mut tenants: Vec<_> =
             control.tenants.values().filter(is_visible).map(|tenant| tenant_view(&self.node, tenant)).collect();
         tenants.sort_by(|one, other| one.name.cmp(&other.name));
-        self.node.viewed(who, "tenants").await?;
+        self.node.audit_view(who, "tenants").await?;
         Ok(TenantList { tenants })
     }
 
@@ -86,7 +87,7 @@ impl Catalog {
         let capability = self.node.capability(&who.session);
         match found.filter(|tenant| capability.check_tenant(Action::TenantRead, tenant.id).is_ok()) {
             Some(tenant) => {
-                self.node.viewed(who, &format!("tenants/{}", tenant.name)).await?;
+                self.node.audit_view(who, &format!("tenants/{}", tenant.name)).await?;
                 Ok(tenant_view(&self.node, &tenant))
             }
             None => {
@@ -105,7 +106,7 @@ impl Catalog {
         conditions: &ConditionalHeaders,
     ) -> ApiResult<TenantView> {
         let resource = format!("tenants/{name}");
-        self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.authorize(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let found = self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).cloned();
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
         let expected = self.node.expect_tag(conditions, TaggedObject::Quota(tenant.id)).await?;
@@ -119,17 +120,17 @@ impl Catalog {
         within("requests_per_second", is_within, u64::from(*REQUESTS.start()), u64::from(*REQUESTS.end()))?;
         let is_within = bytes_per_second.is_none_or(|bytes| BYTES.contains(&bytes));
         within("bytes_per_second", is_within, *BYTES.start(), *BYTES.end())?;
-        let draft = self.node.draft(who, audit::Action::TenantUpdate);
-        let draft = described(draft, resource, &serde_json::json!(changes));
+        let draft = self.node.caller_draft(who, audit::Action::TenantUpdate);
+        let draft = with_resource_and_values(draft, resource, &serde_json::json!(changes));
         let quota = Quota { requests_per_second, bytes_per_second, stored_bytes };
         let refusal = draft.clone();
         let command = match stored_bytes {
             None => ControlCommand::SetQuota { tenant: tenant.id, quota, draft },
             Some(stored_bytes) => ControlCommand::SetStorageQuota { tenant: tenant.id, quota, stored_bytes, draft },
         };
-        match self.node.command_if(expected, (command, refusal), "quota").await? {
+        match self.node.execute_control_if_match(expected, (command, refusal), "quota").await? {
             ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
-            other => Err(internal("a quota command had an unexpected result", &format!("{other:?}"))),
+            other => Err(internal_problem("a quota command had an unexpected result", &format!("{other:?}"))),
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use model::{PartitionId, RegionId, Stamp, VersionVector};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,16 +23,15 @@ impl Call for DurableIn {
     type Response = BTreeSet<RegionId>;
 }
 
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(
-        node,
-        |node, _: Peer, DurableIn(partition, stamp)| async move { Some(durable_in(&node, partition, stamp)) },
-    );
+pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, DurableIn(partition, stamp)| async move {
+        Some(durable_in(&node, partition, stamp))
+    });
 }
 
 /// Returns the regions that are known to have a change. On a node without the partition, there are none.
 fn durable_in(node: &Node, partition: PartitionId, stamp: Stamp) -> BTreeSet<RegionId> {
-    let machine = &node.data[&node.group_of_partition(partition)].machine;
+    let machine = &node.data_groups[&node.partition_group_id(partition)].machine;
     let has = |vector: &VersionVector| vector.get(stamp.origin) >= stamp.sequence;
     let others = machine.region_progress().into_iter().filter(|(_, all)| all.get(&partition).is_some_and(has));
     others.map(|(region, _)| region).chain(has(&machine.vector(partition)).then_some(node.region.id)).collect()
@@ -47,7 +46,7 @@ pub(crate) async fn is_durable(
 ) -> bool {
     let waiting = async {
         loop {
-            let found = node.call_holder(node.group_of_partition(partition), &DurableIn(partition, stamp)).await;
+            let found = node.call_holder(node.partition_group_id(partition), &DurableIn(partition, stamp)).await;
             if found.is_ok_and(|found| found.intersection(&regions).count() >= count) {
                 return;
             }

@@ -13,8 +13,8 @@ use machine::partitions::{ExportRange, ImportedHashes};
 use machine::partitions::{MoveAttempt, MoveCommand, MoveOutcome, PartitionExport};
 use model::topology::NodeState;
 use model::{GroupId, NodeId, PartitionId};
-use replica::call::{Call, Calls};
-use replica::wait::aside;
+use replica::call::{Call, CallRegistry};
+use replica::wait::run_blocking;
 use replica::wait::run_throttled;
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
@@ -65,23 +65,25 @@ impl Call for HandBack {
     type Response = ();
 }
 
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, IsExporting(group)| async move {
-        Some(node.data.get(&group)?.machine.current_export().is_some())
+pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, IsExporting(group)| async move {
+        Some(node.data_groups.get(&group)?.machine.current_export().is_some())
     });
-    calls.on(node, |node, peer: Peer, HandBack(group)| async move {
-        let data =
-            node.data.get(&group).filter(|data| data.group.is_leader() && data.machine.current_export().is_none())?;
+    calls.register(node, |node, peer: Peer, HandBack(group)| async move {
+        let data = node
+            .data_groups
+            .get(&group)
+            .filter(|data| data.group.is_leader() && data.machine.current_export().is_none())?;
         data.group.transfer_leader(peer.node).await.ok()
     });
-    calls.on(node, |node, _: Peer, ListImported(attempt, span)| async move {
-        let data = node.data.get(&attempt.to)?;
+    calls.register(node, |node, _: Peer, ListImported(attempt, span)| async move {
+        let data = node.data_groups.get(&attempt.to)?;
         data.group.wait_applied(data.group.read_index().await?).await.ok()?;
         let machine = Arc::clone(&data.machine);
-        aside(move || machine.imported_hashes(attempt, &span)).await.ok()?.ok()?
+        run_blocking(move || machine.imported_hashes(attempt, &span)).await.ok()?.ok()?
     });
-    calls.on(node, |node, _: Peer, IsPlaced(group)| async move {
-        node.data.get(&group).filter(|_| node.holds(group)).map(|data| is_placed(&node, data))
+    calls.register(node, |node, _: Peer, IsPlaced(group)| async move {
+        node.data_groups.get(&group).filter(|_| node.holds(group)).map(|data| is_placed(&node, data))
     });
 }
 
@@ -95,10 +97,10 @@ fn is_placed(node: &Node, data: &DataGroup) -> bool {
 pub(super) async fn run(node: &Node) {
     let mut sole_terms = BTreeMap::new();
     loop {
-        let changes: Vec<_> = node.data.values().map(|data| Box::pin(next_change(node, data))).collect();
+        let changes: Vec<_> = node.data_groups.values().map(|data| Box::pin(next_change(node, data))).collect();
         let mut is_left = false;
-        for data in node.data.values() {
-            for partition in 0..node.shape.partitions {
+        for data in node.data_groups.values() {
+            for partition in 0..node.partitioning.partitions {
                 let Err(error) = relocate(node, data, PartitionId::new(partition), &mut sole_terms).await else {
                     continue;
                 };
@@ -112,7 +114,7 @@ pub(super) async fn run(node: &Node) {
         if is_left {
             tokio::time::sleep(RETRY_PAUSE).await;
         } else {
-            let added = std::pin::pin!(node.data.exceeds(changes.len()));
+            let added = std::pin::pin!(node.data_groups.wait_for_more_than(changes.len()));
             futures::future::select(select_all(changes), added).await;
         }
     }
@@ -122,9 +124,9 @@ pub(super) async fn run(node: &Node) {
 /// learns of every former group.
 fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<GroupId> {
     let from = data.group.id();
-    let to = node.known.with(|topology| topology.partition_group(partition));
+    let to = node.known_topology.with(|topology| topology.partition_group(partition));
     let is_routed = || {
-        let route = node.home().machine.full_route(partition);
+        let route = node.home_group().machine.full_route(partition);
         (route.group, route.generation) == (from, data.machine.generation(partition))
     };
     (to != from && data.machine.owns(partition) && is_routed()).then_some(to)
@@ -162,7 +164,7 @@ async fn relocate(
     if should_wait && !(is_placed(node, data) && node.call_holder(to, &IsPlaced(to)).await.unwrap_or(false)) {
         return Err(MoveError::Later("replicas move first"));
     }
-    if node.confirmed_now().await.is_none() {
+    if node.confirmed_now_ms().await.is_none() {
         return Err(MoveError::Later("the control group has not confirmed the topology"));
     }
     let epoch = node.topology().epoch;
@@ -320,7 +322,7 @@ impl Mover<'_> {
         F: FnOnce(&DataMachine) -> io::Result<T> + Send + 'static,
     {
         let machine = Arc::clone(&self.data.machine);
-        Ok(aside(move || read(&machine)).await.map_err(|problem| io::Error::other(problem.to_string()))??)
+        Ok(run_blocking(move || read(&machine)).await.map_err(|problem| io::Error::other(problem.to_string()))??)
     }
 }
 

@@ -5,7 +5,7 @@
 use machine::command::{Command, Outcome};
 use machine::partitions::{MoveAttempt, MoveCommand, MoveOutcome};
 use model::GroupId;
-use replica::raft::batch::ProposeFailed;
+use replica::raft::batch::SubmitError;
 use replica::{DataGroup, Node};
 use std::io;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) enum MoveError {
     #[error("the partition cannot be read: {0}")]
     Read(#[from] io::Error),
     #[error(transparent)]
-    Failed(#[from] ProposeFailed),
+    Failed(#[from] SubmitError),
     #[error("unexpected outcome of a move command: {0:?}")]
     Unexpected(MoveOutcome),
     #[error("{0}")]
@@ -42,7 +42,7 @@ pub(super) async fn commit(node: &Node, group: GroupId, command: MoveCommand) ->
         match outcome {
             Ok(Outcome::Move(outcome)) => return Ok(outcome),
             Ok(_) => return Err(MoveError::Unexpected(MoveOutcome::Refused)),
-            Err(ProposeFailed::Unknown | ProposeFailed::NoLeader | ProposeFailed::Busy) if tries < TRIES => tries += 1,
+            Err(SubmitError::OutcomeUnknown | SubmitError::NoLeader | SubmitError::Busy) if tries < TRIES => tries += 1,
             Err(failed) => return Err(failed.into()),
         }
         tokio::time::sleep(TRY_PAUSE).await;
@@ -63,7 +63,7 @@ pub(super) async fn expect(
 /// Ends a move whose target has opened: requests go there, then the source deletes its rows.
 pub(super) async fn complete(node: &Node, attempt: MoveAttempt) -> Result<(), MoveError> {
     let route = MoveCommand::Route { partition: attempt.partition, group: attempt.to, generation: attempt.generation };
-    expect(node, node.home_id(), route, MoveOutcome::Done).await?;
+    expect(node, node.home_group_id(), route, MoveOutcome::Done).await?;
     expect(node, attempt.from, MoveCommand::Release(attempt), MoveOutcome::Done).await?;
     tracing::info!(
         partition = attempt.partition.get(),
@@ -78,9 +78,9 @@ pub(super) async fn complete(node: &Node, attempt: MoveAttempt) -> Result<(), Mo
 /// call.
 pub(super) fn next_change(node: &Node, data: &DataGroup) -> impl Future<Output = ()> + Send + use<> {
     let mut ownerships = data.machine.subscribe_ownership();
-    let mut routes = node.home().machine.subscribe_ownership();
+    let mut routes = node.home_group().machine.subscribe_ownership();
     let mut leader = data.group.watch_leadership();
-    let mut topology = node.known.subscribe();
+    let mut topology = node.known_topology.subscribe();
     async move {
         tokio::select! {
             biased;

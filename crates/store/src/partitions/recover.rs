@@ -14,7 +14,7 @@ pub(super) async fn run(node: &Node, data: &DataGroup) {
     loop {
         let change = next_change(node, data);
         let mut has_failed = false;
-        for partition in 0..node.shape.partitions {
+        for partition in 0..node.partitioning.partitions {
             if data.group.is_leader()
                 && let Err(error) = recover(node, data, PartitionId::new(partition)).await
             {
@@ -38,10 +38,10 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
         }
         // The mover has stopped before it recorded the route, or a restore has left the route in doubt.
         OwnershipStage::Open
-            if node.home().machine.full_route(partition).is_superseded_by(group, ownership.generation) =>
+            if node.home_group().machine.full_route(partition).is_superseded_by(group, ownership.generation) =>
         {
             let route = MoveCommand::Route { partition, group, generation: ownership.generation };
-            expect(node, node.home_id(), route, MoveOutcome::Done).await
+            expect(node, node.home_group_id(), route, MoveOutcome::Done).await
         }
         OwnershipStage::Importing(import) => {
             let topology = node.topology();

@@ -12,7 +12,7 @@ use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{OperationChange, RecordOperation, TableConstraints, ValueConditions, WriteCondition};
 use model::filter::Filter;
 use model::{Field, FieldId, FieldRule, Hlc, MergeRule, Record, TableId, Value};
-use replica::auth::authorize::Target;
+use replica::auth::authorize::AuthorizedTable;
 use replica::problems::RETRY_AFTER;
 use replica::release::mask::visible_ids;
 use replication::stamp::SKEW_MS_MAX;
@@ -54,7 +54,7 @@ impl Converted {
 
 /// Parses one change, and collects its violations.
 struct Parser<'a> {
-    target: &'a Target,
+    target: &'a AuthorizedTable,
     patterns: &'a Patterns,
     /// The path of the change in the request body with a trailing dot, or empty.
     at: String,
@@ -69,7 +69,7 @@ impl Records {
     pub(super) async fn convert(
         &self,
         who: &Requester,
-        target: &Target,
+        target: &AuthorizedTable,
         key: &str,
         change: Option<&Change>,
         precondition: &Precondition,
@@ -105,7 +105,7 @@ impl Records {
             Some(text) => Some(Box::pin(self.convert_filter(who, target, text, at)).await?),
             None => None,
         };
-        let filter = filter.filter(|_| !self.node.home().machine.has_defect(defects::CONDITION_IGNORED));
+        let filter = filter.filter(|_| !self.node.home_group().machine.has_defect(defects::CONDITION_IGNORED));
         let expires_at = target.details.as_ref().and_then(|details| details.expires_at).filter(|_| change.is_some());
         let expires_at = expires_at.filter(|_| !self.node.control().retention.holds.contains_key(&target.tenant.id));
         if filter.is_some() || expires_at.is_some() {
@@ -117,7 +117,13 @@ impl Records {
     }
 
     /// Returns whether a change fills a table for a restore, which must bring restricted records back too.
-    fn restores(&self, who: &Requester, target: &Target, change: Option<&Change>, precondition: &Precondition) -> bool {
+    fn restores(
+        &self,
+        who: &Requester,
+        target: &AuthorizedTable,
+        change: Option<&Change>,
+        precondition: &Precondition,
+    ) -> bool {
         let control = self.node.control();
         let tenant = target.tenant.id;
         let table = target.table.id;
@@ -134,7 +140,7 @@ impl Records {
     async fn convert_filter(
         &self,
         who: &Requester,
-        target: &Target,
+        target: &AuthorizedTable,
         text: &str,
         at: &str,
     ) -> ApiResult<(Filter, Vec<String>)> {
@@ -142,7 +148,8 @@ impl Records {
         if text.trim().is_empty() || text.len() > FILTER_BYTES_MAX {
             return Err(Problem::invalid(at, format!("a filter has 1 to {FILTER_BYTES_MAX} bytes")));
         }
-        let readable = self.node.target(who, Action::RecordRead, &target.tenant.name, &target.table.name).await?;
+        let readable =
+            self.node.authorize_table(who, Action::RecordRead, &target.tenant.name, &target.table.name).await?;
         if (readable.table.id, readable.table.version) != (target.table.id, target.table.version) {
             return Err(Problem::conflict("the table was changed concurrently: retry"));
         }
@@ -157,7 +164,7 @@ impl Records {
     fn convert_change(
         &self,
         session: &Session,
-        target: &Target,
+        target: &AuthorizedTable,
         key: &str,
         change: Option<&Change>,
         precondition: &Precondition,
@@ -191,15 +198,15 @@ impl Records {
             return Err(Problem::Invalid { violations });
         }
         let condition = condition_of(precondition, is_put);
-        let resource = target.resource(key);
-        let seen = target.seen();
-        let mut names = target.names();
+        let resource = target.record_resource(key);
+        let seen = target.visible_fields();
+        let mut names = target.field_names();
         let table = target.table.id;
         let mut known = self.known_table(target);
         for (field, default) in hidden_needs(target, &capability) {
             known.requires_hidden |= default.is_none();
             known.hidden_defaults.extend(default.map(|value| (field.id, field.merge, value.clone())));
-            let slot = target.evolved().get(&field.id).map_or(field.id, |evolved| evolved.current_slot().id);
+            let slot = target.evolved_fields().get(&field.id).map_or(field.id, |evolved| evolved.current_slot().id);
             names.insert(slot, field.name.clone());
         }
         let operation = RecordOperation {
@@ -216,12 +223,12 @@ impl Records {
     }
 
     /// Returns the ids of the fields that `mask` allows in another table of the target's tenant, or `None` for all.
-    fn visible_in(&self, target: &Target, table: TableId, mask: FieldMask) -> Option<BTreeSet<FieldId>> {
+    fn visible_in(&self, target: &AuthorizedTable, table: TableId, mask: FieldMask) -> Option<BTreeSet<FieldId>> {
         let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.allows_all())?;
         let tenant = Arc::clone(&target.tenant);
         let details = self.node.control().details(target.tenant.id, table);
         let table = mask.apply_to_table(found).into_owned();
-        visible_ids(&Target {
+        visible_ids(&AuthorizedTable {
             tenant,
             table,
             mask,
@@ -233,7 +240,7 @@ impl Records {
 
     /// Returns the constraints of a table, also those on fields that the session may not see. `floors` are the counters
     /// that must not fall below zero. Records expire after the table's retention period, unless a legal hold applies.
-    fn known_table(&self, target: &Target) -> TableConstraints {
+    fn known_table(&self, target: &AuthorizedTable) -> TableConstraints {
         let tenant = target.tenant.id;
         let table = target.table.id;
         let control = self.node.control();
@@ -248,7 +255,7 @@ impl Records {
             version: target.table.version,
             stock_fields: floors.map(|field| field.id).collect(),
             unique_indexes: indexes.filter(|index| index.unique).map(|index| index.id).collect(),
-            evolved: target.evolved().clone(),
+            evolved: target.evolved_fields().clone(),
             expires_before: kept_ms.map(before).unwrap_or_default(),
             ..TableConstraints::default()
         }
@@ -271,7 +278,7 @@ fn condition_of(precondition: &Precondition, is_put: bool) -> WriteCondition {
 
 /// Returns the fields in which a new record needs a value that the session may not write, each with its default. A
 /// field of a unique index gets none: conflicts would tell whether another record has that value.
-fn hidden_needs<'a>(target: &'a Target, capability: &Capability) -> Vec<(&'a Field, Option<&'a Value>)> {
+fn hidden_needs<'a>(target: &'a AuthorizedTable, capability: &Capability) -> Vec<(&'a Field, Option<&'a Value>)> {
     let Some(details) = target.details.as_deref().filter(|details| !details.rules.is_empty()) else {
         return Vec::new();
     };

@@ -14,7 +14,7 @@ use machine::control::erasure::ErasureScope;
 use machine::control::follow_up::{Fingerprints, contains_key};
 use machine::draft::AuditDraft;
 use model::{Field, Tenant, Value};
-use replica::auth::authorize::Target;
+use replica::auth::authorize::AuthorizedTable;
 use std::collections::BTreeSet;
 
 /// The way in which a transaction is executed.
@@ -29,7 +29,12 @@ pub(super) enum Mode {
 
 impl Records {
     /// Returns the fields that an operation can change, if the session may read them all.
-    pub(super) fn comparable(&self, who: &Requester, target: &Target, operation: &Operation) -> Option<Vec<Field>> {
+    pub(super) fn comparable(
+        &self,
+        who: &Requester,
+        target: &AuthorizedTable,
+        operation: &Operation,
+    ) -> Option<Vec<Field>> {
         let is_written = |field: &&Field| match &operation.change {
             Some(Change::Patch(patch)) => {
                 patch.set.contains_key(&field.name) || patch.increment.contains_key(&field.name)
@@ -48,7 +53,7 @@ impl Records {
         let draft = |table| AuditDraft {
             resource: Some(format!("tenants/{tenant}/tables/{table}/dry-run")),
             values: Some((None, Some("1".to_owned()))),
-            ..self.node.draft(who, audit::Action::RecordQuery)
+            ..self.node.caller_draft(who, audit::Action::RecordQuery)
         };
         operations.iter().map(|operation| &operation.table).collect::<BTreeSet<_>>().into_iter().map(draft).collect()
     }

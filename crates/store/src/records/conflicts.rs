@@ -11,8 +11,8 @@ use machine::draft::AuditDraft;
 use machine::reads::page::PAGE_BYTES;
 use model::codec::encode;
 use model::{FieldId, Stamp, Tenant};
-use replica::problems::internal;
-use replica::release::{Gate, Shown};
+use replica::problems::internal_problem;
+use replica::release::{DisclosedRecords, ReleaseGate};
 use replication::{Conflict, ConflictSide};
 
 /// The number of stored conflicts that are read at once.
@@ -29,8 +29,8 @@ impl Records {
         page: &PageBounds,
         values: ValueForm,
     ) -> ApiResult<ConflictList> {
-        let gate = Gate::open(&self.node, who);
-        let tenant = self.node.own_tenant(who, tenant).await?;
+        let gate = ReleaseGate::open(&self.node, who);
+        let tenant = self.node.authorize_tenant(who, tenant).await?;
         let bases = [Basis::region(&self.node)];
         let after = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
         let after = after.map(hex::decode).transpose().map_err(|_| invalid_token())?;
@@ -41,9 +41,12 @@ impl Records {
         let resource = Some(format!("tenants/{}/conflicts", tenant.name));
         let fields = conflicts.iter().map(|conflict| format!("{}/{}", conflict.table, conflict.key)).collect();
         self.node
-            .record(tenant.id, AuditDraft { resource, fields, ..self.node.draft(who, audit::Action::RecordView) })
+            .write_audit(
+                tenant.id,
+                AuditDraft { resource, fields, ..self.node.caller_draft(who, audit::Action::RecordView) },
+            )
             .await?;
-        let mut shown = Shown::default();
+        let mut shown = DisclosedRecords::default();
         for ConflictView { table, key, field, lost_ms, .. } in &conflicts {
             shown.add((tenant.name.as_str(), table.as_str(), key.as_str()), &lost_ms.to_string(), field);
         }
@@ -65,8 +68,9 @@ impl Records {
         let mut found = Vec::new();
         let mut size_bytes = 0;
         for _ in 0..READS_MAX {
-            let rows = self.node.data_of(tenant.id).machine.conflicts(tenant.id, after.as_deref(), CONFLICTS_AT_ONCE);
-            let (rows, more) = rows.map_err(|error| internal("the conflict list cannot be read", &error))?;
+            let rows =
+                self.node.tenant_group(tenant.id).machine.conflicts(tenant.id, after.as_deref(), CONFLICTS_AT_ONCE);
+            let (rows, more) = rows.map_err(|error| internal_problem("the conflict list cannot be read", &error))?;
             for (id, conflict) in rows {
                 after = Some(id);
                 let Some(visible) = view(&conflict) else { continue };

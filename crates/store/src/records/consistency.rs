@@ -9,8 +9,8 @@ use api::problem::{MissingSequence, Problem};
 use api::types::{Durability, Requester};
 use identity::ConsistencyToken;
 use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
-use replica::problems::{RETRY_AFTER, internal, starting};
-use replica::wait::{SEEN_WAIT, until};
+use replica::problems::{RETRY_AFTER, internal_problem, starting_problem};
+use replica::wait::{CONSISTENCY_TIMEOUT, wait_until};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,14 +19,14 @@ const REMOTE_WAIT: Duration = Duration::from_millis(REMOTE_WAIT_MS);
 
 impl Records {
     pub fn sign(&self, tenant: TenantId, vector: VersionVector) -> ApiResult<String> {
-        let keys = self.node.session_keys().ok_or_else(starting)?;
+        let keys = self.node.session_keys().ok_or_else(starting_problem)?;
         let token = ConsistencyToken { cluster: self.node.cluster().name.clone(), tenant, vector };
-        token.sign(&keys).map_err(|error| internal("a consistency token could not be made", &error))
+        token.sign(&keys).map_err(|error| internal_problem("a consistency token could not be made", &error))
     }
 
     /// Returns the version vector in a consistency token, or the join of those in several.
     pub(super) fn seen_by(&self, tenant: TenantId, token: &str) -> ApiResult<VersionVector> {
-        let keys = self.node.session_keys().ok_or_else(starting)?;
+        let keys = self.node.session_keys().ok_or_else(starting_problem)?;
         let mut seen = VersionVector::new();
         let mut parts = token.split(SEPARATOR);
         for signed in parts.next().into_iter().chain(parts.filter(|part| !part.contains('.'))) {
@@ -40,14 +40,14 @@ impl Records {
     pub(super) async fn catch_up(&self, tenant: TenantId, token: Option<&str>) -> ApiResult<()> {
         let Some(token) = token else { return Ok(()) };
         let wanted = self.seen_by(tenant, token)?;
-        let place = self.node.place(tenant);
+        let place = self.node.tenant_location(tenant);
         let began = Instant::now();
-        if self.node.has_seen(tenant, &wanted, SEEN_WAIT).await {
+        if self.node.wait_for_version(tenant, &wanted, CONSISTENCY_TIMEOUT).await {
             return Ok(());
         }
         // The wait ends early only if the partition has left this node, perhaps briefly.
-        if began.elapsed() < SEEN_WAIT || self.node.place(tenant) != place {
-            return Err(replica::problems::failed(replica::raft::batch::ProposeFailed::Moved));
+        if began.elapsed() < CONSISTENCY_TIMEOUT || self.node.tenant_location(tenant) != place {
+            return Err(replica::problems::submit_problem(replica::raft::batch::SubmitError::Moved));
         }
         Err(Problem::Behind { missing: self.missing(tenant, &wanted), retry_after: RETRY_AFTER })
     }
@@ -72,13 +72,13 @@ impl Records {
 
     /// Returns whether the account and the tenant's tables are still those with which a write was authorised.
     pub(super) async fn is_unchanged(&self, who: &Requester, tenant: &Tenant) -> ApiResult<bool> {
-        Ok(Box::pin(self.node.verified(&who.caller)).await?.account() == who.session.account()
+        Ok(Box::pin(self.node.verify_session(&who.caller)).await?.account() == who.session.account()
             && self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables == tenant.tables))
     }
 
     /// Returns the origins for which this node has fewer changes than `wanted`.
     fn missing(&self, tenant: TenantId, wanted: &VersionVector) -> Vec<MissingSequence> {
-        let known = self.node.data_of(tenant).machine.vector(self.node.partition_of(tenant));
+        let known = self.node.tenant_group(tenant).machine.vector(self.node.tenant_partition(tenant));
         wanted
             .iter()
             .filter(|(origin, sequence)| known.get(*origin) < *sequence)
@@ -115,10 +115,10 @@ impl Records {
                 1
             }
         };
-        let data = self.node.data_of(tenant.id);
+        let data = self.node.tenant_group(tenant.id);
         let deadline = Instant::now() + REMOTE_WAIT;
         let machine = &data.machine;
-        let partition = self.node.partition_of(tenant.id);
+        let partition = self.node.tenant_partition(tenant.id);
         // The change may have been made in another region than this one.
         let others = || tenant.allowed_regions.iter().copied().filter(|region| *region != stamp.origin.region);
         let is_reached = || {
@@ -133,7 +133,7 @@ impl Records {
             others().filter(has).count() >= usize::from(count)
         };
         let has_left = || !self.node.holds(data.group.id()) || !machine.owns(partition);
-        let mut reached = until(machine, REMOTE_WAIT, || is_reached() || has_left()).await;
+        let mut reached = wait_until(machine, REMOTE_WAIT, || is_reached() || has_left()).await;
         if reached && !is_reached() {
             let wanted = (others().collect(), usize::from(count));
             reached = Box::pin(crate::partitions::is_durable(&self.node, (partition, stamp), wanted, deadline)).await;

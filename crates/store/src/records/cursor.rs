@@ -9,7 +9,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use model::{Origin, RegionId, VersionVector};
 use replica::Node;
-use replica::auth::authorize::Target;
+use replica::auth::authorize::AuthorizedTable;
 use std::fmt;
 
 /// Separates the parts of a consistency token: the signed ones, which contain no dot, and those of a feed position.
@@ -33,7 +33,7 @@ pub(super) struct Basis {
 }
 
 impl Basis {
-    pub fn table(target: &Target) -> Self {
+    pub fn table(target: &AuthorizedTable) -> Self {
         Self { id: target.table.id.get().to_string(), mismatch: "another table has this name now" }
     }
 
@@ -112,7 +112,7 @@ impl Position {
 impl Records {
     /// Returns a consistency token that is also a position in this table's change feed: `TOKEN~NAME.ID`, then any
     /// partial change, then `~VISIBILITY~ANCHOR`. The suffix is not signed: it only selects among readable changes.
-    pub(super) fn sign_position(&self, target: &Target, position: Position) -> ApiResult<String> {
+    pub(super) fn sign_position(&self, target: &AuthorizedTable, position: Position) -> ApiResult<String> {
         let Position { seen, partial, visibility, proof } = position;
         let own = self.node.region.origin();
         let proof = proof.or_else(|| self.proof_at(target, own, seen.get(own)));
@@ -126,23 +126,27 @@ impl Records {
     }
 
     /// Returns the anchor for a change, or for the last one if this node has fewer; `None` if the change is purged.
-    fn proof_at(&self, target: &Target, origin: Origin, sequence: u64) -> Option<Proof> {
-        let data = self.node.data_of(target.tenant.id);
-        let partition = self.node.partition_of(target.tenant.id);
+    fn proof_at(&self, target: &AuthorizedTable, origin: Origin, sequence: u64) -> Option<Proof> {
+        let data = self.node.tenant_group(target.tenant.id);
+        let partition = self.node.tenant_partition(target.tenant.id);
         Some(Proof::of(origin, data.machine.position_at(partition, origin, sequence).ok()??))
     }
 
     /// Refuses a position with more of this region's own changes than it has ever acknowledged.
-    pub(super) async fn refuse_undone(&self, target: &Target, at: &Position) -> ApiResult<()> {
+    pub(super) async fn refuse_undone(&self, target: &AuthorizedTable, at: &Position) -> ApiResult<()> {
         let Some(theirs) = at.proof.filter(|proof| proof.origin == self.node.region.origin()) else { return Ok(()) };
         let lacks =
             || self.proof_at(target, theirs.origin, theirs.sequence).is_some_and(|own| own.sequence < theirs.sequence);
-        let group = &self.node.data_of(target.tenant.id).group;
-        if lacks() && replica::wait::is_current(group).await && lacks() { Err(Problem::ChangesGone) } else { Ok(()) }
+        let group = &self.node.tenant_group(target.tenant.id).group;
+        if lacks() && replica::wait::wait_caught_up(group).await && lacks() {
+            Err(Problem::ChangesGone)
+        } else {
+            Ok(())
+        }
     }
 
     /// Verifies and drops the anchor of a position, once this node has the change with its sequence number.
-    pub(super) fn check_proof(&self, target: &Target, at: &mut Position) -> ApiResult<()> {
+    pub(super) fn check_proof(&self, target: &AuthorizedTable, at: &mut Position) -> ApiResult<()> {
         let Some(theirs) = at.proof else { return Ok(()) };
         // A region with a new incarnation makes no further changes under its old origin.
         let is_over = target.control.incarnations.get(&theirs.origin.region) > Some(&theirs.origin.incarnation);
@@ -155,7 +159,7 @@ impl Records {
     }
 
     /// Returns the position in any consistency token. Fails if the token is for an earlier table of this name.
-    pub(super) fn position_in(&self, target: &Target, token: &str) -> ApiResult<Position> {
+    pub(super) fn position_in(&self, target: &AuthorizedTable, token: &str) -> ApiResult<Position> {
         let seen = self.seen_by(target.tenant.id, token)?;
         let mut parts = token.split(SEPARATOR);
         let named = parts.find_map(|part| part.split_once('.'));
@@ -174,7 +178,7 @@ impl Records {
 }
 
 /// Returns the table's name without dots. A bucket's name may contain them, but in a token a dot ends the name.
-fn name_in_token(target: &Target) -> String {
+fn name_in_token(target: &AuthorizedTable) -> String {
     target.table.name.replace('.', "_")
 }
 

@@ -10,11 +10,11 @@ use api::types::{Duplicate, PageBounds};
 use machine::records::index::{IndexPhase, IndexState};
 use model::column::ColumnName;
 use model::{Column, Index, Value};
-use replica::auth::authorize::Target;
-use replica::problems::internal;
-use replica::release::reading::Reading;
-use replica::release::{Gate, Shown};
-use replica::wait::aside;
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::internal_problem;
+use replica::release::table_read::TableRead;
+use replica::release::{DisclosedRecords, ReleaseGate};
+use replica::wait::run_blocking;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +25,12 @@ const SEARCH_WAIT: Duration = Duration::from_secs(5);
 impl Records {
     pub(super) async fn list_duplicates(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         names: &[String],
         page: &PageBounds,
     ) -> ApiResult<DuplicateList> {
-        let Reading { who, target, .. } = reading;
-        let gate = Gate::open(&self.node, who);
+        let TableRead { requester: who, target, .. } = reading;
+        let gate = ReleaseGate::open(&self.node, who);
         let tenant = target.tenant.id;
         let table = target.table.id;
         let fields: Vec<&str> = names.iter().map(|name| ColumnName::parse(name).field).collect();
@@ -40,9 +40,9 @@ impl Records {
         let (pinned, after) = after.transpose()?.unzip();
         let index = index_on(target, names, pinned)?;
         // Checked before auditing, so that a refused search leaves no entry, and again below on the snapshot.
-        check_ready(self.node.data_of(tenant).machine.indexes(tenant, table), index)?;
+        check_ready(self.node.tenant_group(tenant).machine.indexes(tenant, table), index)?;
         let wanted: Vec<_> = target.table.fields.iter().filter(|field| index.has_field(field.id)).cloned().collect();
-        let resource = format!("{}*", target.resource(""));
+        let resource = format!("{}*", target.record_resource(""));
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
         self.audit_and_sync(tenant, draft).await?;
         let reader = self.reader(tenant)?;
@@ -52,11 +52,12 @@ impl Records {
         let of = index.clone();
         let until = clock.monotonic() + SEARCH_WAIT;
         let after = after.unwrap_or_default();
-        let found = aside(move || reader.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until));
-        let (mut found, next) = found.await?.map_err(|error| internal("duplicates cannot be read", &error))?;
+        let found =
+            run_blocking(move || reader.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until));
+        let (mut found, next) = found.await?.map_err(|error| internal_problem("duplicates cannot be read", &error))?;
         found.iter_mut().for_each(|same| same.keys.retain(|key| !target.restricted.contains(key)));
         found.retain(|same| same.keys.len() + usize::from(same.has_more) > 1);
-        let mut shown = Shown::default();
+        let mut shown = DisclosedRecords::default();
         for same in &found {
             for key in &same.keys {
                 shown.add((target.tenant.name.as_str(), target.table.name.as_str(), key.as_str()), "index", &fields);
@@ -79,7 +80,7 @@ impl Records {
 }
 
 /// Returns an index on these fields, in any order. After the first page it must be the same one, `pinned`.
-fn index_on<'a>(target: &'a Target, names: &[String], pinned: Option<u16>) -> ApiResult<&'a Index> {
+fn index_on<'a>(target: &'a AuthorizedTable, names: &[String], pinned: Option<u16>) -> ApiResult<&'a Index> {
     let column = |name: &String| {
         let name = ColumnName::parse(name);
         let field = target.table.field(name.field).ok_or_else(|| format!("there is no field '{}'", name.field))?;
@@ -104,7 +105,7 @@ fn index_on<'a>(target: &'a Target, names: &[String], pinned: Option<u16>) -> Ap
 }
 
 fn check_ready(states: io::Result<Vec<IndexState>>, index: &Index) -> ApiResult<()> {
-    let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
+    let states = states.map_err(|error| internal_problem("the indexes cannot be read", &error))?;
     match states.iter().any(|state| state.index.id == index.id && state.phase == IndexPhase::Ready) {
         true => Ok(()),
         false => Err(Problem::conflict("the index on these fields is being built: retry when it is ready")),

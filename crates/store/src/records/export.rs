@@ -15,9 +15,9 @@ use api::problem::Problem;
 use api::types::{RecordView, Requester};
 use machine::draft::AuditDraft;
 use model::Record;
-use replica::auth::authorize::Target;
-use replica::release::reading::Reading;
-use replica::release::rights_changed;
+use replica::auth::authorize::AuthorizedTable;
+use replica::release::rights_changed_problem;
+use replica::release::table_read::TableRead;
 use std::sync::Arc;
 
 /// The number of scans without a match after which an empty page is returned.
@@ -55,7 +55,7 @@ impl Records {
         wanted: &Wanted<'_>,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordPage>> {
-        let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
+        let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
         let fields = read::requested_fields(&reading.target, options)?.into_owned();
         let (pinned, after) = wanted.after.map(parse_position).transpose()?.unzip();
         let snapshot = match pinned {
@@ -70,7 +70,7 @@ impl Records {
         let target = &reading.target;
         self.node.require_fields(target, false).await?;
         let seen = read::audited(target, &found);
-        let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &fields);
+        let draft = self.read_draft(who, audit::Action::RecordQuery, target.record_resource("*"), &fields);
         let draft = AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft };
         let view = |(key, record): &(String, Record)| read::view(target, &fields, options.values, key, record);
         let mut records: Vec<RecordView> = found.iter().filter_map(view).collect();
@@ -85,7 +85,7 @@ impl Records {
         let is_current = reading.is_current().await?;
         self.check_export(pinned, &snapshot, &reading.target)?;
         if !is_current {
-            return Err(rights_changed());
+            return Err(rights_changed_problem());
         }
         let position = super::cursor::Position::new(snapshot.reader.vector(), snapshot.visibility);
         let token = self.sign_position(&reading.target, position)?;
@@ -103,7 +103,7 @@ impl Records {
 
     async fn begin_export(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         text: Option<&str>,
         options: &ReadOptions,
     ) -> ApiResult<Snapshot> {
@@ -111,19 +111,20 @@ impl Records {
         let filter = text.map(|text| filter::resolve(&target, text, "filter")).transpose()?;
         let validity = Validity::of(&self.node, target.tenant.id, &[target.table.id]);
         let token = options.token.as_deref();
-        let reader = self.report_snapshot(&reading.who, &target.tenant, token, target.resource("*")).await?;
-        let visibility = Visibility::of(&self.node, &reading.who, &target);
+        let reader =
+            self.report_snapshot(&reading.requester, &target.tenant, token, target.record_resource("*")).await?;
+        let visibility = Visibility::of(&self.node, &reading.requester, &target);
         Ok(Snapshot { reader, target, filter, validity, visibility })
     }
 
     /// Ends an export unless the session sees the table as at its beginning, and nothing was erased or moved since.
-    fn check_export(&self, pinned: Option<u64>, snapshot: &Snapshot, now: &Target) -> ApiResult<()> {
+    fn check_export(&self, pinned: Option<u64>, snapshot: &Snapshot, now: &AuthorizedTable) -> ApiResult<()> {
         let before = &snapshot.target;
         let is_same = before.table == now.table && before.mask == now.mask && before.details == now.details;
         if is_same && Validity::of(&self.node, now.tenant.id, &[now.table.id]) == snapshot.validity {
             return Ok(());
         }
-        let Some(id) = pinned else { return Err(rights_changed()) };
+        let Some(id) = pinned else { return Err(rights_changed_problem()) };
         self.exports.remove(id);
         Err(ended("the table or the session's fields have changed, or records were erased or moved"))
     }

@@ -22,11 +22,11 @@ use machine::reads::page::PAGE_BYTES;
 use machine::reads::reader::PartitionReader;
 use model::filter::Filter;
 use model::{Field, FieldId, Record, Stamp, TenantId, VersionVector};
-use replica::auth::authorize::Target;
-use replica::problems::{RETRY_AFTER, internal};
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::{RETRY_AFTER, internal_problem};
 use replica::release::mask::visible_ids;
-use replica::release::reading::{Reading, SCHEMA_WAIT, last_field};
-use replica::wait::reach;
+use replica::release::table_read::{SCHEMA_TIMEOUT, TableRead, highest_field_id};
+use replica::wait::wait_for_index;
 use replication::{Change, Op, OpKind};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -67,16 +67,16 @@ impl Records {
     /// Long-polls: reads batches until one has changes, or `follow.wait` is over and the log has been scanned.
     pub(super) async fn follow(
         &self,
-        mut reading: Reading<'_>,
+        mut reading: TableRead<'_>,
         follow: &Follow,
         options: &ReadOptions,
     ) -> ApiResult<Read<ChangeList>> {
         let tenant = reading.target.tenant.id;
         let table = reading.target.table.id;
-        let data = self.node.data_of(tenant);
-        let partition = self.node.partition_of(tenant);
+        let data = self.node.tenant_group(tenant);
+        let partition = self.node.tenant_partition(tenant);
         let began = Instant::now();
-        let visibility = Visibility::of(&self.node, &reading.who, &reading.target);
+        let visibility = Visibility::of(&self.node, &reading.requester, &reading.target);
         let mut at = match &options.token {
             Some(token) => self.position_in(&reading.target, token)?,
             None => {
@@ -134,7 +134,7 @@ impl Records {
             match rest {
                 Rest::More => tokio::task::yield_now().await,
                 Rest::Nothing => _ = timeout_at(until.min(Instant::now() + POLL_INTERVAL), applied.changed()).await,
-                Rest::UnknownField if began.elapsed() >= follow.wait.max(SCHEMA_WAIT) => {
+                Rest::UnknownField if began.elapsed() >= follow.wait.max(SCHEMA_TIMEOUT) => {
                     let detail =
                         "the next change has a field that this node does not know yet: retry, or use another node";
                     return Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER));
@@ -146,12 +146,12 @@ impl Records {
 
     /// Waits until this node has all that its region had acknowledged before the call.
     async fn require_latest(&self, tenant: TenantId) -> ApiResult<()> {
-        let data = self.node.data_of(tenant);
+        let data = self.node.tenant_group(tenant);
         let Some(index) = data.group.read_index().await else {
             let detail = "this node cannot confirm that it has the latest changes: retry, or use another node";
             return Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER));
         };
-        reach(data, index).await
+        wait_for_index(data, index).await
     }
 
     /// Returns the next changes of the tenant's partition, at least `limit` if there are so many.
@@ -164,14 +164,14 @@ impl Records {
     ) -> ApiResult<Vec<Change>> {
         let (found, _) = reader
             .unseen_changes(&at.seen, limit.max(SCAN_CHANGES_MIN))
-            .map_err(|error| internal("the change log cannot be read", &error))?
+            .map_err(|error| internal_problem("the change log cannot be read", &error))?
             .ok_or(Problem::ChangesGone)?;
         if self.has_copied_change(tenant, &found)? { Err(Problem::ChangesGone) } else { Ok(found) }
     }
 
     /// Sets a position's visibility to the current one, and returns whether it has changed. A change ends a live view.
-    fn renew_visibility(&self, at: &mut Position, reading: &Reading<'_>, follow: &Follow) -> ApiResult<bool> {
-        let now = Visibility::of(&self.node, &reading.who, &reading.target);
+    fn renew_visibility(&self, at: &mut Position, reading: &TableRead<'_>, follow: &Follow) -> ApiResult<bool> {
+        let now = Visibility::of(&self.node, &reading.requester, &reading.target);
         let now =
             at.visibility.filter(|_| follow.restrictions).map_or(now, |before| now.knowing(before.restrictions_ms));
         let differs = at.visibility.replace(now).is_some_and(|before| !before.holds(now, &reading.target));
@@ -181,7 +181,7 @@ impl Records {
     /// Returns the fields that a consumer gets, and its filter.
     fn selection<'a>(
         &self,
-        target: &'a Target,
+        target: &'a AuthorizedTable,
         follow: &Follow,
         options: &ReadOptions,
     ) -> ApiResult<(Cow<'a, [Field]>, Option<Filter>)> {
@@ -207,12 +207,12 @@ impl Records {
     /// Reads the next batch, and audits the changes that the consumer gets.
     async fn audited_step(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         at: &Position,
         follow: &Follow,
         options: &ReadOptions,
     ) -> ApiResult<Step> {
-        let Reading { who, target, .. } = reading;
+        let TableRead { requester: who, target, .. } = reading;
         let (requested, filter) = self.selection(target, follow, options)?;
         let consumer = Consumer {
             target,
@@ -235,7 +235,7 @@ impl Records {
             if released.is_err() {
                 self.node.audit_release(target, Some(draft.clone()), released).await?;
             }
-            self.node.record(target.tenant.id, AuditDraft { values, ..draft }).await?;
+            self.node.write_audit(target.tenant.id, AuditDraft { values, ..draft }).await?;
         }
         Ok(step)
     }
@@ -243,14 +243,14 @@ impl Records {
     /// Reads the next changes: at most `limit` transactions, up to the one that brings them to the size of a page.
     fn next_changes(&self, consumer: &Consumer<'_>, at: &Position, limit: usize) -> ApiResult<Step> {
         let tenant = consumer.target.tenant.id;
-        let machine = &self.node.data_of(tenant).machine;
+        let machine = &self.node.tenant_group(tenant).machine;
         let mut step = Step { changes: Vec::new(), size_bytes: 0, at: at.clone(), rest: Rest::Nothing };
-        if at.seen.covers(&machine.vector(self.node.partition_of(tenant))) {
+        if at.seen.covers(&machine.vector(self.node.tenant_partition(tenant))) {
             return Ok(step);
         }
         let reader = self.reader(tenant)?;
         let found = self.changes_after(&reader, tenant, at, limit)?;
-        let last_field = last_field(consumer.target);
+        let last_field = highest_field_id(consumer.target);
         let mut count = 0;
         let mut passed = Passed::new(&at.seen);
         for change in &found {
@@ -272,11 +272,11 @@ impl Records {
 
     /// Returns whether one of the changes is of the tenant, and had its effect here only through a copy of the tenant.
     fn has_copied_change(&self, tenant: TenantId, changes: &[Change]) -> ApiResult<bool> {
-        if !self.node.known.with(|topology| topology.residences.contains_key(&tenant)) {
+        if !self.node.known_topology.with(|topology| topology.residences.contains_key(&tenant)) {
             return Ok(false);
         }
-        let presence = self.node.data_of(tenant).machine.presence(tenant);
-        let presence = presence.map_err(|error| internal("the state of the tenant cannot be read", &error))?;
+        let presence = self.node.tenant_group(tenant).machine.presence(tenant);
+        let presence = presence.map_err(|error| internal_problem("the state of the tenant cannot be read", &error))?;
         let copied = presence.map(|presence| presence.copied_vector).unwrap_or_default();
         let mut headers = changes.iter().map(|change| &change.header);
         Ok(headers.any(|header| header.tenant == tenant && header.sequence <= copied.get(header.origin)))
@@ -319,7 +319,8 @@ impl Records {
                 continue;
             }
             let found = reader.record(target.tenant.id, op.table, &op.key);
-            let (record, record_bytes) = found.map_err(|error| internal("a record cannot be read", &error))?.unzip();
+            let (record, record_bytes) =
+                found.map_err(|error| internal_problem("a record cannot be read", &error))?.unzip();
             let names_bytes: usize = changed.iter().map(String::len).sum();
             step.size_bytes += CHANGE_BYTES + op.key.len() + names_bytes + record_bytes.unwrap_or(0);
             let matches_now = |filter: &Filter| matches(target, filter, &op.key, record.as_ref());
@@ -354,7 +355,8 @@ impl Records {
         if !consumer.needs_images() {
             return Ok(None);
         }
-        let images = reader.images(&change.header, op).map_err(|error| internal("versions cannot be read", &error))?;
+        let images =
+            reader.images(&change.header, op).map_err(|error| internal_problem("versions cannot be read", &error))?;
         let until = self.node.control().erased_until(self.node.region.id, change.header.tenant, op.table, &op.key);
         let is_erased = |version: &RecordVersion| versions::is_erased(consumer.target, &op.key, until, version);
         Ok(images.filter(|images| !images.old.iter().chain(&images.new).any(is_erased)))
@@ -363,7 +365,7 @@ impl Records {
 
 /// The table, fields, filter and value format that a consumer requested.
 struct Consumer<'a> {
-    target: &'a Target,
+    target: &'a AuthorizedTable,
     requested: &'a [Field],
     options: &'a ReadOptions,
     filter: Option<&'a Filter>,
@@ -401,7 +403,7 @@ impl Consumer<'_> {
         let mut applied = images.applied.clone();
         applied.raise(change.origin, change.sequence);
         let is_overtaken = passed.is_overtaken(reader, &op.key, &applied, keys);
-        let is_overtaken = is_overtaken.map_err(|error| internal("the change log cannot be read", &error))?;
+        let is_overtaken = is_overtaken.map_err(|error| internal_problem("the change log cannot be read", &error))?;
         Ok((!is_overtaken).then(|| matches_around(self.target, filter, &op.key, images)))
     }
 
@@ -416,7 +418,7 @@ impl Consumer<'_> {
     fn is_hidden_deletion(&self, reader: &PartitionReader, change: &Change, op: &Op) -> ApiResult<bool> {
         let Some(mask) = &self.mask else { return Ok(false) };
         let is_hidden = reader.is_hidden_deletion(change.header.stamp(), op, mask, self.seen);
-        is_hidden.map_err(|error| internal("the change log cannot be read", &error))
+        is_hidden.map_err(|error| internal_problem("the change log cannot be read", &error))
     }
 }
 
@@ -430,7 +432,7 @@ fn has_new_field(op: &Op, last: FieldId) -> bool {
 }
 
 /// Returns the names of the written fields, or `None` if the consumer sees none of them.
-fn changed(target: &Target, requested: &[Field], op: &Op) -> Option<Vec<String>> {
+fn changed(target: &AuthorizedTable, requested: &[Field], op: &Op) -> Option<Vec<String>> {
     let OpKind::Upsert { fields } = &op.kind else { return Some(Vec::new()) };
     let name = |field: &Field| {
         let is_written = fields.iter().any(|(written, _)| target.is_slot_of(field.id, *written));

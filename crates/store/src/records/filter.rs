@@ -11,15 +11,15 @@ use model::column::ColumnForm;
 use model::filter::{Filter, Predicate};
 use model::index::CompareOp;
 use model::{Field, FieldKind, Table, Value};
-use replica::auth::authorize::Target;
-use replica::control::OLD_NODES;
+use replica::auth::authorize::AuthorizedTable;
+use replica::control::UPGRADE_REQUIRED;
 use syntax::Comparison;
 
 /// The number of words in one `words(FIELD):"…"`. More are refused.
 const WORDS_MAX: usize = 16;
 
 /// Parses a filter on the fields that the session may see. `path` is its location in the request, for errors.
-pub(crate) fn resolve(target: &Target, text: &str, at: &str) -> ApiResult<Filter> {
+pub(crate) fn resolve(target: &AuthorizedTable, text: &str, at: &str) -> ApiResult<Filter> {
     convert(target, &parse(text, at)?, at)
 }
 
@@ -28,12 +28,12 @@ pub(super) fn parse<'a>(text: &'a str, at: &str) -> ApiResult<Expression<'a>> {
 }
 
 /// Converts a parsed filter. The error lists all violations.
-pub(super) fn convert(target: &Target, expression: &Expression<'_>, at: &str) -> ApiResult<Filter> {
+pub(super) fn convert(target: &AuthorizedTable, expression: &Expression<'_>, at: &str) -> ApiResult<Filter> {
     let mut violations = Vec::new();
     let filter = converted(&target.table, expression, at, &mut violations);
     violations.dedup();
     if filter.uses_key() && target.control.feature_version < since::KEY_FILTERS {
-        return Err(Problem::conflict(OLD_NODES));
+        return Err(Problem::conflict(UPGRADE_REQUIRED));
     }
     if violations.is_empty() { Ok(filter) } else { Err(Problem::Invalid { violations }) }
 }

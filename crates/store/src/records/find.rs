@@ -24,8 +24,8 @@ use model::filter::Filter;
 use model::{Column, FieldId, FieldKind, Index, Record};
 use planner::Planner;
 use query::Order;
-use replica::auth::authorize::Target;
-use replica::problems::internal;
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::internal_problem;
 use replica::release::mask::visible_ids;
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ pub(super) const PLAN_MARK: char = '~';
 
 /// A query, and the indexes that the region has of its table.
 pub(super) struct Finder<'a> {
-    pub target: &'a Target,
+    pub target: &'a AuthorizedTable,
     pub states: &'a [IndexState],
     pub query: &'a Query,
 }
@@ -70,7 +70,7 @@ impl Finder<'_> {
 
     pub fn search(&self, plan: SearchPlan, after: Option<Vec<u8>>, limit: usize) -> RecordSearch {
         let filter = self.query.filter.clone();
-        let evolved = self.target.evolved().clone();
+        let evolved = self.target.evolved_fields().clone();
         RecordSearch { plan, filter, evolved, after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
     }
 
@@ -80,7 +80,11 @@ impl Finder<'_> {
         let table = &self.target.table;
         let mut fields = columns.iter().filter_map(|column| table.field_by_id(column.field));
         let has_texts = fields.any(|field| matches!(field.kind, FieldKind::Text | FieldKind::Bytes));
-        has_texts.then(|| TextOrder { columns, evolved: self.target.evolved().clone(), next: next.map(str::to_owned) })
+        has_texts.then(|| TextOrder {
+            columns,
+            evolved: self.target.evolved_fields().clone(),
+            next: next.map(str::to_owned),
+        })
     }
 
     /// Returns the prefix of the cursors in a plan: `~HASH,INDEX,… `.
@@ -113,7 +117,7 @@ impl Finder<'_> {
     /// Returns the error for a query that has no plan. If `may_sort` is false, plans that sort do not count.
     pub fn refusal(&self, may_sort: bool) -> Problem {
         let planner = self.planner();
-        let Target { tenant, table, .. } = self.target;
+        let AuthorizedTable { tenant, table, .. } = self.target;
         let stored = self.states.iter().filter(|state| state.phase != IndexPhase::Dropped).map(|state| &state.index);
         if planner.plans(&stored.collect::<Vec<_>>()).iter().any(|plan| may_sort || !plan.is_sort()) {
             return building();
@@ -153,14 +157,15 @@ impl Finder<'_> {
 /// may return no records although more follow. It blocks, does not audit, and includes restricted records.
 pub(crate) fn scan(
     reader: &PartitionReader,
-    target: &Target,
+    target: &AuthorizedTable,
     filter: Option<&Filter>,
     after: Option<&[u8]>,
     limit: usize,
 ) -> ApiResult<(Vec<(String, Record)>, Option<Vec<u8>>)> {
     let tenant = target.tenant.id;
     let table = target.table.id;
-    let mut states = reader.indexes(tenant, table).map_err(|error| internal("the indexes cannot be read", &error))?;
+    let mut states =
+        reader.indexes(tenant, table).map_err(|error| internal_problem("the indexes cannot be read", &error))?;
     // Entries with hidden fields would have to be sorted again, which can fail.
     states.retain(|state| state.index.fields.iter().all(|column| target.table.field_by_id(column.field).is_some()));
     let query = Query { filter: filter.cloned().unwrap_or(Filter::EVERYTHING), order: Order::default() };
@@ -171,7 +176,8 @@ pub(crate) fn scan(
     };
     let start = finder.start(&plan);
     let select = with_mask(RecordSelection::Search(Box::new(finder.search(plan, after, limit))), visible_ids(target));
-    let found = reader.read(tenant, table, &select).map_err(|error| internal("records cannot be read", &error))?;
+    let found =
+        reader.read(tenant, table, &select).map_err(|error| internal_problem("records cannot be read", &error))?;
     Ok((found.records, found.next_cursor.map(|last| format!("{start}{last}").into_bytes())))
 }
 
@@ -185,7 +191,7 @@ pub(super) fn with_mask(select: RecordSelection, fields: Option<BTreeSet<FieldId
 
 /// Refuses to continue a list whose index was dropped. An id from `next_index` on was not dropped: this node just does
 /// not know it yet.
-pub(super) fn check_pinned(target: &Target, pinned: u16) -> ApiResult<()> {
+pub(super) fn check_pinned(target: &AuthorizedTable, pinned: u16) -> ApiResult<()> {
     let is_gone =
         |details: &TableDetails| pinned < details.next_index && details.indexes.iter().all(|one| one.id != pinned);
     match target.details.as_deref().is_some_and(is_gone) {
@@ -195,7 +201,7 @@ pub(super) fn check_pinned(target: &Target, pinned: u16) -> ApiResult<()> {
 }
 
 /// Returns the cursor scope of a list that names fields: a hash of their ids and types.
-pub(super) fn fields_basis(target: &Target, names: &[&str]) -> Basis {
+pub(super) fn fields_basis(target: &AuthorizedTable, names: &[&str]) -> Basis {
     let fields: Vec<_> =
         names.iter().map(|name| target.table.field(name).map(|field| (field.id, field.kind))).collect();
     let mismatch = "a field that this list names was renamed, retired or hidden, or has another type";
@@ -215,7 +221,7 @@ fn building() -> Problem {
 }
 
 /// Returns the index range for a filter that tests only the first field of that index.
-pub(crate) fn plain_range(reader: &PartitionReader, target: &Target, filter: &Filter) -> Option<IndexRange> {
+pub(crate) fn plain_range(reader: &PartitionReader, target: &AuthorizedTable, filter: &Filter) -> Option<IndexRange> {
     let mut states = reader.indexes(target.tenant.id, target.table.id).ok()?;
     let is_plain = |column: &Column| {
         column.form == ColumnForm::Plain

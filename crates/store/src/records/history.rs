@@ -20,11 +20,11 @@ use machine::records::index::{IndexPhase, IndexState};
 use model::codec::encode;
 use model::filter::Filter;
 use model::{FieldId, Hlc, Record, TenantId};
-use replica::auth::authorize::Target;
-use replica::problems::{RETRY_AFTER, failed, internal};
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::{RETRY_AFTER, internal_problem, submit_problem};
 use replica::release::mask::visible_ids;
-use replica::release::reading::Reading;
-use replica::wait::{aside, reach};
+use replica::release::table_read::TableRead;
+use replica::wait::{run_blocking, wait_for_index};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -36,34 +36,35 @@ const COUNT_WAIT: Duration = Duration::from_secs(10);
 impl Records {
     /// Commits the audit entry of a read, and waits until this node has applied it, and so all earlier writes.
     pub(super) async fn audit_and_sync(&self, tenant: TenantId, draft: AuditDraft) -> ApiResult<()> {
-        let data = self.node.data_of(tenant);
-        let done = data.proposer.propose(tenant, encode(&Command::Audit(draft)).into()).await.map_err(failed)?;
-        reach(data, done.index).await
+        let data = self.node.tenant_group(tenant);
+        let done =
+            data.proposer.propose(tenant, encode(&Command::Audit(draft)).into()).await.map_err(submit_problem)?;
+        wait_for_index(data, done.index).await
     }
 
     /// Returns a snapshot of the tenant's partition.
     pub(super) fn reader(&self, tenant: TenantId) -> ApiResult<PartitionReader> {
-        let reader = self.node.data_of(tenant).machine.reader(self.node.partition_of(tenant));
+        let reader = self.node.tenant_group(tenant).machine.reader(self.node.tenant_partition(tenant));
         reader.map_err(|error| match error.kind() {
-            machine::partitions::MOVED => replica::problems::failed(replica::raft::batch::ProposeFailed::Moved),
-            _ => internal("cannot read the group's state", &error),
+            machine::partitions::MOVED => replica::problems::submit_problem(replica::raft::batch::SubmitError::Moved),
+            _ => internal_problem("cannot read the group's state", &error),
         })
     }
 
     pub(super) async fn count_records(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         range: &KeyRange,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordCount>> {
-        let Reading { who, target, .. } = reading;
+        let TableRead { requester: who, target, .. } = reading;
         let id = target.tenant.id;
         let table = target.table.id;
         let query = Asked::parse(range)?.resolve(target)?;
         self.catch_up(id, options.token.as_deref()).await?;
         // Checked before auditing, so that a refused count leaves no entry.
-        range_of(target, self.node.data_of(id).machine.indexes(id, table), &query)?;
-        let resource = format!("{}*", target.resource(""));
+        range_of(target, self.node.tenant_group(id).machine.indexes(id, table), &query)?;
+        let resource = format!("{}*", target.record_resource(""));
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &[]);
         self.audit_and_sync(id, draft).await?;
         let reader = self.reader(id)?;
@@ -87,7 +88,7 @@ impl Records {
             };
             Ok(all?.map(|all| all.saturating_sub(withheld)))
         };
-        match aside(count).await?.map_err(|error| internal("records cannot be counted", &error))? {
+        match run_blocking(count).await?.map_err(|error| internal_problem("records cannot be counted", &error))? {
             Some(count) => Ok(Read { value: RecordCount { count }, token: self.sign(id, vector)? }),
             None => {
                 let detail = "there are too many records to count in time: narrow the filter, or add an index";
@@ -99,7 +100,7 @@ impl Records {
     /// Returns a record as it was at a time in this region.
     pub(super) async fn record_at(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         key: &str,
         at_ms: u64,
         options: &ReadOptions,
@@ -115,7 +116,7 @@ impl Records {
 
     pub(super) async fn record_versions(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         key: &str,
         page: &PageBounds,
         options: &ReadOptions,
@@ -131,24 +132,24 @@ impl Records {
 
     async fn versions_of(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         key: &str,
         until: Hlc,
         limit: Option<usize>,
         options: &ReadOptions,
     ) -> ApiResult<Read<VersionPage>> {
-        let Reading { who, target, .. } = reading;
+        let TableRead { requester: who, target, .. } = reading;
         let id = target.tenant.id;
         let wanted = requested_fields(target, options)?;
         self.catch_up(id, options.token.as_deref()).await?;
-        let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
+        let draft = self.read_draft(who, audit::Action::RecordView, target.record_resource(key), &wanted);
         let entry = self.read_entry(who, target, draft);
         self.audit_and_sync(id, entry.for_command()).await?;
         let reader = self.reader(id)?;
         let found = versions::page(&reader, target, key, until, limit);
         let vector = reader.vector();
         drop(reader);
-        let (found, next) = found.map_err(|error| internal("versions cannot be read", &error))?;
+        let (found, next) = found.map_err(|error| internal_problem("versions cannot be read", &error))?;
         reading.require_schema(&found).await?;
         let next = next.map(|last| last.bits().to_string());
         // An unfinished erasure hides the versions that began before it was requested, or have a value from before.
@@ -173,11 +174,11 @@ enum Counted {
 
 /// Returns the records to count, and the field mask that they must pass.
 fn range_of(
-    target: &Target,
+    target: &AuthorizedTable,
     states: io::Result<Vec<IndexState>>,
     query: &Query,
 ) -> ApiResult<(Counted, Option<BTreeSet<FieldId>>)> {
-    let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
+    let states = states.map_err(|error| internal_problem("the indexes cannot be read", &error))?;
     let fields = visible_ids(target);
     if query.filter == Filter::EVERYTHING {
         // A single-valued index has each record once, and is smaller than the table. It cannot apply a field mask.

@@ -6,8 +6,8 @@ use machine::history::images::ChangeImages;
 use machine::reads::reader::PartitionReader;
 use model::filter::Filter;
 use model::{Origin, Record, Stamp, VersionVector};
-use replica::auth::authorize::Target;
-use replica::release::mask::masked;
+use replica::auth::authorize::AuthorizedTable;
+use replica::release::mask::mask_record;
 use replication::Change;
 use std::collections::BTreeMap;
 use std::io;
@@ -16,12 +16,14 @@ use std::io;
 const EARLIER_MAX: u64 = 1_000;
 
 /// Returns whether a record exists for the session, and passes the filter.
-pub(super) fn matches(target: &Target, filter: &Filter, key: &str, record: Option<&Record>) -> bool {
-    record.map(|record| masked(target, key, record)).is_some_and(|seen| seen.exists() && filter.matches(key, &seen))
+pub(super) fn matches(target: &AuthorizedTable, filter: &Filter, key: &str, record: Option<&Record>) -> bool {
+    record
+        .map(|record| mask_record(target, key, record))
+        .is_some_and(|seen| seen.exists() && filter.matches(key, &seen))
 }
 
 /// Returns whether the record matches before a change, and after it.
-pub(super) fn matches_around(target: &Target, filter: &Filter, key: &str, images: &ChangeImages) -> [bool; 2] {
+pub(super) fn matches_around(target: &AuthorizedTable, filter: &Filter, key: &str, images: &ChangeImages) -> [bool; 2] {
     [&images.old, &images.new].map(|image| matches(target, filter, key, image.as_ref().map(|(_, record)| record)))
 }
 

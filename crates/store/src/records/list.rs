@@ -15,17 +15,17 @@ use machine::command::{IndexRange, RecordSelection, SearchPlan, TextOrder};
 use machine::compat::since;
 use machine::records::mask::first_hidden;
 use model::{FieldId, Record};
-use replica::auth::authorize::Target;
-use replica::problems::internal;
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::internal_problem;
 use replica::release::mask::visible_ids;
-use replica::release::reading::Reading;
+use replica::release::table_read::TableRead;
 use replica::telemetry::trace;
 use std::collections::BTreeSet;
 use tracing::Instrument as _;
 
 /// The request for a page.
 struct Request<'a> {
-    target: &'a Target,
+    target: &'a AuthorizedTable,
     range: &'a KeyRange,
     /// The position after which the list continues, without its scopes.
     after: Option<&'a str>,
@@ -46,9 +46,10 @@ impl Records {
         range: &KeyRange,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordPage>> {
-        let span = trace::continued(tracing::debug_span!("query", node = %self.node.local.name), who.caller.trace);
+        let span =
+            trace::child_of_request(tracing::debug_span!("query", node = %self.node.local.name), who.caller.trace);
         let work = async {
-            let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
+            let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
             loop {
                 let response = self.read_page(&reading, range, options).await;
                 if reading.is_current().await? {
@@ -61,11 +62,11 @@ impl Records {
 
     async fn read_page(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         range: &KeyRange,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordPage>> {
-        let Reading { who, target, .. } = reading;
+        let TableRead { requester: who, target, .. } = reading;
         let asked = Asked::parse(range)?;
         let bases = [Basis::table(target), fields_basis(target, &asked.names())];
         let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
@@ -74,7 +75,7 @@ impl Records {
             self.node.require_recipient(who, &target.tenant).await?;
         }
         let wanted = requested_fields(target, options)?;
-        let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
+        let resource = format!("{}*", target.record_resource(range.prefix.as_deref().unwrap_or("")));
         let entry = self.read_entry(who, target, self.read_draft(who, audit::Action::RecordQuery, resource, &wanted));
         let fields = visible_ids(target);
         let ((found, draft), start) = if range.filter.is_none() && range.order.is_none() {
@@ -88,7 +89,7 @@ impl Records {
             let (found, start) = Box::pin(self.find(&request, &asked, entry)).await?;
             let tenant = target.tenant.id;
             let is_remote = options.level == Level::Home && home::of(&self.node, &target.tenant) != self.node.region.id;
-            let here = || self.node.data_of(tenant).machine.vector(self.node.partition_of(tenant));
+            let here = || self.node.tenant_group(tenant).machine.vector(self.node.tenant_partition(tenant));
             self.node.require_fields(target, is_remote && !here().covers(&found.0.vector)).await?;
             (found, start)
         };
@@ -110,8 +111,8 @@ impl Records {
         if has_keys && (range.filter.is_some() || !query.order.columns.is_empty()) {
             return Err(Problem::invalid("filter", "records are listed by keys or by fields, not by both"));
         }
-        let states = self.node.data_of(target.tenant.id).machine.indexes(target.tenant.id, target.table.id);
-        let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
+        let states = self.node.tenant_group(target.tenant.id).machine.indexes(target.tenant.id, target.table.id);
+        let states = states.map_err(|error| internal_problem("the indexes cannot be read", &error))?;
         let finder = Finder { target, states: &states, query: &query };
         let Some((range, start)) = self.select_index(request, &finder)? else {
             return Box::pin(self.search(request, &finder, entry)).await;
@@ -148,8 +149,8 @@ impl Records {
         let (count_before, after) =
             request.after.map(|after| after.split_at(after.find('/').map_or(0, |slash| slash + 1))).unzip();
         let (pinned, after) = after.map(parse_index_position).transpose()?.unzip();
-        let pinned =
-            pinned.filter(|_| !self.node.data_of(request.target.tenant.id).machine.has_defect(defects::INDEX_RECHOSEN));
+        let pinned = pinned
+            .filter(|_| !self.node.tenant_group(request.target.tenant.id).machine.has_defect(defects::INDEX_RECHOSEN));
         let Some((found, index)) = finder.range(pinned)? else { return Ok(None) };
         let count = first_hidden(request.fields.as_ref(), index).map(|count| format!("{count}/")).unwrap_or_default();
         if count_before.is_some_and(|before| before != count) {

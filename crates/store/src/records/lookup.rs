@@ -11,7 +11,7 @@ use machine::command::RecordSelection;
 use machine::reads::page::LOOKUP_BYTES_MAX;
 use model::Record;
 use replica::release::mask::visible_ids;
-use replica::release::reading::Reading;
+use replica::release::table_read::TableRead;
 use std::collections::BTreeSet;
 
 impl Records {
@@ -24,7 +24,7 @@ impl Records {
         mut keys: Vec<String>,
         options: &ReadOptions,
     ) -> ApiResult<Read<LookupResult>> {
-        let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
+        let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
         let mut known = BTreeSet::new();
         keys.retain(|key| known.insert(key.clone()));
         loop {
@@ -37,13 +37,13 @@ impl Records {
 
     async fn read_keys(
         &self,
-        reading: &Reading<'_>,
+        reading: &TableRead<'_>,
         keys: &[String],
         options: &ReadOptions,
     ) -> ApiResult<Read<LookupResult>> {
-        let Reading { who, target, .. } = reading;
+        let TableRead { requester: who, target, .. } = reading;
         let wanted = requested_fields(target, options)?;
-        let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &wanted);
+        let draft = self.read_draft(who, audit::Action::RecordQuery, target.record_resource("*"), &wanted);
         let select = with_mask(RecordSelection::Keys(keys.to_vec()), visible_ids(target));
         let found = self.read_at_level(target, select, options, self.read_entry(who, target, draft)).await;
         let (found, draft) = found.map_err(|problem| if problem == unsortable() { too_large() } else { problem })?;

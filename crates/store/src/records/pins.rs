@@ -9,7 +9,7 @@ use machine::reads::reader::PartitionReader;
 use model::TenantId;
 use model::filter::Filter;
 use parking_lot::Mutex;
-use replica::auth::authorize::Target;
+use replica::auth::authorize::AuthorizedTable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The state that all pages of an export read.
 pub(super) struct Snapshot {
     pub(super) reader: PartitionReader,
-    pub(super) target: Target,
+    pub(super) target: AuthorizedTable,
     pub(super) filter: Option<Filter>,
     pub(super) validity: Validity,
     pub(super) visibility: Visibility,

@@ -1,6 +1,6 @@
 //! Reads of records at each consistency level, and of the durability of writes.
 //!
-//! A read is repeated if its [`Reading`] became outdated meanwhile.
+//! A read is repeated if its [`TableRead`] became outdated meanwhile.
 
 use super::{Records, etag};
 use crate::replication::home::{self, remote_problem};
@@ -16,13 +16,13 @@ use machine::draft::AuditDraft;
 use machine::reads::page::READ_TOO_LARGE;
 use model::codec::{CodecError, decode, encode};
 use model::{Field, FieldId, Record, RegionId, Value, VersionVector};
-use replica::auth::authorize::Target;
-use replica::problems::{RETRY_AFTER, failed, internal};
-use replica::raft::batch::ProposeFailed;
-use replica::release::mask::masked;
-use replica::release::reading::Reading;
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::{RETRY_AFTER, internal_problem, submit_problem};
+use replica::raft::batch::SubmitError;
+use replica::release::mask::mask_record;
+use replica::release::table_read::TableRead;
 use replica::telemetry::trace;
-use replica::wait::reach;
+use replica::wait::wait_for_index;
 use replication::evolve::unconvertible_fields;
 use std::borrow::Cow;
 use tracing::Instrument as _;
@@ -60,9 +60,10 @@ impl Records {
         at: &RecordAt,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordView>> {
-        let span = trace::continued(tracing::debug_span!("read", node = %self.node.local.name), who.caller.trace);
+        let span =
+            trace::child_of_request(tracing::debug_span!("read", node = %self.node.local.name), who.caller.trace);
         let work = async {
-            let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
+            let mut reading = TableRead::start(&self.node, who, &at.tenant, &at.table).await?;
             if options.is_for_subject {
                 reading.include_restricted();
             }
@@ -88,7 +89,7 @@ impl Records {
         range: &KeyRange,
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordCount>> {
-        let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
+        let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
         loop {
             let response = self.count_records(&reading, range, options).await;
             self.node.require_fields(&reading.target, false).await?;
@@ -106,7 +107,7 @@ impl Records {
         page: &PageBounds,
         options: &ReadOptions,
     ) -> ApiResult<Read<VersionPage>> {
-        let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
+        let mut reading = TableRead::start(&self.node, who, &at.tenant, &at.table).await?;
         loop {
             self.refuse_restricted(who, &reading.target, &at.key).await?;
             let response = self.record_versions(&reading, &at.key, page, options).await;
@@ -125,7 +126,7 @@ impl Records {
         fields: &[String],
         page: &PageBounds,
     ) -> ApiResult<DuplicateList> {
-        let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
+        let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
         loop {
             let response = self.list_duplicates(&reading, fields, page).await;
             self.node.require_fields(&reading.target, false).await?;
@@ -145,15 +146,15 @@ impl Records {
         follow: &Follow,
         options: &ReadOptions,
     ) -> ApiResult<Read<ChangeList>> {
-        self.follow(Reading::begin(&self.node, who, tenant, table).await?, follow, options).await
+        self.follow(TableRead::start(&self.node, who, tenant, table).await?, follow, options).await
     }
 
     /// Returns which other regions have made the writes of a consistency token (from `Holdfast-Session`) durable.
     pub async fn durability(&self, who: &Requester, tenant: &str, token: &str) -> ApiResult<DurabilityView> {
-        let tenant = self.node.own_tenant(who, tenant).await?;
+        let tenant = self.node.authorize_tenant(who, tenant).await?;
         let seen = self.seen_by(tenant.id, token)?;
-        let progress = self.node.data_of(tenant.id).machine.region_progress();
-        let partition = self.node.partition_of(tenant.id);
+        let progress = self.node.tenant_group(tenant.id).machine.region_progress();
+        let partition = self.node.tenant_partition(tenant.id);
         let (durable, pending) = self.node.other_regions(&tenant).into_iter().partition::<Vec<_>, _>(|region| {
             let vector = progress.get(region).and_then(|partitions| partitions.get(&partition));
             vector.is_some_and(|vector| vector.covers(&seen))
@@ -164,12 +165,17 @@ impl Records {
     }
 
     /// Refuses a request that names a restricted record, which would otherwise look as if it were missing.
-    pub(super) async fn refuse_restricted(&self, who: &Requester, target: &Target, key: &str) -> ApiResult<()> {
+    pub(super) async fn refuse_restricted(
+        &self,
+        who: &Requester,
+        target: &AuthorizedTable,
+        key: &str,
+    ) -> ApiResult<()> {
         if !target.restricted.contains(key) {
             return Ok(());
         }
         let problem = Problem::NotInstructed { detail: "a data subject has had this record restricted".into() };
-        Err(Box::pin(self.node.deny(who, target.resource(key), "restricted", problem)).await)
+        Err(Box::pin(self.node.deny(who, target.record_resource(key), "restricted", problem)).await)
     }
 
     pub(super) fn read_draft(
@@ -180,17 +186,17 @@ impl Records {
         wanted: &[Field],
     ) -> AuditDraft {
         let fields = wanted.iter().map(|field| field.name.clone()).collect();
-        AuditDraft { resource: Some(resource), fields, ..self.node.draft(who, action) }
+        AuditDraft { resource: Some(resource), fields, ..self.node.caller_draft(who, action) }
     }
 
-    pub(super) fn read_entry(&self, who: &Requester, target: &Target, draft: AuditDraft) -> ReadEntry {
+    pub(super) fn read_entry(&self, who: &Requester, target: &AuthorizedTable, draft: AuditDraft) -> ReadEntry {
         ReadEntry { draft, is_guarded: self.node.has_budgets(target.tenant.id) || self.node.recipient(who).is_some() }
     }
 
-    async fn read_one(&self, reading: &Reading<'_>, key: &str, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
-        let Reading { who, target, .. } = reading;
+    async fn read_one(&self, reading: &TableRead<'_>, key: &str, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
+        let TableRead { requester: who, target, .. } = reading;
         let wanted = requested_fields(target, options)?;
-        let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
+        let draft = self.read_draft(who, audit::Action::RecordView, target.record_resource(key), &wanted);
         let entry = self.read_entry(who, target, draft);
         // A data subject gets all of their own records.
         let is_guarded = entry.is_guarded && (!options.is_for_subject || self.node.recipient(who).is_some());
@@ -209,7 +215,7 @@ impl Records {
     /// Reads at the requested consistency level. Rare paths are boxed to keep the future small.
     pub(super) async fn read_at_level(
         &self,
-        target: &Target,
+        target: &AuthorizedTable,
         select: RecordSelection,
         options: &ReadOptions,
         entry: ReadEntry,
@@ -227,16 +233,16 @@ impl Records {
             return Box::pin(self.read_remote(home, command(), seen.unwrap_or_default())).await.map(logged);
         }
         self.catch_up(tenant, options.token.as_deref()).await?;
-        let data = self.node.data_of(tenant);
+        let data = self.node.tenant_group(tenant);
         let may_lose_home = options.level == Level::Home;
         // These levels wait until this node has applied the leader's read index. Without one, the read is a command.
         if matches!(options.level, Level::Linearizable | Level::Home) {
             match data.group.read_index().await {
-                Some(index) => reach(data, index).await?,
+                Some(index) => wait_for_index(data, index).await?,
                 None => {
                     if let Some(found) = Box::pin(self.read_through_log(command())).await? {
                         if may_lose_home {
-                            Box::pin(home::confirm_home(&self.node, &target.tenant)).await.map_err(failed)?;
+                            Box::pin(home::confirm_home(&self.node, &target.tenant)).await.map_err(submit_problem)?;
                         }
                         return Ok(logged(found));
                     }
@@ -245,15 +251,15 @@ impl Records {
         }
         let found = data.machine.read_local(tenant, table, &select);
         // The region may have handed the tenant over, or begun to erase it, while the read waited.
-        self.node.resident(&target.tenant)?;
+        self.node.check_residency(&target.tenant)?;
         if may_lose_home && !home::is_still_home(&self.node, &target.tenant) {
-            return Err(failed(ProposeFailed::Moved));
+            return Err(submit_problem(SubmitError::Moved));
         }
         let found = found.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
             READ_TOO_LARGE => unsortable(),
-            machine::partitions::MOVED => failed(replica::raft::batch::ProposeFailed::Moved),
-            _ => internal("a local read failed", &error),
+            machine::partitions::MOVED => submit_problem(replica::raft::batch::SubmitError::Moved),
+            _ => internal_problem("a local read failed", &error),
         })?;
         let draft = with_results(entry.draft, target, &select, &found);
         Ok((found, Some(draft)))
@@ -265,7 +271,9 @@ impl Records {
             Ok((_, Outcome::Refused(TransactionRefusal::TooLarge))) => Err(unsortable()),
             Ok((_, Outcome::Refused(_))) => Err(Problem::conflict("the index is not ready in the other region")),
             Ok((_, Outcome::ReadLimitReached)) => Err(Problem::TooManyRequests { retry_after: RETRY_AFTER }),
-            Ok((_, other)) => Err(internal("a read in another region had an unexpected result", &format!("{other:?}"))),
+            Ok((_, other)) => {
+                Err(internal_problem("a read in another region had an unexpected result", &format!("{other:?}")))
+            }
             Err(error) => Err(remote_problem(error, &self.node.region_name(region))),
         }
     }
@@ -273,17 +281,19 @@ impl Records {
     /// Reads through the log. Returns `None` if the result was too large for the entry (`ReadLimitReached`) or for the link to
     /// the leader (empty). This node has then applied the entry, and its local state is recent enough to read.
     async fn read_through_log(&self, read: ReadCommand) -> ApiResult<Option<ReadResult>> {
-        let data = self.node.data_of(read.tenant);
+        let data = self.node.tenant_group(read.tenant);
         let tenant = read.tenant;
         let command = encode(&Command::Read(read));
-        let done = data.proposer.propose(tenant, command.into()).await.map_err(failed)?;
+        let done = data.proposer.propose(tenant, command.into()).await.map_err(submit_problem)?;
         match decode(&done.result) {
             Ok(Outcome::Records(found)) => Ok(Some(found)),
             Ok(Outcome::Refused(TransactionRefusal::TooLarge)) => Err(unsortable()),
             Ok(Outcome::Refused(_)) => Err(Problem::conflict("the required index has just been dropped")),
-            Ok(Outcome::Moved) => Err(failed(ProposeFailed::Moved)),
-            Ok(Outcome::ReadLimitReached) | Err(CodecError::Empty) => reach(data, done.index).await.map(|()| None),
-            other => Err(internal("a read had an unexpected result", &format!("{other:?}"))),
+            Ok(Outcome::Moved) => Err(submit_problem(SubmitError::Moved)),
+            Ok(Outcome::ReadLimitReached) | Err(CodecError::Empty) => {
+                wait_for_index(data, done.index).await.map(|()| None)
+            }
+            other => Err(internal_problem("a read had an unexpected result", &format!("{other:?}"))),
         }
     }
 }
@@ -297,13 +307,18 @@ pub(super) fn unsortable() -> Problem {
 }
 
 /// Returns the records that a reader gets as the audit log lists them: `KEY@VERSION`.
-pub(super) fn audited(target: &Target, records: &[(String, Record)]) -> Vec<String> {
+pub(super) fn audited(target: &AuthorizedTable, records: &[(String, Record)]) -> Vec<String> {
     let shown = records.iter().filter(|(key, _)| !target.restricted.contains(key));
     shown.map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect()
 }
 
 /// Adds the records that a read saw to its audit draft.
-fn with_results(mut draft: AuditDraft, target: &Target, select: &RecordSelection, found: &ReadResult) -> AuditDraft {
+fn with_results(
+    mut draft: AuditDraft,
+    target: &AuthorizedTable,
+    select: &RecordSelection,
+    found: &ReadResult,
+) -> AuditDraft {
     let mut seen = audited(target, &found.records);
     if let RecordSelection::Key(key) = select {
         draft.refused = seen.is_empty().then(|| "not found".to_owned());
@@ -311,7 +326,7 @@ fn with_results(mut draft: AuditDraft, target: &Target, select: &RecordSelection
             // Reads that differ only in their list of records share an audit entry, so everything else is made equal.
             seen.resize_with(1, || format!("{key}@none"));
             draft.action = audit::Action::RecordQuery;
-            draft.resource = Some(target.resource("*"));
+            draft.resource = Some(target.record_resource("*"));
             draft.request_id = None;
         }
     }
@@ -319,7 +334,7 @@ fn with_results(mut draft: AuditDraft, target: &Target, select: &RecordSelection
 }
 
 /// Returns the requested fields, or all that the session may see.
-pub(super) fn requested_fields<'a>(target: &'a Target, options: &ReadOptions) -> ApiResult<Cow<'a, [Field]>> {
+pub(super) fn requested_fields<'a>(target: &'a AuthorizedTable, options: &ReadOptions) -> ApiResult<Cow<'a, [Field]>> {
     let Some(names) = &options.fields else { return Ok(Cow::Borrowed(&target.table.fields)) };
     let field = |name: &String| {
         target.table.field(name).cloned().ok_or_else(|| Problem::invalid("fields", format!("no field '{name}'")))
@@ -329,13 +344,13 @@ pub(super) fn requested_fields<'a>(target: &'a Target, options: &ReadOptions) ->
 
 /// Converts a record to the view of the session, or returns `None` if the session may see nothing of it.
 pub(super) fn view(
-    target: &Target,
+    target: &AuthorizedTable,
     wanted: &[Field],
     values: ValueForm,
     key: &str,
     record: &Record,
 ) -> Option<RecordView> {
-    let known = masked(target, key, record);
+    let known = mask_record(target, key, record);
     if !known.exists() {
         return None;
     }
@@ -351,7 +366,7 @@ pub(super) fn view(
         })
         .collect();
     let version = known.version();
-    let unconverted = unconvertible_fields(record, &known, target.evolved()).filter_map(name).cloned().collect();
+    let unconverted = unconvertible_fields(record, &known, target.evolved_fields()).filter_map(name).cloned().collect();
     let etag = etag::of(version);
     let updated_ms = version.hlc.wall_ms();
     Some(RecordView { key: key.to_owned(), etag, updated_ms, fields, unconverted })

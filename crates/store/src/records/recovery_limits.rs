@@ -61,7 +61,7 @@ impl Analysis {
 
 impl AnalysisCache {
     pub fn new(node: &Node) -> Self {
-        let mut changes = node.home().machine.subscribe_platform();
+        let mut changes = node.home_group().machine.subscribe_platform();
         changes.mark_changed();
         Self(Mutex::new(Known { changes, stored: None, parsed: None }))
     }

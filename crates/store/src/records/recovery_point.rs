@@ -17,7 +17,7 @@ use machine::draft::AuditDraft;
 use model::register::safeguard;
 use model::{RegionId, Stamp, Tenant, VersionVector};
 use replica::problems::RETRY_AFTER;
-use replica::wait::{SEEN_WAIT, until};
+use replica::wait::{CONSISTENCY_TIMEOUT, wait_until};
 use std::time::Duration;
 
 /// The time that a write waits for other regions, in milliseconds.
@@ -58,7 +58,7 @@ impl Records {
     pub(super) async fn admit(&self, who: &Requester, tenant: &Tenant, guard: Guard) -> ApiResult<()> {
         // With an RPO of 0, each write waits after its commit. Once one has timed out, further ones would only pile up.
         let limit_ms = if guard.limit_ms == 0 { REMOTE_WAIT_MS } else { guard.limit_ms };
-        let machine = &self.node.data_of(tenant.id).machine;
+        let machine = &self.node.tenant_group(tenant.id).machine;
         let half_ms = limit_ms / 2;
         let exposure_ms = || self.exposure_ms(tenant, self.last_change(tenant), half_ms);
         let Some(first_ms) = exposure_ms() else { return Err(self.refuse_exposed(who, tenant, ALONE).await) };
@@ -68,11 +68,11 @@ impl Records {
         let is_below = |bound_ms: u64| exposure_ms().is_some_and(|age_ms| age_ms < bound_ms);
         if first_ms < limit_ms {
             self.count_guarded("slowed");
-            until(machine, delay(first_ms, limit_ms), || is_below(half_ms)).await;
+            wait_until(machine, delay(first_ms, limit_ms), || is_below(half_ms)).await;
         }
         if guard.should_wait && !is_below(limit_ms) {
             self.count_guarded("waited");
-            until(machine, Duration::from_millis(REMOTE_WAIT_MS), || is_below(limit_ms)).await;
+            wait_until(machine, Duration::from_millis(REMOTE_WAIT_MS), || is_below(limit_ms)).await;
         }
         if !is_below(limit_ms) {
             return Err(self.refuse_exposed(who, tenant, LAGGING).await);
@@ -87,9 +87,9 @@ impl Records {
     /// Waits until the exposure of the changes up to a committed one is below the limit. Returns `None` if the
     /// partition has left this node meanwhile.
     pub(super) async fn confirm_guarded(&self, tenant: &Tenant, stamp: Stamp, limit_ms: u64) -> Option<Durable> {
-        let machine = &self.node.data_of(tenant.id).machine;
-        let group = self.node.group_of(tenant.id);
-        let has_left = || !self.node.serves(tenant.id) || self.node.group_of(tenant.id) != group;
+        let machine = &self.node.tenant_group(tenant.id).machine;
+        let group = self.node.tenant_group_id(tenant.id);
+        let has_left = || !self.node.serves(tenant.id) || self.node.tenant_group_id(tenant.id) != group;
         let is_within = || {
             self.last_change(tenant) >= stamp.sequence
                 && self.exposure_ms(tenant, stamp.sequence, limit_ms).is_some_and(|age_ms| age_ms < limit_ms)
@@ -97,8 +97,8 @@ impl Records {
         let mut written = VersionVector::new();
         written.raise(stamp.origin, stamp.sequence);
         // This makes a follower learn of the commit at once.
-        self.node.has_seen(tenant.id, &written, SEEN_WAIT).await;
-        if until(machine, Duration::from_millis(REMOTE_WAIT_MS), || has_left() || is_within()).await {
+        self.node.wait_for_version(tenant.id, &written, CONSISTENCY_TIMEOUT).await;
+        if wait_until(machine, Duration::from_millis(REMOTE_WAIT_MS), || has_left() || is_within()).await {
             return (!has_left()).then_some(Durable::AsAsked);
         }
         self.count_guarded("unconfirmed");
@@ -107,16 +107,16 @@ impl Records {
 
     /// Returns the sequence number of this region's last change in the tenant's partition.
     fn last_change(&self, tenant: &Tenant) -> u64 {
-        let machine = &self.node.data_of(tenant.id).machine;
-        machine.vector(self.node.partition_of(tenant.id)).get(self.node.region.origin())
+        let machine = &self.node.tenant_group(tenant.id).machine;
+        machine.vector(self.node.tenant_partition(tenant.id)).get(self.node.region.origin())
     }
 
     /// Returns the last change of this region that another region of the tenant has made durable, or `None` if none
     /// serves. Regions that get only headers, or are being filled, are not the tenant's; a fenced one counts as lost.
     fn durable_elsewhere(&self, tenant: &Tenant) -> Option<u64> {
         let topology = self.node.topology();
-        let progress = self.node.data_of(tenant.id).machine.region_progress();
-        let partition = self.node.partition_of(tenant.id);
+        let progress = self.node.tenant_group(tenant.id).machine.region_progress();
+        let partition = self.node.tenant_partition(tenant.id);
         let origin = self.node.region.origin();
         let durable = |region: RegionId| {
             progress.get(&region).and_then(|partitions| partitions.get(&partition)).map_or(0, |acked| acked.get(origin))
@@ -127,8 +127,8 @@ impl Records {
     /// Returns the exposure of the changes up to `last_sequence`, or `None` if no other region serves the tenant. A
     /// result below `tolerance_ms` may be the age of another tenant's change.
     fn exposure_ms(&self, tenant: &Tenant, last: u64, harmless_ms: u64) -> Option<u64> {
-        let machine = &self.node.data_of(tenant.id).machine;
-        let partition = self.node.partition_of(tenant.id);
+        let machine = &self.node.tenant_group(tenant.id).machine;
+        let partition = self.node.tenant_partition(tenant.id);
         let origin = self.node.region.origin();
         let durable = self.durable_elsewhere(tenant)?;
         // Uses the group's time if that is later, so that a node with a slow clock does not underestimate the age.
@@ -159,9 +159,10 @@ impl Records {
         self.count_guarded("refused");
         let refused = Some(why.to_owned());
         let resource = Some(format!("tenants/{}", tenant.name));
-        let draft = AuditDraft { refused, resource, ..self.node.draft(who, audit::Action::ReplicationGuard) };
+        let draft = AuditDraft { refused, resource, ..self.node.caller_draft(who, audit::Action::ReplicationGuard) };
         // An entry that fails is written later. Its error would tell the client that the outcome is unknown.
-        let _ = self.node.record_refusal(tenant.id, who.caller.address, Some(who.session.user()), draft).await;
+        let _ =
+            self.node.audit_repeatable_refusal(tenant.id, who.caller.address, Some(who.session.user()), draft).await;
         let detail = format!("{why}; nothing was done: retry later, or in another region");
         Problem::unavailable(UnavailableReason::RpoGuard, detail, RETRY_AFTER)
     }

@@ -13,7 +13,7 @@ use machine::command::{
 use machine::compat::since;
 use model::TenantId;
 use replica::Node;
-use replica::problems::failed;
+use replica::problems::submit_problem;
 
 impl Records {
     /// Returns the stored result of an earlier attempt, or else `problem`. An empty write with its key finds it.
@@ -33,7 +33,7 @@ impl Records {
             schema_version: 0,
             operations: Vec::new(),
             idempotency: Some(idempotency),
-            draft: self.node.draft(who, audit::Action::RequestReplay),
+            draft: self.node.caller_draft(who, audit::Action::RequestReplay),
             trace: None,
         };
         let tables = ConstraintsByTable::new();
@@ -46,7 +46,7 @@ impl Records {
             read_audit: None,
             residence: None,
         });
-        let outcome = self.node.propose(self.node.group_of(tenant), &command).await.map_err(failed)?;
+        let outcome = self.node.propose(self.node.tenant_group_id(tenant), &command).await.map_err(submit_problem)?;
         let Outcome::Written(mut done) = outcome else { return Err(problem) };
         done.operations.truncate(operations);
         Ok(done)

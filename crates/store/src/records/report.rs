@@ -5,9 +5,9 @@ use api::ApiResult;
 use api::types::Requester;
 use machine::reads::reader::PartitionReader;
 use model::Tenant;
-use replica::auth::authorize::Target;
-use replica::problems::internal;
-use replica::wait::reach;
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::internal_problem;
+use replica::wait::wait_for_index;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 impl Records {
@@ -21,9 +21,9 @@ impl Records {
         resource: String,
     ) -> ApiResult<PartitionReader> {
         self.catch_up(tenant.id, token).await?;
-        let data = self.node.data_of(tenant.id);
+        let data = self.node.tenant_group(tenant.id);
         match data.group.read_index().await {
-            Some(index) => reach(data, index).await?,
+            Some(index) => wait_for_index(data, index).await?,
             None => {
                 let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &[]);
                 self.audit_and_sync(tenant.id, draft).await?;
@@ -31,7 +31,7 @@ impl Records {
         }
         let reader = self.reader(tenant.id)?;
         // The region may have handed the tenant over, or begun to erase it, while the read waited.
-        self.node.resident(tenant)?;
+        self.node.check_residency(tenant)?;
         Ok(reader)
     }
 
@@ -44,14 +44,19 @@ impl Records {
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             return Ok(work());
         }
-        self.node.world.background.spawn_blocking(work).await.map_err(|error| internal("a bulk read failed", &error))
+        self.node
+            .world
+            .background
+            .spawn_blocking(work)
+            .await
+            .map_err(|error| internal_problem("a bulk read failed", &error))
     }
 }
 
 /// Copies a target for another thread.
-pub(super) fn copy_target(target: &Target) -> Target {
-    let Target { tenant, table, mask, details, restricted, control } = target;
-    Target {
+pub(super) fn copy_target(target: &AuthorizedTable) -> AuthorizedTable {
+    let AuthorizedTable { tenant, table, mask, details, restricted, control } = target;
+    AuthorizedTable {
         tenant: tenant.clone(),
         table: table.clone(),
         mask: mask.clone(),

@@ -22,9 +22,9 @@ use model::sql::{Dialect, Query, QueryOutput};
 use model::{TableId, Tenant};
 use program::Program;
 use replica::problems::RETRY_AFTER;
-use replica::release::export::Exported;
-use replica::release::reading::Reading;
-use replica::release::rights_changed;
+use replica::release::export::Exportable;
+use replica::release::rights_changed_problem;
+use replica::release::table_read::TableRead;
 use rows::Source;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ type Fields = BTreeSet<(String, String)>;
 #[derive(Serialize)]
 struct Row(Vec<serde_json::Value>);
 
-impl Exported for Row {
+impl Exportable for Row {
     fn mask(&mut self, inspection: &mut Masker) -> bool {
         self.0.iter_mut().map(|value| inspection.mask_json(value)).filter(|is_masked| *is_masked).count() > 0
     }
@@ -70,9 +70,9 @@ impl Records {
         query: &SqlQuery,
         options: &ReadOptions,
     ) -> ApiResult<Read<SqlResult>> {
-        let tenant = self.node.own_tenant(who, tenant).await?;
-        self.node.resident(&tenant)?;
-        let dialect = self.node.dialect(query.dialect);
+        let tenant = self.node.authorize_tenant(who, tenant).await?;
+        self.node.check_residency(&tenant)?;
+        let dialect = self.node.resolve_dialect(query.dialect);
         let tenant = &*tenant;
         let release = |answer: QueryOutput, fields: Fields| async move {
             let row = |row: &Vec<model::Value>| Row(row.iter().map(|value| options.values.write(value)).collect());
@@ -108,7 +108,7 @@ impl Records {
         let resource = format!("tenants/{}/sql", tenant.name);
         let reader = self.report_snapshot(who, tenant, token, resource).await?;
         let token = self.sign(tenant.id, reader.vector())?;
-        let source = |reading: &Reading<'_>| Source::new(copy_target(&reading.target));
+        let source = |reading: &TableRead<'_>| Source::new(copy_target(&reading.target));
         let mut sources: Vec<Source> = readings.iter().map(source).collect();
         // The snapshot and the process are dropped when this closure returns.
         let (answer, sources) = self.in_background(move || (program.serve(&reader, &mut sources), sources)).await?;
@@ -125,7 +125,7 @@ impl Records {
             }
             for reading in &mut readings {
                 if !reading.is_current().await? {
-                    return Err(rights_changed());
+                    return Err(rights_changed_problem());
                 }
             }
             if Validity::of(&self.node, tenant.id, &tables) != validity {
@@ -172,13 +172,13 @@ impl Records {
         who: &'a Requester,
         tenant: &str,
         names: &[String],
-    ) -> ApiResult<Vec<Reading<'a>>> {
+    ) -> ApiResult<Vec<TableRead<'a>>> {
         if names.len() > TABLES_MAX {
             return Err(Problem::invalid("sql", format!("a query may name {TABLES_MAX} tables")));
         }
         let mut readings = Vec::with_capacity(names.len());
         for name in names {
-            match Reading::begin(&self.node, who, tenant, name).await {
+            match TableRead::start(&self.node, who, tenant, name).await {
                 Ok(reading) => readings.push(reading),
                 Err(Problem::NotFound { object: "table" }) => {
                     let name: String = name.chars().take(NAME_BYTES_MAX).collect();
@@ -198,12 +198,12 @@ impl Records {
             resource: Some(format!("tenants/{}/tables/{}/sql", target.tenant.name, target.table.name)),
             fields: fields.iter().cloned().collect(),
             values: Some((Some(count.to_string()), Some(returned.min(*count).to_string()))),
-            ..self.node.draft(who, audit::Action::RecordQuery)
+            ..self.node.caller_draft(who, audit::Action::RecordQuery)
         }
     }
 
     /// Masks the rows of a result, and treats them as an export if they are for a recipient or longer than a page.
-    async fn release_rows<R: Exported>(
+    async fn release_rows<R: Exportable>(
         &self,
         who: &Requester,
         tenant: &Tenant,

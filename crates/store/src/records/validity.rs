@@ -16,7 +16,8 @@ pub(super) struct Validity {
 
 impl Validity {
     pub(super) fn of(node: &Node, tenant: TenantId, tables: &[TableId]) -> Self {
-        let place = if let TenantLocation::Here { version, .. } = node.place(tenant) { Some(version) } else { None };
+        let place =
+            if let TenantLocation::Here { version, .. } = node.tenant_location(tenant) { Some(version) } else { None };
         let concerns = |subject: &ErasureScope| match subject {
             ErasureScope::Tenant => true,
             ErasureScope::Records(records) => tables.iter().any(|table| records.contains_key(table)),

@@ -3,8 +3,8 @@
 use machine::history::RecordVersion;
 use machine::reads::reader::PartitionReader;
 use model::{FieldId, Hlc, Stamp, Value};
-use replica::auth::authorize::Target;
-use replica::release::mask::masked;
+use replica::auth::authorize::AuthorizedTable;
+use replica::release::mask::mask_record;
 use std::io;
 
 /// The number of stored versions that one page looks at behind a field mask. The page may be short then.
@@ -16,7 +16,7 @@ type Page = (Vec<RecordVersion>, Option<Hlc>);
 /// Returns a page of a record's versions up to `until`; without a `limit`, only the record's state at that time.
 pub(super) fn page(
     reader: &PartitionReader,
-    target: &Target,
+    target: &AuthorizedTable,
     key: &str,
     until: Hlc,
     limit: Option<usize>,
@@ -27,7 +27,7 @@ pub(super) fn page(
     let Some(oldest) = oldest else {
         // A record that has not changed since history was enabled has only its current version.
         let Some((record, _)) = reader.record(tenant, table, key)? else { return Ok(Page::default()) };
-        let visible = masked(target, key, &record);
+        let visible = mask_record(target, key, &record);
         let began = visible.version().hlc;
         let exists = visible.exists();
         return Ok((if exists && began <= until { vec![(began, record)] } else { Vec::new() }, None));
@@ -50,24 +50,35 @@ pub(super) fn page(
     Ok((found, next))
 }
 
-pub(super) fn are_kept(target: &Target) -> bool {
+pub(super) fn are_kept(target: &AuthorizedTable) -> bool {
     target.details.as_ref().is_some_and(|details| details.history_days > 0)
 }
 
 /// Returns whether the table keeps versions now, if only because of a legal hold.
-pub(super) fn are_held(target: &Target) -> bool {
+pub(super) fn are_held(target: &AuthorizedTable) -> bool {
     target.control.version_days(target.tenant.id, target.table.id) > 0
 }
 
 /// Returns whether an unfinished erasure hides a version: it began before `until`, or has an older value.
-pub(super) fn is_erased(target: &Target, key: &str, until: Option<Hlc>, (began, record): &RecordVersion) -> bool {
+pub(super) fn is_erased(
+    target: &AuthorizedTable,
+    key: &str,
+    until: Option<Hlc>,
+    (began, record): &RecordVersion,
+) -> bool {
     let has_older =
-        |until: Hlc| masked(target, key, record).visible_fields().any(|(_, state)| state.stamp().hlc <= until);
+        |until: Hlc| mask_record(target, key, record).visible_fields().any(|(_, state)| state.stamp().hlc <= until);
     until.is_some_and(|until| *began <= until || has_older(until))
 }
 
 /// Returns a page of the versions that differ from their predecessors in the fields that the session may see.
-fn visible_changes(reader: &PartitionReader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<Page> {
+fn visible_changes(
+    reader: &PartitionReader,
+    target: &AuthorizedTable,
+    key: &str,
+    until: Hlc,
+    limit: usize,
+) -> io::Result<Page> {
     let tenant = target.tenant.id;
     let table = target.table.id;
     let (stored, more) = reader.versions(tenant, table, key, until, VERSIONS_MAX)?;
@@ -93,16 +104,16 @@ fn visible_changes(reader: &PartitionReader, target: &Target, key: &str, until: 
 }
 
 /// Returns the fields of a version that the session sees; none if the record does not exist for it.
-fn state(target: &Target, key: &str, (_, record): &RecordVersion) -> Vec<(FieldId, Stamp, Value)> {
-    let visible = masked(target, key, record);
+fn state(target: &AuthorizedTable, key: &str, (_, record): &RecordVersion) -> Vec<(FieldId, Stamp, Value)> {
+    let visible = mask_record(target, key, record);
     visible.visible_fields().map(|(id, state)| (id, state.stamp(), state.value())).collect()
 }
 
 /// Returns the time of the last visible change, if the oldest kept version began later, with a change of hidden fields.
-fn earlier_beginning(target: &Target, key: &str, (began, record): &RecordVersion) -> Option<Hlc> {
+fn earlier_beginning(target: &AuthorizedTable, key: &str, (began, record): &RecordVersion) -> Option<Hlc> {
     if target.mask.allows_all() {
         return None;
     }
-    let visible = masked(target, key, record);
+    let visible = mask_record(target, key, record);
     (visible.exists() && visible.version() < record.version()).then(|| visible.version().hlc.min(*began))
 }

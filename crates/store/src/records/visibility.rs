@@ -7,7 +7,7 @@
 use api::types::Requester;
 use model::codec::encode;
 use replica::Node;
-use replica::auth::authorize::Target;
+use replica::auth::authorize::AuthorizedTable;
 use serde::Serialize;
 use std::fmt;
 
@@ -25,7 +25,7 @@ pub(super) struct Visibility {
 }
 
 impl Visibility {
-    pub(super) fn of(node: &Node, who: &Requester, target: &Target) -> Self {
+    pub(super) fn of(node: &Node, who: &Requester, target: &AuthorizedTable) -> Self {
         let last_field = target.table.fields.iter().map(|field| u64::from(field.id.get())).max().unwrap_or(0);
         let fields = fields_digest(target, last_field);
         let records = records_digest(node, target);
@@ -39,7 +39,7 @@ impl Visibility {
 
     /// Returns whether records that were read with `self` still look the same. The field digest is ignored if the
     /// position was handed over by another user.
-    pub(super) fn holds(self, now: Self, target: &Target) -> bool {
+    pub(super) fn holds(self, now: Self, target: &AuthorizedTable) -> bool {
         self.records == now.records && (self.user != now.user || self.fields == fields_digest(target, self.last_field))
     }
 
@@ -61,14 +61,14 @@ impl fmt::Display for Visibility {
 }
 
 /// Leaves out later fields if the session sees all: these are new, so their values come as changes.
-fn fields_digest(target: &Target, last_field: u64) -> u64 {
+fn fields_digest(target: &AuthorizedTable, last_field: u64) -> u64 {
     let is_whole = target.mask.allows_all();
     let fields = target.table.fields.iter().filter(|field| !is_whole || u64::from(field.id.get()) <= last_field);
     digest(&(is_whole, fields.collect::<Vec<_>>()))
 }
 
 /// Includes lifted restrictions, since a page may have been read while they held.
-fn records_digest(node: &Node, target: &Target) -> u64 {
+fn records_digest(node: &Node, target: &AuthorizedTable) -> u64 {
     let control = node.control();
     let tenant = &target.tenant;
     let restrictions: Vec<u64> = target.restricted.changes().map(|(at_ms, _)| at_ms).collect();

@@ -25,9 +25,9 @@ use machine::control::table::column_names;
 use machine::draft::AuditDraft;
 use machine::records::generated;
 use model::{FieldId, Record, RegionId, Tenant, limit};
-use replica::control::OLD_NODES;
-use replica::problems::{RETRY_AFTER, failed, internal};
-use replica::release::Gate;
+use replica::control::UPGRADE_REQUIRED;
+use replica::problems::{RETRY_AFTER, internal_problem, submit_problem};
+use replica::release::ReleaseGate;
 use replica::telemetry::trace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -60,12 +60,13 @@ impl Records {
         precondition: Precondition,
         write: &WriteOptions,
     ) -> ApiResult<Written> {
-        let span = trace::continued(tracing::debug_span!("write", node = %self.node.local.name), who.caller.trace);
+        let span =
+            trace::child_of_request(tracing::debug_span!("write", node = %self.node.local.name), who.caller.trace);
         let work = async {
-            let gate = write.returns_record.then(|| Gate::open(&self.node, who));
+            let gate = write.returns_record.then(|| ReleaseGate::open(&self.node, who));
             let (target, readable, (done, records, _)) = loop {
                 let known = self.node.control().version;
-                let target = self.node.target(who, action_of(&change), &at.tenant, &at.table).await?;
+                let target = self.node.authorize_table(who, action_of(&change), &at.tenant, &at.table).await?;
                 let mut operations = Vec::with_capacity(1);
                 // "Exists, with none of these tags" takes two operations: a check of existence, then the change.
                 if matches!(precondition.split().0, Precondition::ExistsOtherwise(_)) {
@@ -83,11 +84,11 @@ impl Records {
                     }
                 }
                 let readable = match write.returns_record {
-                    true => Some(self.node.target(who, Action::RecordRead, &at.tenant, &at.table).await?),
+                    true => Some(self.node.authorize_table(who, Action::RecordRead, &at.tenant, &at.table).await?),
                     false => None,
                 };
                 let report = readable.as_ref().map_or(Report::Nothing, |readable| {
-                    let resource = readable.resource(&at.key);
+                    let resource = readable.record_resource(&at.key);
                     let fields = &readable.table.fields;
                     Report::Records(Box::new(self.read_draft(who, audit::Action::RecordView, resource, fields)))
                 });
@@ -141,22 +142,23 @@ impl Records {
         requested: Vec<Operation>,
         write: &WriteOptions,
     ) -> ApiResult<Transacted> {
-        let span = trace::continued(tracing::debug_span!("transact", node = %self.node.local.name), who.caller.trace);
+        let span =
+            trace::child_of_request(tracing::debug_span!("transact", node = %self.node.local.name), who.caller.trace);
         let work = async {
-            let gate = (mode != Mode::Plain).then(|| Gate::open(&self.node, who));
+            let gate = (mode != Mode::Plain).then(|| ReleaseGate::open(&self.node, who));
             let mut comparable = Vec::new();
             let (owner, (done, _, differences)) = 'attempts: loop {
                 let known = self.node.control().version;
-                let owner = self.node.own_tenant(who, tenant).await?;
+                let owner = self.node.authorize_tenant(who, tenant).await?;
                 if mode != Mode::Plain && self.node.control().feature_version < since::COMPARISONS {
-                    return Err(Problem::conflict(OLD_NODES));
+                    return Err(Problem::conflict(UPGRADE_REQUIRED));
                 }
                 comparable.clear();
                 let mut operations = Vec::with_capacity(requested.len());
                 let mut touched = BTreeSet::new();
                 for (index, request) in requested.iter().enumerate() {
                     let action = request.change.as_ref().map_or(Action::RecordRead, action_of);
-                    let target = self.node.target(who, action, tenant, &request.table).await?;
+                    let target = self.node.authorize_table(who, action, tenant, &request.table).await?;
                     let at = format!("operations[{index}]");
                     if !is_insert(request) && !touched.insert((target.table.id, &request.key)) {
                         return Err(Problem::invalid(at, "this record already has an operation in the transaction"));
@@ -168,7 +170,12 @@ impl Records {
                         Ok(mut operation) => {
                             if let Some(written_ms) = request.written_ms {
                                 self.node
-                                    .permit(who, Action::TableManage, owner.id, &target.resource(&request.key))
+                                    .authorize(
+                                        who,
+                                        Action::TableManage,
+                                        owner.id,
+                                        &target.record_resource(&request.key),
+                                    )
                                     .await?;
                                 operation.set_written(written_ms);
                             }
@@ -234,7 +241,7 @@ impl Records {
     ) -> ApiResult<Option<Committed>> {
         self.check_durability(tenant, write.durability)?;
         let home = home::of(&self.node, tenant);
-        let machine = &self.node.data_of(tenant.id).machine;
+        let machine = &self.node.tenant_group(tenant.id).machine;
         let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has_defect(defects::HOME_IGNORED);
         let Ok(residence) = home::known_residence(&self.node, tenant, is_strong) else { return Ok(None) };
         let tables: ConstraintsByTable =
@@ -250,8 +257,8 @@ impl Records {
             idempotency: idempotency(&self.node, &who.session, write),
             draft: self
                 .node
-                .draft(who, if is_dry { audit::Action::RecordCheck } else { audit::Action::OF_EACH_RECORD }),
-            trace: trace::current(),
+                .caller_draft(who, if is_dry { audit::Action::RecordCheck } else { audit::Action::OF_EACH_RECORD }),
+            trace: trace::current_trace(),
         };
         // With one region, no other can supply stock, so a shortage is final.
         let has_asked = tenant.allowed_regions.len() == 1;
@@ -276,12 +283,15 @@ impl Records {
             if let Some(guard) = self.guard(tenant).filter(|_| is_write) {
                 Box::pin(self.admit(who, tenant, guard)).await?;
             }
-            let outcome = self.node.propose_for(tenant.id, self.node.group_of(tenant.id), &command).await;
-            outcome.map_err(failed)?
+            let outcome = self.node.propose_for(tenant.id, self.node.tenant_group_id(tenant.id), &command).await;
+            outcome.map_err(submit_problem)?
         };
         // 2. Retries a command that was deferred here, and fetches stock for it. The home region does so by itself.
         if matches!(outcome, Outcome::Deferred(_)) && (!is_strong || home == self.node.region.id) {
-            outcome = match Box::pin(home::retry_deferred(&self.node, &mut command, outcome)).await.map_err(failed)? {
+            outcome = match Box::pin(home::retry_deferred(&self.node, &mut command, outcome))
+                .await
+                .map_err(submit_problem)?
+            {
                 (Outcome::Deferred(Deferral::StockNeeded(_)), Some(silent)) => {
                     return Err(stock_unreachable(&self.node.region_name(silent)));
                 }
@@ -305,7 +315,7 @@ impl Records {
             Outcome::Refused(refusal) => return Err(self.refused(tenant, refusal, &transact.operations, &references)),
             Outcome::Deferred(Deferral::Outdated) => return Ok(None),
             Outcome::Deferred(deferral) => return Err(deferred(&deferral)),
-            other => return Err(internal("a transaction had an unexpected result", &format!("{other:?}"))),
+            other => return Err(internal_problem("a transaction had an unexpected result", &format!("{other:?}"))),
         };
         // Drops the results of the existence checks that `with_references` appended.
         done.operations.truncate(count);
@@ -333,7 +343,7 @@ impl Records {
         if let Outcome::Written(done) | Outcome::WrittenWithRecords(done, _) | Outcome::WrittenWithDiff(done, _) =
             &outcome
         {
-            self.node.has_seen(tenant.id, &done.vector, REPLICATION_WAIT).await;
+            self.node.wait_for_version(tenant.id, &done.vector, REPLICATION_WAIT).await;
         }
         Ok(outcome)
     }

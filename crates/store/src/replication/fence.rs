@@ -10,7 +10,7 @@ use machine::command::{Command, Outcome};
 use machine::retention::fence::Fence;
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +32,8 @@ impl Call for Raise {
     type Response = Result<Outcome, HomeFailed>;
 }
 
-pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, serve);
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, serve);
 }
 
 async fn serve(node: Arc<Node>, _: Peer, Raise { fence, seen }: Raise) -> Option<Result<Outcome, HomeFailed>> {
@@ -81,7 +81,7 @@ async fn raise_here(node: &Node, fence: Command, seen: &VersionVector) -> Result
         return home::execute(node, fence, seen).await;
     }
     let request = Raise { fence, seen: seen.clone() };
-    node.call_holder(node.group_of(tenant), &request).await.unwrap_or(Err(HomeFailed::Unreachable))
+    node.call_holder(node.tenant_group_id(tenant), &request).await.unwrap_or(Err(HomeFailed::Unreachable))
 }
 
 /// Returns the regions that have the fence and the changes `seen`, each with its own changes before the fence.

@@ -18,9 +18,9 @@ use machine::retention::fence::Fence;
 use model::codec::{decode, encode};
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::Node;
-use replica::problems::{RETRY_AFTER, failed};
-use replica::raft::batch::ProposeFailed;
-use replica::wait::{reach, until};
+use replica::problems::{RETRY_AFTER, submit_problem};
+use replica::raft::batch::SubmitError;
+use replica::wait::{wait_for_index, wait_until};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -51,12 +51,12 @@ pub async fn retry_deferred(
     node: &Node,
     command: &mut Command,
     mut outcome: Outcome,
-) -> Result<(Outcome, Option<RegionId>), ProposeFailed> {
+) -> Result<(Outcome, Option<RegionId>), SubmitError> {
     let deadline = Instant::now() + DEFERRED_WAIT;
     let mut pause = PAUSE_FIRST;
     let mut unresponsive = None;
-    let group = node.group_of(command.tenant());
-    let is_moved = node.data[&group].machine.has_defect(defects::TRANSACTION_MOVED);
+    let group = node.tenant_group_id(command.tenant());
+    let is_moved = node.data_groups[&group].machine.has_defect(defects::TRANSACTION_MOVED);
     while Instant::now() < deadline {
         match (&outcome, &mut *command) {
             (
@@ -106,7 +106,7 @@ async fn fetch_stock(node: &Node, write: &WriteCommand, wants: &[StockShortfall]
     let request = async |region: RegionId| {
         let result = forward(node, region, Command::StockHandover(handover.clone()), VersionVector::new()).await;
         let Ok((_, Outcome::HandedOver(changes, is_all))) = result else { return None };
-        node.has_seen(tenant, &changes, DEFERRED_WAIT).await.then_some((region, is_all))
+        node.wait_for_version(tenant, &changes, DEFERRED_WAIT).await.then_some((region, is_all))
     };
     let mut responses: FuturesUnordered<_> = others.iter().copied().map(request).collect();
     while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
@@ -130,7 +130,7 @@ pub enum HomeFailed {
     Behind,
     /// The proposal in the region's group failed.
     #[error(transparent)]
-    Group(ProposeFailed),
+    Group(SubmitError),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -148,18 +148,18 @@ pub async fn forward(
     seen: VersionVector,
 ) -> Result<(Command, Outcome), HomeFailed> {
     // A node that does not hold the tenant refuses, so the order of the candidates affects only latency.
-    let group = node.topology().partition_group(node.partition_of(command.tenant()));
+    let group = node.topology().partition_group(node.tenant_partition(command.tenant()));
     let request = Request { command, seen };
     let bytes = bytes::Bytes::from(encode(&request));
-    for to in node.candidates(region, group) {
+    for to in node.candidate_nodes(region, group) {
         let response = match node.world.link.call(to, Service::Home, bytes.clone(), RESPONSE_TIMEOUT).await {
-            Ok(response) => decode(&response).unwrap_or(Err(HomeFailed::Group(ProposeFailed::Unknown))),
+            Ok(response) => decode(&response).unwrap_or(Err(HomeFailed::Group(SubmitError::OutcomeUnknown))),
             // Nothing was sent or done, so that another node can be asked.
             Err(LinkError::Unreachable(_) | LinkError::Refused(_)) => continue,
-            Err(_) => Err(HomeFailed::Group(ProposeFailed::Unknown)),
+            Err(_) => Err(HomeFailed::Group(SubmitError::OutcomeUnknown)),
         };
         let outcome: Vec<u8> = response?;
-        let outcome = decode(&outcome).map_err(|_| HomeFailed::Group(ProposeFailed::Unknown))?;
+        let outcome = decode(&outcome).map_err(|_| HomeFailed::Group(SubmitError::OutcomeUnknown))?;
         return Ok((request.command, outcome));
     }
     Err(HomeFailed::Unreachable)
@@ -185,12 +185,12 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
     }
     // A region confirms its copy shortly after it has been added to the tenant.
     if control.topology.residences.contains_key(&tenant) && !matches!(command, Command::Fence(..)) {
-        until(&node.data_of(tenant).machine, SEEN_WAIT, || node.resident(owner).is_ok()).await;
+        wait_until(&node.tenant_group(tenant).machine, SEEN_WAIT, || node.check_residency(owner).is_ok()).await;
     }
     let result = match command {
         Command::Fence(..) => execute(node, command, &seen).await,
         _ if control.incomplete_tables(owner, &[node.region.id]).next().is_some() => {
-            Err(HomeFailed::Group(ProposeFailed::Moved))
+            Err(HomeFailed::Group(SubmitError::Moved))
         }
         Command::Read(_) => read_at_home(node, owner, command, &seen).await,
         _ => execute(node, command, &seen).await,
@@ -202,7 +202,7 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
 async fn read_at_home(node: &Node, owner: &Tenant, read: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
     // The first check only keeps repeated attempts out of the audit log.
     if !is_still_home(node, owner) {
-        return Err(HomeFailed::Group(ProposeFailed::Moved));
+        return Err(HomeFailed::Group(SubmitError::Moved));
     }
     let outcome = execute(node, read, seen).await?;
     confirm_home(node, owner).await.map(|()| outcome).map_err(HomeFailed::Group)
@@ -212,16 +212,16 @@ async fn read_at_home(node: &Node, owner: &Tenant, read: Command, seen: &Version
 /// `tenant` is the version by which the caller has found it to be the home.
 pub(crate) fn is_still_home(node: &Node, tenant: &Tenant) -> bool {
     let Some(epoch) = residence_epoch(&node.control(), tenant) else { return false };
-    let presence = node.data_of(tenant.id).machine.presence(tenant.id);
+    let presence = node.tenant_group(tenant.id).machine.presence(tenant.id);
     presence.is_ok_and(|presence| presence.is_none_or(|own| own.role.has_full_copy() && own.barrier_epoch <= epoch))
 }
 
 /// Checks [`is_still_home`] on the leader's state, after a read that went through the log.
-pub(crate) async fn confirm_home(node: &Node, tenant: &Tenant) -> Result<(), ProposeFailed> {
-    let data = node.data_of(tenant.id);
-    let index = data.group.read_index().await.ok_or(ProposeFailed::NoLeader)?;
-    reach(data, index).await.map_err(|_| ProposeFailed::NoLeader)?;
-    if is_still_home(node, tenant) { Ok(()) } else { Err(ProposeFailed::Moved) }
+pub(crate) async fn confirm_home(node: &Node, tenant: &Tenant) -> Result<(), SubmitError> {
+    let data = node.tenant_group(tenant.id);
+    let index = data.group.read_index().await.ok_or(SubmitError::NoLeader)?;
+    wait_for_index(data, index).await.map_err(|_| SubmitError::NoLeader)?;
+    if is_still_home(node, tenant) { Ok(()) } else { Err(SubmitError::Moved) }
 }
 
 /// Returns the epoch of a tenant's regions, or `None` if they are not those of `tenant` any more.
@@ -252,10 +252,10 @@ pub fn known_residence(
 /// Executes a command in this region, once it has the changes `seen`.
 pub async fn execute(node: &Node, mut command: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
     let tenant = command.tenant();
-    if !node.has_seen(tenant, seen, SEEN_WAIT).await {
+    if !node.wait_for_version(tenant, seen, SEEN_WAIT).await {
         return Err(HomeFailed::Behind);
     }
-    let outcome = node.propose(node.group_of(tenant), &command).await.map_err(HomeFailed::Group)?;
+    let outcome = node.propose(node.tenant_group_id(tenant), &command).await.map_err(HomeFailed::Group)?;
     let (outcome, _) = retry_deferred(node, &mut command, outcome).await.map_err(HomeFailed::Group)?;
     Ok(outcome)
 }
@@ -273,7 +273,7 @@ pub(crate) fn remote_problem(failure: HomeFailed, region: &str) -> Problem {
         HomeFailed::Behind => {
             format!("region {region} has not caught up with the consistency token; nothing was done")
         }
-        HomeFailed::Group(failure) => return failed(failure),
+        HomeFailed::Group(failure) => return submit_problem(failure),
     };
     Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER)
 }

@@ -30,7 +30,7 @@ pub(super) fn incarnation(node: &Node, region: RegionId) -> u16 {
 /// Returns this region's end for a partition, once no more changes can arrive from the incarnations before `requester`.
 /// Only the leader of the group responds: it alone pulls.
 pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, partition: PartitionId) -> Option<Bytes> {
-    let group = node.group_of_partition(partition);
+    let group = node.partition_group_id(partition);
     let link = links.views.lock().get(&(group, requester.region)).copied()?;
     if link.incarnation < requester.incarnation {
         return None;
@@ -38,7 +38,7 @@ pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, par
     // A no-op that is applied after everything that earlier streams have proposed.
     let barrier = Command::Acknowledge { region: requester.region, vectors: PartitionVersions::new() };
     node.propose_and_apply(group, &barrier).await.ok()?;
-    let machine = &node.data[&group].machine;
+    let machine = &node.data_groups[&group].machine;
     let end = machine.vector(partition);
     machine.owns(partition).then(|| encode(&end).into())
 }
@@ -57,7 +57,7 @@ pub(super) async fn ask_ends(node: &Node, partition: PartitionId, request: &Byte
         if region == node.region.id || !topology.is_replication_source(region) {
             continue;
         }
-        for to in node.candidates(region, topology.partition_group(partition)) {
+        for to in node.candidate_nodes(region, topology.partition_group(partition)) {
             if !ends.contains_key(&region)
                 && let Ok(response) = node.world.link.call(to, Service::Pull, request.clone(), RESPONSE_TIMEOUT).await
                 && let Ok(end) = decode::<VersionVector>(&response)

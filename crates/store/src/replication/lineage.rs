@@ -12,8 +12,8 @@ use futures::stream::FuturesUnordered;
 use machine::compat::since;
 use machine::reads::internal::HistoryRelation;
 use model::{GroupId, NodeId, Origin, PartitionId, RegionId};
-use replica::call::{Call, Calls};
-use replica::past::Divergence;
+use replica::call::{Call, CallRegistry};
+use replica::rollback_check::Divergence;
 use replica::{DataGroup, Node};
 use replication::AppliedPosition;
 use serde::{Deserialize, Serialize};
@@ -49,10 +49,10 @@ impl Call for ReadHeads {
     type Response = Heads;
 }
 
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, peer: Peer, ReadHeads(wanted)| async move {
+pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, peer: Peer, ReadHeads(wanted)| async move {
         let mut heads = Heads::default();
-        for data in node.held() {
+        for data in node.held_groups() {
             for (partition, origins) in data.machine.positions().into_iter().filter(|(id, _)| wanted.contains(id)) {
                 let theirs = origins.into_iter().filter(|(origin, _)| origin.region == peer.region);
                 heads.positions.extend(theirs.map(|(origin, position)| (partition, origin, position)));
@@ -72,14 +72,14 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
 /// Compares this node's groups with the regions that respond in time, and lets each take writes once it has passed.
 pub async fn compare_at_start(node: Arc<Node>) {
     let heard = ask_regions(&node).await;
-    node.past.set_unconfirmed(!has_witness(&node, &heard));
-    let mut doubted: BTreeSet<GroupId> = node.data.keys().copied().collect();
+    node.rollback_check.set_unconfirmed(!has_witness(&node, &heard));
+    let mut doubted: BTreeSet<GroupId> = node.data_groups.keys().copied().collect();
     // A replica without a quorum stays unverified: it may just be lagging.
     while !doubted.is_empty() && node.divergence().is_none() {
         let proofs = doubted.iter().map(|group| continues_all(&node, *group, &heard));
         let mut proofs = join_all(proofs).await.into_iter();
         doubted.retain(|_| proofs.next() != Some(true));
-        node.past.doubt(doubted.clone());
+        node.rollback_check.set_unchecked_groups(doubted.clone());
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
@@ -87,16 +87,16 @@ pub async fn compare_at_start(node: Arc<Node>) {
 /// Repeats the comparison of a node that started while it was cut off, until another region confirms its history.
 pub async fn confirm_later(node: &Node) -> Infallible {
     loop {
-        if node.past.is_unconfirmed() {
+        if node.rollback_check.is_unconfirmed() {
             let heard = ask_regions(node).await;
-            let groups = Vec::from_iter(node.data.keys().copied());
+            let groups = Vec::from_iter(node.data_groups.keys().copied());
             if has_witness(node, &heard)
                 && !join_all(groups.into_iter().map(|group| continues_all(node, group, &heard))).await.contains(&false)
             {
-                node.past.set_unconfirmed(false);
+                node.rollback_check.set_unconfirmed(false);
             }
         }
-        tokio::time::sleep(node.world.until_beat(CONFIRM_EVERY)).await;
+        tokio::time::sleep(node.world.until_next_tick(CONFIRM_EVERY)).await;
     }
 }
 
@@ -110,12 +110,12 @@ async fn ask_regions(node: &Node) -> Vec<(RegionId, Heads)> {
 
 /// Returns whether a region has responded for all partitions, or there is none to ask.
 fn has_witness(node: &Node, heard: &[(RegionId, Heads)]) -> bool {
-    heard.is_empty() || heard.iter().any(|(_, heads)| heads.current.len() == usize::from(node.shape.partitions))
+    heard.is_empty() || heard.iter().any(|(_, heads)| heads.current.len() == usize::from(node.partitioning.partitions))
 }
 
 /// Asks all nodes of a region, until a current replica of each partition has responded.
 async fn ask_region(node: &Node, region: RegionId, deadline: Instant) -> (RegionId, Heads) {
-    let request = ReadHeads((0..node.shape.partitions).map(PartitionId::new).collect());
+    let request = ReadHeads((0..node.partitioning.partitions).map(PartitionId::new).collect());
     let ask = |to: NodeId, pause: Duration| {
         let request = &request;
         async move {
@@ -163,14 +163,14 @@ async fn continues(node: &Node, group: GroupId, region: RegionId, heads: &Heads)
     let mut result = compare();
     // The heads were committed here before they were read, so a replica that has caught up since must have them.
     if result == HistoryRelation::Behind {
-        if !replica::wait::is_current(&node.data[&group].group).await {
+        if !replica::wait::wait_caught_up(&node.data_groups[&group].group).await {
             return false;
         }
         result = compare();
     }
     let continues = result == HistoryRelation::Consistent;
     if !continues {
-        node.past.diverge(Divergence::Region(node.region_name(region)));
+        node.rollback_check.mark_diverged(Divergence::Region(node.region_name(region)));
     }
     continues
 }

@@ -24,10 +24,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 pub fn run_all(node: Arc<Node>, links: Arc<Links>) -> impl Future<Output = ()> + Send {
     let mut tasks = JoinSet::new();
     let mut started = BTreeSet::new();
-    let mut epochs = node.known.subscribe();
+    let mut epochs = node.known_topology.subscribe();
     async move {
         loop {
-            let groups = node.data.count();
+            let groups = node.data_groups.count();
             start_links(&node, &links, &mut started, &mut tasks);
             tokio::select! {
                 biased;
@@ -37,7 +37,7 @@ pub fn run_all(node: Arc<Node>, links: Arc<Links>) -> impl Future<Output = ()> +
                     }
                 }
                 Ok(()) = epochs.changed() => {}
-                () = node.data.exceeds(groups) => {}
+                () = node.data_groups.wait_for_more_than(groups) => {}
             }
         }
     }
@@ -51,7 +51,7 @@ fn start_links(
 ) {
     let cluster = node.cluster();
 
-    for group in node.data.keys() {
+    for group in node.data_groups.keys() {
         let regions = cluster.regions.iter().map(|region| region.id);
         for peer in regions.filter(|id| *id != node.region.id && started.insert((*group, *id))) {
             tasks.spawn(run(Arc::clone(node), Arc::clone(links), *group, peer));
@@ -61,10 +61,10 @@ fn start_links(
 
 /// Runs a link until the node stops, or finds that the peer has left the cluster.
 async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) {
-    let mut status = node.data[&group].group.watch_leadership();
-    let mut epochs = node.known.subscribe();
+    let mut status = node.data_groups[&group].group.watch_leadership();
+    let mut epochs = node.known_topology.subscribe();
     while node.cluster().region(peer).is_some() {
-        let is_leader = node.data[&group].group.is_leader();
+        let is_leader = node.data_groups[&group].group.is_leader();
         let route = is_leader.then(|| Route::of(&node, group, peer)).flatten();
         if let Some(route) = &route {
             let is_outdated = lead(&node, &links, group, peer, route).await;
@@ -141,16 +141,16 @@ impl Route {
                 ..InboxConfig::new(from, partitions, node.region.origin(), peer, nodes)
             }
         };
-        let all = (0..node.shape.partitions).map(PartitionId::new);
-        let owned: BTreeSet<PartitionId> = all.filter(|one| node.data[&group].machine.owns(*one)).collect();
+        let all = (0..node.partitioning.partitions).map(PartitionId::new);
+        let owned: BTreeSet<PartitionId> = all.filter(|one| node.data_groups[&group].machine.owns(*one)).collect();
         let others = elsewhere(&topology, group, &owned);
         let streams = [(group, owned)].into_iter().chain(others).map(|(from, wanted)| stream(from, wanted));
         Some(Self { incarnation: inherit::incarnation(node, peer), streams: streams.collect() })
     }
 
     async fn outdated(&self, node: &Node, group: GroupId, peer: RegionId) {
-        let mut epochs = node.known.subscribe();
-        let mut applied = node.data[&group].machine.subscribe();
+        let mut epochs = node.known_topology.subscribe();
+        let mut applied = node.data_groups[&group].machine.subscribe();
         while Self::of(node, group, peer).as_ref() == Some(self) {
             tokio::select! {
                 biased;

@@ -130,7 +130,7 @@ impl Puller {
 
     /// Pulls until this node no longer leads the group, or the peer has a new incarnation.
     pub(super) async fn lead(&mut self) {
-        let data = &self.node.data[&self.group];
+        let data = &self.node.data_groups[&self.group];
         let mut status = data.group.watch_leadership();
         let mut applied = data.machine.subscribe();
         let mut receiver = self.receiver.take().expect("the receiver is taken once");
@@ -147,7 +147,7 @@ impl Puller {
             tokio::select! {
                 biased;
                 changed = status.changed() => {
-                    if changed.is_err() || !self.node.data[&self.group].group.is_leader() {
+                    if changed.is_err() || !self.node.data_groups[&self.group].group.is_leader() {
                         return;
                     }
                 }
@@ -274,10 +274,10 @@ impl Puller {
         let own = self.node.region.origin();
         let has = |partition| self.known.get(&(partition, own)).map_or(0, |position| position.sequence);
         // A partition that has moved to another group takes its positions along.
-        let is_owned = |partition| self.node.data[&self.group].machine.owns(partition);
+        let is_owned = |partition| self.node.data_groups[&self.group].machine.owns(partition);
         let lacks = self.peer_heads.iter().any(|(partition, head)| has(*partition) < *head && is_owned(*partition));
         // Only a leader with a quorum can tell. After the grace period, `loss_detected_by` stops the node.
-        if !lacks || !self.node.data[&self.group].group.has_live_leader() {
+        if !lacks || !self.node.data_groups[&self.group].group.has_live_leader() {
             self.behind_since = None;
         } else if self.behind_since.get_or_insert_with(Instant::now).elapsed() >= LOSS_GRACE {
             let _ = self.links.forgotten.set(self.node.region_name(self.peer));
@@ -387,7 +387,9 @@ impl Puller {
             // The spans end when the changes are durable here.
             let _followed: Vec<tracing::Span> = traces
                 .into_iter()
-                .map(|to| trace::followed(tracing::debug_span!("replicate", node = %node.local.name, %group), to))
+                .map(|to| {
+                    trace::child_of_change(tracing::debug_span!("replicate", node = %node.local.name, %group), to)
+                })
                 .collect();
             let Some(changes) = receive::checked(&node, control, changes).await else {
                 let _ = events.send(Event::Settled { batch }).await;
@@ -395,7 +397,7 @@ impl Puller {
             };
             let command = Command::Replicate { from, changes };
             // While catching up, pauses after a batch if clients were served meanwhile: the audit log has grown.
-            let served = || node.data[&group].machine.audit_head().0;
+            let served = || node.data_groups[&group].machine.audit_head().0;
             let proposing = node.propose(group, &command);
             if let Err(error) =
                 if is_lagging { replica::wait::run_throttled(served, proposing).await } else { proposing.await }
@@ -465,7 +467,7 @@ fn positions(
     group: GroupId,
     only: &BTreeSet<PartitionId>,
 ) -> BTreeMap<(PartitionId, Origin), AppliedPosition> {
-    let mut all = node.data[&group].machine.positions();
+    let mut all = node.data_groups[&group].machine.positions();
     all.retain(|partition, _| only.contains(partition));
     let flat = |(partition, origins): (PartitionId, BTreeMap<Origin, AppliedPosition>)| {
         origins.into_iter().map(move |(origin, position)| ((partition, origin), position))

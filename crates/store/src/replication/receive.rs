@@ -17,7 +17,7 @@ pub(super) async fn checked(
 ) -> Option<Vec<(Change, bool)>> {
     // Skipped content is never sent again, so an outdated list of the tenant's regions must not decide that.
     if passes_over(node, &control, &changes) {
-        node.confirmed_now().await?;
+        node.confirmed_now_ms().await?;
         control = node.control();
     }
     let paired = changes.into_iter().map(|change| match intake(node, &control, &change) {
@@ -38,7 +38,8 @@ fn passes_over(node: &Node, control: &ControlState, changes: &[Change]) -> bool 
 fn intake(node: &Node, control: &ControlState, change: &Change) -> Intake {
     let topology = &*control.topology;
     let here = node.region.id;
-    if node.home().machine.has_defect(machine::defects::LEAVER_SUPPLIED) && residency::has_left(topology, change, here)
+    if node.home_group().machine.has_defect(machine::defects::LEAVER_SUPPLIED)
+        && residency::has_left(topology, change, here)
     {
         return Intake::Content;
     }

@@ -37,7 +37,7 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
             break (group, durable);
         }
     };
-    if !node.data.contains_key(&group) || !node.holds(group) {
+    if !node.data_groups.contains_key(&group) || !node.holds(group) {
         return;
     }
     let (acks, acknowledged) = mpsc::channel(ACKS_MAX);
@@ -59,8 +59,8 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
 /// Returns the wanted partitions that a group has.
 fn served(node: &Node, group: GroupId, serving: &PullSender) -> BTreeSet<PartitionId> {
     let is_wanted = |one: &PartitionId| serving.partitions().is_none_or(|wanted| wanted.contains(one));
-    let all = (0..node.shape.partitions).map(PartitionId::new);
-    all.filter(|one| is_wanted(one) && node.data[&group].machine.owns(*one)).collect()
+    let all = (0..node.partitioning.partitions).map(PartitionId::new);
+    all.filter(|one| is_wanted(one) && node.data_groups[&group].machine.owns(*one)).collect()
 }
 
 /// The source's end of a stream.
@@ -84,7 +84,7 @@ impl Sending<'_> {
     ) -> Option<()> {
         let node = self.node;
         let group = self.group;
-        let mut applied = node.data[&group].machine.subscribe();
+        let mut applied = node.data_groups[&group].machine.subscribe();
         let mut control = node.control.machine.subscribe();
         let mut sent_heads: Option<PartitionVersions> = None;
         // After `Truncated` the receiver fetches a snapshot. Nothing is sent until its next request.
@@ -137,14 +137,14 @@ impl Sending<'_> {
 
     /// Returns the versions of the served partitions. Those without changes are listed too.
     fn heads(&self) -> PartitionVersions {
-        let all = self.node.data[&self.group].machine.vectors();
+        let all = self.node.data_groups[&self.group].machine.vectors();
         self.served.iter().map(|one| (*one, all.get(one).cloned().unwrap_or_default())).collect()
     }
 
     fn is_current(&self) -> bool {
         let node = self.node;
         let peer = self.serving.peer();
-        node.known
+        node.known_topology
             .with(|topology| topology.is_replication_source(peer) && topology.is_replication_source(node.region.id))
             && node.holds(self.group)
             && served(node, self.group, &self.serving) == self.served
@@ -174,7 +174,7 @@ fn handle_request(serving: &mut PullSender, frame: &[u8]) -> Result<Option<Parti
 
 /// Returns the next response, or `None` while a tenant is unknown here: its allowed regions are then unknown too.
 fn next(node: &Node, group: GroupId, serving: &mut PullSender, heads: &PartitionVersions) -> Option<SendStep> {
-    let machine = &node.data[&group].machine;
+    let machine = &node.data_groups[&group].machine;
     let control = node.control();
     let unknown = Cell::new(false);
     let topology = &*control.topology;
@@ -234,7 +234,7 @@ async fn store_acks(
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }
-            let known = node.data[&group].machine.region_progress();
+            let known = node.data_groups[&group].machine.region_progress();
             if let Some(known) = known.get(&region) {
                 vectors.retain(|partition, vector| !known.get(partition).is_some_and(|known| known.covers(vector)));
             }

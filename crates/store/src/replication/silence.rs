@@ -29,7 +29,7 @@ pub async fn run(node: Arc<Node>, links: Arc<Links>) {
     let mut silences: BTreeMap<RegionId, Silence> = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if !node.data[&group_zero].group.is_leader() {
+        if !node.data_groups[&group_zero].group.is_leader() {
             silences.clear();
             continue;
         }

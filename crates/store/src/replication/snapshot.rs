@@ -34,7 +34,7 @@ use machine::snapshots::{
 use model::codec::{decode, encode};
 use model::{FieldId, GroupId, MergeRule, Origin, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
-use replica::raft::batch::ProposeFailed;
+use replica::raft::batch::SubmitError;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -58,7 +58,7 @@ pub enum SnapshotFailed {
     Disk(#[from] io::Error),
     /// A piece could not be committed.
     #[error(transparent)]
-    Group(#[from] ProposeFailed),
+    Group(#[from] SubmitError),
     /// No node of the other region has sent the next piece.
     #[error("no node of the other region sent the next piece")]
     Silent,
@@ -104,9 +104,9 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
         return inherit::serve_end(node, links, Origin::new(peer.region, incarnation), partition).await;
     }
     let control = node.control();
-    let group = node.group_of_partition(partition);
+    let group = node.partition_group_id(partition);
     let epoch = if let RequestOption::Epoch(epoch) = option { epoch } else { 0 };
-    let data = node.data.get(&group)?;
+    let data = node.data_groups.get(&group)?;
     let scope = scope(node, &control, group, partition, peer.region)?;
     // A tenant may be copied or erased here before this node's control plane shows it.
     let is_whole = |tenant: &TenantId| {
@@ -138,13 +138,14 @@ fn scope(
     partition: PartitionId,
     to: RegionId,
 ) -> Option<SnapshotScope> {
-    let machine = &node.data[&group].machine;
+    let machine = &node.data_groups[&group].machine;
     if !machine.tenants_with_records(partition).ok()?.iter().all(|tenant| control.tenants.contains_key(tenant)) {
         return None;
     }
     let tenants = tenants_of(node, control, partition);
     // The records that an incomplete copy lacks would count as deleted.
-    let is_incomplete = |tenant: &&Tenant| tenant.allows_region(node.region.id) && node.resident(tenant).is_err();
+    let is_incomplete =
+        |tenant: &&Tenant| tenant.allows_region(node.region.id) && node.check_residency(tenant).is_err();
     if tenants.iter().any(is_incomplete) {
         return None;
     }
@@ -173,7 +174,7 @@ fn tenants_of<'a>(node: &Node, control: &'a ControlState, partition: PartitionId
         .tenants
         .values()
         .map(|tenant| &**tenant)
-        .filter(|tenant| node.partition_of(tenant.id) == partition)
+        .filter(|tenant| node.tenant_partition(tenant.id) == partition)
         .collect()
 }
 
@@ -184,7 +185,7 @@ fn transfers(
     group: GroupId,
     partition: PartitionId,
 ) -> io::Result<BTreeMap<RegionId, SnapshotTransfer>> {
-    let mut all = node.data[&group].machine.transfers(partition)?;
+    let mut all = node.data_groups[&group].machine.transfers(partition)?;
     let tenants = tenants_of(node, control, partition);
     all.retain(|_, transfer| moved::is_current(&control.topology, &tenants, transfer));
     Ok(all)
@@ -202,7 +203,7 @@ pub async fn fetch(node: &Node, group: GroupId, from: RegionId, partition: Parti
 
 /// Joins the remaining pieces of a snapshot, or those of a new one.
 async fn transfer(node: &Node, group: GroupId, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let machine = &node.data[&group].machine;
+    let machine = &node.data_groups[&group].machine;
     let mut control = node.control();
     let stored = transfers(node, &control, group, partition)?.remove(&from).filter(|stored| stored.next.is_some());
     let begin = || moved::begin(&control.topology, &tenants_of(node, &control, partition), machine.vector(partition));
@@ -231,7 +232,7 @@ async fn transfer(node: &Node, group: GroupId, from: RegionId, partition: Partit
 /// Returns whether this region has reached a transfer's positions, so that nothing is left to adopt. Its own current
 /// origin always counts as reached.
 fn has_reached(node: &Node, group: GroupId, partition: PartitionId, transfer: &SnapshotTransfer) -> bool {
-    let known = node.data[&group].machine.vector(partition);
+    let known = node.data_groups[&group].machine.vector(partition);
     let is_known = |(origin, sequence)| origin == node.region.origin() || known.get(origin) >= sequence;
     vector(&transfer.positions).iter().all(is_known)
 }
@@ -246,7 +247,7 @@ async fn join(
     transfer: &SnapshotTransfer,
 ) -> Result<(), SnapshotFailed> {
     let command = SnapshotCommand::Merge { from, chunk: piece, transfer: transfer.clone() };
-    let served = || node.data[&group].machine.audit_head().0;
+    let served = || node.data_groups[&group].machine.audit_head().0;
     replica::wait::run_throttled(served, node.propose_and_apply(group, &Command::Snapshot(command))).await?;
     Ok(())
 }
@@ -255,7 +256,7 @@ async fn join(
 /// to [`OTHERS_WAIT`] for the snapshots of other regions, and fetches one itself if their links make no progress.
 async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
     let here = node.region.id;
-    let machine = &node.data[&group].machine;
+    let machine = &node.data_groups[&group].machine;
     let until = Instant::now() + OTHERS_WAIT;
     // `last_state` has the transfers and the version vector as last seen, and `last_progress` the time they changed.
     let mut ends = FinalVectors::new();
@@ -326,13 +327,13 @@ async fn pull(
     let bytes = Bytes::from(encode(&(request, option)));
     let read = |response: &[u8]| decode::<(SnapshotChunk, Option<SnapshotCursor>, ChunkSummary)>(response);
     let mut failure = SnapshotFailed::Silent;
-    for to in node.candidates(region, control.topology.partition_group(request.partition)) {
+    for to in node.candidate_nodes(region, control.topology.partition_group(request.partition)) {
         let response = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
         match response.and_then(|response| read(&response).map_err(|_| LinkError::Refused(to))) {
             Ok((piece, ..)) if !is_permitted(node, &piece, request.partition) => {
                 tracing::warn!(%to, "a node of another region sent a piece that was not requested");
             }
-            Ok((piece, next, _)) if node.home().machine.has_defect(machine::defects::SNAPSHOT_SKIPS) => {
+            Ok((piece, next, _)) if node.home_group().machine.has_defect(machine::defects::SNAPSHOT_SKIPS) => {
                 return Ok((piece, next));
             }
             // The source's cursor is ignored: a wrong one would skip records.
@@ -354,5 +355,5 @@ fn is_permitted(node: &Node, piece: &SnapshotChunk, partition: PartitionId) -> b
         |tenant: &TenantId| control.tenants.get(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id));
     piece.partition == partition
         && tenants.len() <= 1
-        && tenants.iter().all(|tenant| may_be_here(tenant) && node.partition_of(*tenant) == partition)
+        && tenants.iter().all(|tenant| may_be_here(tenant) && node.tenant_partition(*tenant) == partition)
 }

@@ -7,7 +7,7 @@ use machine::regions::residence::RecordHashes;
 use model::{RegionId, TenantId};
 use replica::Node;
 use replica::call::Call;
-use replica::wait::{SEEN_WAIT, aside};
+use replica::wait::{CONSISTENCY_TIMEOUT, run_blocking};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,11 +30,12 @@ impl Call for Hash {
 
 pub(super) async fn serve(node: Arc<Node>, peer: Peer, Hash(tenant, after): Hash) -> Option<RecordHashes> {
     let control = node.control();
-    let place = node.place(tenant);
-    let machine = Arc::clone(&node.data_of(tenant).machine);
+    let place = node.tenant_location(tenant);
+    let machine = Arc::clone(&node.tenant_group(tenant).machine);
     let owner = control.tenants.get(&tenant).filter(|owner| control.topology.replicates_to(owner, peer.region))?;
-    let hashes = aside(move || machine.record_hashes(tenant, &after)).await.ok()?.ok()?;
-    (node.serves(tenant) && node.place(tenant) == place && node.resident(owner).is_ok()).then_some(hashes)
+    let hashes = run_blocking(move || machine.record_hashes(tenant, &after)).await.ok()?.ok()?;
+    (node.serves(tenant) && node.tenant_location(tenant) == place && node.check_residency(owner).is_ok())
+        .then_some(hashes)
 }
 
 /// Compares all records of a tenant with `peer_region`, and adds their number to `count`. The error is the predicate of
@@ -62,15 +63,15 @@ pub async fn compare(node: &Node, tenant: TenantId, with: RegionId, count: &Atom
 async fn compare_range(node: &Node, with: RegionId, request: &Hash) -> Result<RecordHashes, String> {
     let tenant = request.0;
     let other = node.region_name(with);
-    let hashes = node.call_region(with, node.group_of(tenant), request).await;
+    let hashes = node.call_region(with, node.tenant_group_id(tenant), request).await;
     let hashes = hashes.ok_or_else(|| format!("gets no hashes from {other}"))?;
-    if !node.has_seen(tenant, &hashes.source_vector, SEEN_WAIT).await {
+    if !node.wait_for_version(tenant, &hashes.source_vector, CONSISTENCY_TIMEOUT).await {
         return Err("catches up with the changes".into());
     }
     let control = node.control();
-    let machine = Arc::clone(&node.data_of(tenant).machine);
+    let machine = Arc::clone(&node.tenant_group(tenant).machine);
     let counts = move |table| !control.is_destroyed(DiscardedData::Table(tenant, table));
-    match aside(move || machine.find_mismatch(&hashes, counts).map(|table| (table, hashes))).await {
+    match run_blocking(move || machine.find_mismatch(&hashes, counts).map(|table| (table, hashes))).await {
         Ok(Ok((None, hashes))) => Ok(hashes),
         Ok(Ok((Some(table), _))) => {
             Err(format!("differs from {other} in the table with the id {table}: cancel the move"))

@@ -7,7 +7,7 @@ use machine::regions::residence::{FillChunk, FillCursor};
 use model::{Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::call::Call;
-use replica::wait::{SEEN_WAIT, aside};
+use replica::wait::{CONSISTENCY_TIMEOUT, run_blocking};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -55,23 +55,25 @@ async fn read(
     Fetch { tenant, at, floor }: Fetch,
     read_pieces: fn(&DataMachine, TenantId, FillCursor) -> io::Result<Vec<FillChunk>>,
 ) -> Option<Vec<FillChunk>> {
-    if !node.serves(tenant) || !node.has_seen(tenant, &floor, SEEN_WAIT).await {
+    if !node.serves(tenant) || !node.wait_for_version(tenant, &floor, CONSISTENCY_TIMEOUT).await {
         return None;
     }
-    let place = node.place(tenant);
+    let place = node.tenant_location(tenant);
     let may_send = || {
         let control = node.control();
         let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant));
-        owner.is_some_and(|owner| control.topology.replicates_to(owner, peer.region) && node.resident(owner).is_ok())
+        owner.is_some_and(|owner| {
+            control.topology.replicates_to(owner, peer.region) && node.check_residency(owner).is_ok()
+        })
     };
     if !may_send() {
         return None;
     }
-    let machine = Arc::clone(&node.data_of(tenant).machine);
-    let pieces = aside(move || read_pieces(&machine, tenant, at)).await.ok()?;
+    let machine = Arc::clone(&node.tenant_group(tenant).machine);
+    let pieces = run_blocking(move || read_pieces(&machine, tenant, at)).await.ok()?;
     let pieces = pieces.inspect_err(|error| tracing::error!(%error, %tenant, "cannot read tenant data")).ok()?;
     let are_recent = !pieces.is_empty() && pieces.iter().all(|piece| piece.source_vector.covers(&floor));
-    (are_recent && node.place(tenant) == place && may_send()).then_some(pieces)
+    (are_recent && node.tenant_location(tenant) == place && may_send()).then_some(pieces)
 }
 
 /// Returns the piece at a cursor, from the first of the tenant's regions that sends it.
@@ -91,7 +93,7 @@ pub(super) async fn fetch_many(
 
 async fn ask<C: Call>(node: &Node, owner: &Tenant, request: &C) -> Option<C::Response> {
     let topology = node.topology();
-    let group = topology.partition_group(node.partition_of(owner.id));
+    let group = topology.partition_group(node.tenant_partition(owner.id));
     for region in node.other_regions(owner) {
         if topology.is_replication_source(region)
             && let Some(response) = node.call_region(region, group, request).await

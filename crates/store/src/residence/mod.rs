@@ -15,25 +15,25 @@ pub use task::run;
 use machine::regions::residence::{RegionRole, TenantPresence};
 use model::TenantId;
 use replica::Node;
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::Arc;
 
 /// Registers the handlers of the requests of other nodes.
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, copy::serve);
-    calls.on(node, copy::serve_many);
-    calls.on(node, compare::serve);
-    calls.on(node, report::serve);
-    calls.on(node, report::measure);
+pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, copy::serve);
+    calls.register(node, copy::serve_many);
+    calls.register(node, compare::serve);
+    calls.register(node, report::serve);
+    calls.register(node, report::measure);
     crate::replication::fence::register(calls, node);
 }
 
 /// Returns whether this region copies a tenant, so that rows may still arrive which their source has purged since.
 pub(crate) fn is_filling(node: &Node, tenant: TenantId) -> bool {
-    let is_moved = node.known.with(|topology| topology.residences.contains_key(&tenant));
+    let is_moved = node.known_topology.with(|topology| topology.residences.contains_key(&tenant));
     is_moved
         && matches!(
-            node.data_of(tenant).machine.presence(tenant),
+            node.tenant_group(tenant).machine.presence(tenant),
             Ok(Some(TenantPresence { role: RegionRole::Filling(_), .. })) | Err(_)
         )
 }

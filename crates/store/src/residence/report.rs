@@ -72,7 +72,7 @@ pub(super) async fn serve(node: Arc<Node>, _: Peer, Inspect { tenant, wanted, or
         return None;
     }
     if !wanted.is_empty() {
-        node.has_seen(tenant, &wanted, WANTED_WAIT).await;
+        node.wait_for_version(tenant, &wanted, WANTED_WAIT).await;
     }
     let mut ordered = None;
     if let Some((epoch, order)) = order {
@@ -82,7 +82,7 @@ pub(super) async fn serve(node: Arc<Node>, _: Peer, Inspect { tenant, wanted, or
         };
         let command = Command::Residence(ResidenceCommand { tenant, epoch, action });
         if let Ok(Outcome::Residence(ResidenceOutcome::Done(done))) =
-            node.propose(node.group_of(tenant), &command).await
+            node.propose(node.tenant_group_id(tenant), &command).await
         {
             ordered = Some(done);
         }
@@ -93,9 +93,9 @@ pub(super) async fn serve(node: Arc<Node>, _: Peer, Inspect { tenant, wanted, or
 }
 
 fn report(node: &Node, tenant: TenantId, ordered: Option<TenantPresence>) -> io::Result<Report> {
-    let machine = &node.data_of(tenant).machine;
+    let machine = &node.tenant_group(tenant).machine;
     // Read first, so that the role is not older than the changes: a snapshot raises them and restarts a copy.
-    let applied = machine.vector(node.partition_of(tenant));
+    let applied = machine.vector(node.tenant_partition(tenant));
     let presence = match ordered {
         Some(ordered) => ordered,
         None => machine.presence(tenant)?.unwrap_or_default(),
@@ -116,7 +116,7 @@ fn report(node: &Node, tenant: TenantId, ordered: Option<TenantPresence>) -> io:
 /// Returns whether this region keeps the versions and has built the indexes that the tenant's tables ask for.
 pub(super) fn has_indexes(node: &Node, tenant: TenantId) -> io::Result<bool> {
     let control = node.control();
-    let machine = &node.data_of(tenant).machine;
+    let machine = &node.tenant_group(tenant).machine;
     let Some(owner) = control.tenants.get(&tenant).filter(|_| !control.is_deleted(tenant)) else { return Ok(true) };
     for table in &owner.tables {
         let Some(details) = control.details(tenant, table.id) else { continue };
@@ -143,5 +143,5 @@ impl Call for Measure {
 }
 
 pub(super) async fn measure(node: Arc<Node>, _: Peer, Measure(tenant): Measure) -> Option<u64> {
-    node.data_of(tenant).machine.estimate_copy_bytes(tenant).ok().filter(|_| node.serves(tenant))
+    node.tenant_group(tenant).machine.estimate_copy_bytes(tenant).ok().filter(|_| node.serves(tenant))
 }

@@ -16,8 +16,8 @@ use machine::regions::residence::{
 use model::topology::Residence;
 use model::{RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
-use replica::holdings::BackUp;
-use replica::wait::SEEN_WAIT;
+use replica::holdings::FinalBackupRequest;
+use replica::wait::CONSISTENCY_TIMEOUT;
 use replica::wait::run_throttled;
 use std::collections::BTreeSet;
 use std::io;
@@ -64,12 +64,12 @@ pub async fn run(node: Arc<Node>) {
 }
 
 fn leads(node: &Node, tenant: TenantId) -> bool {
-    node.data_of(tenant).group.is_leader() && node.serves(tenant)
+    node.tenant_group(tenant).group.is_leader() && node.serves(tenant)
 }
 
 /// Commits an action, in at most a quarter of the group's time while clients use it. Returns whether it took effect.
 async fn take(node: &Node, tenant: TenantId, epoch: u64, action: ResidenceAction) -> bool {
-    let data = node.data_of(tenant);
+    let data = node.tenant_group(tenant);
     let command = Command::Residence(ResidenceCommand { tenant, epoch, action });
     let outcome =
         run_throttled(|| data.machine.audit_head().0, node.propose_and_apply(data.group.id(), &command)).await;
@@ -78,7 +78,7 @@ async fn take(node: &Node, tenant: TenantId, epoch: u64, action: ResidenceAction
 
 async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<Next> {
     let here = node.region.id;
-    let machine = &node.data_of(owner.id).machine;
+    let machine = &node.tenant_group(owner.id).machine;
     let presence = machine.presence(owner.id)?;
     if owner.allows_region(here) {
         return next_of_member(node, owner, residence, presence).await;
@@ -117,14 +117,14 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
 /// Returns whether the backup after a hand-over is still pending. It needs the tenant's last changes, or else no point
 /// in time since the previous backup can be restored.
 async fn is_backing_up(node: &Node, tenant: TenantId, residence: &Residence) -> bool {
-    let request = BackUp { epoch: node.topology().epoch.max(residence.epoch), tenant };
+    let request = FinalBackupRequest { epoch: node.topology().epoch.max(residence.epoch), tenant };
     let members: Vec<_> = node.region_nodes().iter().map(|member| member.id).collect();
     request.is_pending(node, &members).await
 }
 
 /// Returns whether a residence is the current one. A node that has rejoined replays the earlier ones.
 async fn is_confirmed(node: &Node, tenant: TenantId, residence: &Residence) -> bool {
-    node.confirmed_now().await.is_some() && node.control().topology.residences.get(&tenant) == Some(residence)
+    node.confirmed_now_ms().await.is_some() && node.control().topology.residences.get(&tenant) == Some(residence)
 }
 
 /// Returns the next action of one of the tenant's current regions.
@@ -170,7 +170,7 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
     }
     let topology = node.topology();
     let request = Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None };
-    let group = topology.partition_group(node.partition_of(owner.id));
+    let group = topology.partition_group(node.tenant_partition(owner.id));
     let mut have_all_responded = true;
     for region in node.other_regions(owner) {
         if !topology.is_replication_source(region) {
@@ -182,7 +182,7 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
             }
             // A region that was restored too has no role, and its gaps tell whether it has more than this one.
             Some(report) if report.state == State::Unmoved => {
-                node.confirmed_now().await?;
+                node.confirmed_now_ms().await?;
                 let there = lacks(region);
                 let here = lacks(node.region.id);
                 if there.len() < here.len() && there.is_subset(&here) {
@@ -241,10 +241,10 @@ async fn copy_pieces(
 /// Waits for the changes that a piece reflects. A lagging region would time out on each newer piece too, so it keeps
 /// waiting for this one for as long as it makes progress.
 async fn catch_up(node: &Node, tenant: TenantId, seen: &VersionVector) -> bool {
-    let applied = || node.data_of(tenant).machine.vector(node.partition_of(tenant)).meet(seen);
+    let applied = || node.tenant_group(tenant).machine.vector(node.tenant_partition(tenant)).meet(seen);
     loop {
         let before = applied();
-        if node.has_seen(tenant, seen, SEEN_WAIT).await {
+        if node.wait_for_version(tenant, seen, CONSISTENCY_TIMEOUT).await {
             return true;
         }
         if applied() == before {

@@ -81,7 +81,7 @@ pub(super) async fn purge(
                 let is_away = has < past_limit && !lagging.catches_up(node, region, partition, period).await;
                 last = last.min(if is_away { past_limit } else { has });
             }
-            if partition == node.partition_of(TenantId::PLATFORM) {
+            if partition == node.tenant_partition(TenantId::PLATFORM) {
                 last = last.min(consumers.unneeded_changes(origin, last_expired(RetentionKind::Events)?)?);
             }
             // Proposes nothing if the oldest stored change is later than that.

@@ -64,7 +64,7 @@ pub(super) async fn destroy(topic: &Retention, postponed: &mut Postponed, now_ms
 pub(crate) fn is_destroyed(node: &Node, data: DiscardedData) -> bool {
     let control = node.control();
     // The product has only the control plane's decision.
-    let is_planted_bug = node.home().machine.has_defect(defects::UNDECIDED)
+    let is_planted_bug = node.home_group().machine.has_defect(defects::UNDECIDED)
         && control.is_due_for_destruction(data, node.world.clock.wall_ms());
     control.is_destroyed(data) || is_planted_bug
 }

@@ -20,7 +20,7 @@ use machine::retention::fence::Fence;
 use model::index::{append_type_tag, append_value};
 use model::{FieldHistories, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
 use replica::Node;
-use replica::raft::batch::ProposeFailed;
+use replica::raft::batch::SubmitError;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub(super) async fn run(node: &Node) {
             for result in join_all(rounds).await {
                 match result {
                     // The partition's next group deletes them, or this one once its index is ready.
-                    Ok(()) | Err(RetentionError::Refused(ProposeFailed::Moved)) => {}
+                    Ok(()) | Err(RetentionError::Refused(SubmitError::Moved)) => {}
                     Err(RetentionError::Disk(error))
                         if [machine::partitions::MOVED, io::ErrorKind::NotFound].contains(&error.kind()) => {}
                     Err(error) => tracing::warn!(%error, "records that are due could not be deleted; retrying"),
@@ -78,7 +78,7 @@ impl Expiring {
 
     fn of(node: &Node, tenant: TenantId, id: TableId) -> Option<Self> {
         let control = node.control();
-        let data = node.data_of(tenant);
+        let data = node.tenant_group(tenant);
         let owner = control.tenants.get(&tenant).filter(|owner| home::of(node, owner) == node.region.id)?;
         let is_kept = control.retention.holds.contains_key(&tenant) || control.is_deleted(tenant);
         if is_kept || !data.group.is_leader() || !Settled::of(node, data).has_tenant(tenant) {
@@ -113,7 +113,7 @@ impl Expiring {
                 let Some(known) = fenced.clone().filter(|_| is_same) else { return Ok(()) };
                 let due = FieldExpiry { field: self.field, evolved: self.evolved.clone(), fenced_vector: known };
                 let command = PurgeCommand::ExpireByField(expired(node, tenant, self.table, before, &keys), due);
-                purge(node, node.data_of(tenant), command).await?;
+                purge(node, node.tenant_group(tenant), command).await?;
             }
             if more.is_none() || Instant::now() >= until {
                 return Ok(());
@@ -132,7 +132,7 @@ impl Expiring {
         append_value(&mut to, &time);
         let limit = limit::TRANSACTION_OPERATIONS_MAX as u32;
         let range = IndexRange { index: self.index, from, to: Some(to), after, limit, ..IndexRange::default() };
-        let found = node.data_of(self.owner.id).machine.read_local(
+        let found = node.tenant_group(self.owner.id).machine.read_local(
             self.owner.id,
             self.table,
             &RecordSelection::Index(range),
@@ -144,10 +144,10 @@ impl Expiring {
     /// Raises the fence in all regions. Returns the changes that each had before it did, or `None` if one is away.
     async fn fence(&self, node: &Node, before: Hlc) -> Option<VersionVector> {
         // The clock may have been corrected since `cutoff` was read.
-        node.confirmed_now().await.filter(|now_ms| *now_ms >= before.wall_ms())?;
-        let known = node.data_of(self.owner.id).machine.vector(node.partition_of(self.owner.id));
+        node.confirmed_now_ms().await.filter(|now_ms| *now_ms >= before.wall_ms())?;
+        let known = node.tenant_group(self.owner.id).machine.vector(node.tenant_partition(self.owner.id));
         // Planted bug: deletes without a fence.
-        if node.home().machine.has_defect(defects::EXTENSION_IGNORED) {
+        if node.home_group().machine.has_defect(defects::EXTENSION_IGNORED) {
             return Some(known);
         }
         // The first fence stops no write. It brings `applied` to every region, and records stay writable if one is
@@ -159,6 +159,6 @@ impl Expiring {
             }
         }
         // Afterwards this node knows every legal hold and change of the table that came before the fence.
-        node.confirmed_now().await.map(|_| known)
+        node.confirmed_now_ms().await.map(|_| known)
     }
 }

@@ -20,7 +20,7 @@ use storage::StateStore;
 pub(super) async fn purge(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let control = node.control();
     // An entry may be about any tenant that is or was in the group.
-    if control.retention.holds.keys().any(|tenant| has_entries(node, data, node.partition_of(*tenant))) {
+    if control.retention.holds.keys().any(|tenant| has_entries(node, data, node.tenant_partition(*tenant))) {
         return Ok(());
     }
     let size = data.machine.audit_head().0;
@@ -34,8 +34,8 @@ pub(super) async fn purge(node: &Node, data: &DataGroup, now_ms: u64) -> Result<
 fn has_entries(node: &Node, data: &DataGroup, partition: PartitionId) -> bool {
     let group = data.group.id();
     data.machine.owns(partition)
-        || node.group_of_partition(partition) == group
-        || node.home().machine.former_groups(partition).contains(&group)
+        || node.partition_group_id(partition) == group
+        || node.home_group().machine.former_groups(partition).contains(&group)
 }
 
 pub(super) async fn purge_of_control(node: &Node, now_ms: u64) -> Result<(), RetentionError> {

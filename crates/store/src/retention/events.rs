@@ -10,7 +10,7 @@ use std::io;
 /// Reports the first event that this node still has to archive, if it has changed.
 pub(super) async fn report_position(node: &Node, consumers: &dyn Consumers) -> Result<(), RetentionError> {
     let event = consumers.first_event_for_node();
-    let home = node.home();
+    let home = node.home_group();
     if home.machine.needed_events()?.get(&node.local.id) == Some(&event) {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use model::codec::encode;
 use model::{PartitionId, RegionId};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,11 +32,11 @@ impl Call for Marks {
     type Response = BTreeMap<PartitionId, Mark>;
 }
 
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, _: Marks| async move {
+pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, _: Marks| async move {
         let mut marks = BTreeMap::new();
-        for machine in node.held().filter(|data| data.group.is_leader()).map(|data| &data.machine) {
-            let owned = || (0..node.shape.partitions).map(PartitionId::new).filter(|one| machine.owns(*one));
+        for machine in node.held_groups().filter(|data| data.group.is_leader()).map(|data| &data.machine) {
+            let owned = || (0..node.partitioning.partitions).map(PartitionId::new).filter(|one| machine.owns(*one));
             let transfers: Vec<_> = owned().filter_map(|partition| machine.transfers(partition).ok()).collect();
             let snapshots = blake3::hash(&encode(&transfers)).into();
             for partition in owned() {

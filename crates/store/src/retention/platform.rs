@@ -12,7 +12,7 @@ use model::duration::{DAY_MS, HOUR_MS};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{FieldState, Hlc, Record, TableId, TenantId, UserId, Value};
 use replica::Node;
-use replica::problems::{failed, failed_in_control};
+use replica::problems::{control_submit_problem, submit_problem};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub async fn run(node: Arc<Node>) {
     let mut passed = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let leads = [node.control.group.is_leader(), node.home().group.is_leader()];
+        let leads = [node.control.group.is_leader(), node.home_group().group.is_leader()];
         let turn = Some((node.world.clock.wall_ms() / HOUR_MS, leads));
         if passed == turn || node.control().feature_version < since::PURGED_GRANTS {
             continue;
@@ -49,7 +49,7 @@ pub async fn run(node: Arc<Node>) {
         }
         if leads.contains(&true) {
             // Only a majority confirms the time, and that no hold or grant is unknown here.
-            let Some(now_ms) = node.confirmed_now().await else { continue };
+            let Some(now_ms) = node.confirmed_now_ms().await else { continue };
             if let Err(problem) = pass(&node, leads, now_ms).await {
                 tracing::warn!(%problem, "ended data of the platform could not be purged; retrying in an hour");
             }
@@ -76,7 +76,7 @@ async fn purge_accesses(node: &Node, now_ms: u64) -> ApiResult<()> {
     while let Some(tenant) = next() {
         let draft = draft(node, audit::Action::AccessPurge, tenant, "access".into());
         let outcome = node.propose_control(&ControlCommand::PurgeGrants { tenant, draft }).await;
-        if outcome.map_err(failed_in_control)? != ControlOutcome::Done {
+        if outcome.map_err(control_submit_problem)? != ControlOutcome::Done {
             break;
         }
     }
@@ -101,7 +101,9 @@ async fn purge_records(node: &Node, table: TableId, now_ms: u64) -> ApiResult<us
             let before = Hlc::new(now_ms.saturating_sub(DAY_MS), 0);
             let draft = draft(node, audit::Action::RecordExpire, tenant, format!("platform/{}", table.get()));
             let expired = ExpiredRecords { tenant, table, schema_version: 1, keys, before, draft };
-            node.propose(node.home_id(), &Command::Purge(PurgeCommand::Expire(expired))).await.map_err(failed)?;
+            node.propose(node.home_group_id(), &Command::Purge(PurgeCommand::Expire(expired)))
+                .await
+                .map_err(submit_problem)?;
         }
         after = page.next_cursor;
         if after.is_none() {

@@ -18,7 +18,7 @@ use machine::retention::cleanup::{PurgeCommand, is_deleted_everywhere, is_tombst
 use machine::retention::erase::EraseCommand;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{FieldState, Hlc, PartitionId, RegionId, TableId, TenantId, VersionVector};
-use replica::backlog::ORPHAN_MS;
+use replica::backlog::ORPHAN_AGE_MS;
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::io;
@@ -79,7 +79,8 @@ impl Sweep {
     /// Starts over if a partition or a region has come or gone. Otherwise `candidate` could wait for its changes
     /// forever.
     pub(super) fn follow(&mut self, node: &Node, data: &DataGroup) {
-        let owned = (0..node.shape.partitions).map(PartitionId::new).filter(|partition| data.machine.owns(*partition));
+        let owned =
+            (0..node.partitioning.partitions).map(PartitionId::new).filter(|partition| data.machine.owns(*partition));
         let partitions = owned.map(|partition| (partition, data.machine.generation(partition))).collect();
         let regions = node.cluster().regions.iter().map(|region| region.id).collect();
         let scope: (Vec<_>, Vec<_>) = (partitions, regions);
@@ -135,7 +136,7 @@ impl Sweep {
         let control = node.control();
         let before = cutoff_at(node, RetentionKind::Tombstones, now_ms);
         let nothing = VersionVector::new();
-        let before_in_buckets = Hlc::new(now_ms.saturating_sub(ORPHAN_MS), 0);
+        let before_in_buckets = Hlc::new(now_ms.saturating_sub(ORPHAN_AGE_MS), 0);
         let open: Vec<_> = control.erasures.values().filter(|erasure| erasure.ended_ms.is_none()).collect();
         // An open erasure keeps its tombstones: each has its record's last stamp, and older changes may arrive.
         let is_erased = |tenant, table, key: &str| {
@@ -151,7 +152,7 @@ impl Sweep {
         for (row, value) in rows {
             let (tenant, table, key) = keys::parse_record(row);
             let record = decode_record(value)?;
-            let partition = node.partition_of(tenant);
+            let partition = node.tenant_partition(tenant);
             if !settled.has(partition) {
                 continue;
             }

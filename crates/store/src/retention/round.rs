@@ -5,7 +5,7 @@ use machine::compat::since;
 use machine::control::retention::RetentionKind;
 use machine::retention::cleanup::PurgeCommand;
 use model::{Hlc, PartitionId};
-use replica::raft::batch::ProposeFailed;
+use replica::raft::batch::SubmitError;
 use replica::{DataGroup, Node};
 use std::collections::BTreeSet;
 use std::io;
@@ -16,7 +16,7 @@ pub(super) enum RetentionError {
     #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] ProposeFailed),
+    Refused(#[from] SubmitError),
 }
 
 pub(super) async fn purge(node: &Node, data: &DataGroup, command: PurgeCommand) -> Result<(), RetentionError> {
@@ -38,5 +38,5 @@ pub(super) fn cutoff_at(node: &Node, kept: RetentionKind, now_ms: u64) -> Hlc {
 pub(super) fn held(node: &Node) -> BTreeSet<PartitionId> {
     let control = node.control();
     let tenants = control.retention.holds.keys().filter(|_| control.feature_version < since::HELD_VERSIONS);
-    tenants.map(|tenant| node.partition_of(*tenant)).collect()
+    tenants.map(|tenant| node.tenant_partition(*tenant)).collect()
 }

@@ -11,8 +11,8 @@ use machine::control::{ControlCommand, ControlOutcome};
 use model::cluster::Environment;
 use model::duration::DAY_MS;
 use model::{Table, TenantId};
-use replica::audit_log::record::described;
-use replica::problems::internal;
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::internal_problem;
 
 /// The longest time that can be set, in days.
 const DAYS_MAX: u64 = 36_500;
@@ -22,23 +22,23 @@ const RESOURCE: &str = "retention";
 
 impl Retention {
     pub async fn retention(&self, who: &Requester) -> ApiResult<RetentionView> {
-        self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.viewed(who, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(who, RESOURCE).await?;
         Ok(self.retention_view())
     }
 
     /// Applies all of the changes or none.
     pub async fn change_retention(&self, who: &Requester, changes: RetentionChanges) -> ApiResult<RetentionView> {
-        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let values = serde_json::json!({
             "logs": changes.logs, "tables": changes.tables, "holds": changes.holds,
         });
         let changes = self.retention_changes(changes)?;
-        let draft = self.node.draft(who, audit::Action::RetentionUpdate);
-        let draft = described(draft, RESOURCE.into(), &values);
-        match self.node.command(&ControlCommand::ChangeRetention { changes, draft }, "retention").await? {
+        let draft = self.node.caller_draft(who, audit::Action::RetentionUpdate);
+        let draft = with_resource_and_values(draft, RESOURCE.into(), &values);
+        match self.node.execute_control(&ControlCommand::ChangeRetention { changes, draft }, "retention").await? {
             ControlOutcome::Done => Ok(self.retention_view()),
-            other => Err(internal("a change of retention had an unexpected result", &format!("{other:?}"))),
+            other => Err(internal_problem("a change of retention had an unexpected result", &format!("{other:?}"))),
         }
     }
 

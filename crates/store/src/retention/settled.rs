@@ -18,10 +18,10 @@ pub(super) struct Settled {
 impl Settled {
     pub(super) fn of(node: &Node, data: &DataGroup) -> Self {
         let topology = node.topology();
-        let partitions = node.shape.partitions;
+        let partitions = node.partitioning.partitions;
         let filling = topology.residences.iter().filter(|(_, residence)| !residence.filling.is_empty());
         let mut copied = data.machine.moving_partitions();
-        copied.extend(filling.map(|(tenant, _)| node.partition_of(*tenant)));
+        copied.extend(filling.map(|(tenant, _)| node.tenant_partition(*tenant)));
         let is_settled = |partition: &PartitionId| data.machine.owns(*partition) && !copied.contains(partition);
         Self { partitions, members: (0..partitions).map(PartitionId::new).filter(is_settled).collect() }
     }

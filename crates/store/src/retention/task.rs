@@ -14,7 +14,7 @@ use crate::defects;
 use machine::control::ControlState;
 use machine::control::retention::RetentionKind;
 use model::GroupId;
-use replica::raft::batch::ProposeFailed;
+use replica::raft::batch::SubmitError;
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,14 +74,14 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
         if let Err(error) = events::report_position(node, consumers).await {
             tracing::debug!(%error, "this node's position in the event log could not be reported");
         }
-        let leads = node.control.group.is_leader() || node.data.values().any(|data| data.group.is_leader());
+        let leads = node.control.group.is_leader() || node.data_groups.values().any(|data| data.group.is_leader());
         let now_ms = if leads { confirmed_now(node).await } else { None };
         if let Some(now_ms) = now_ms.filter(|_| node.control.group.is_leader())
             && let Err(error) = round_of_control(topic, &mut postponed, now_ms).await
         {
             tracing::warn!(%error, "expired data of the control plane could not be purged; retrying");
         }
-        for (group, data) in node.data.iter() {
+        for (group, data) in node.data_groups.iter() {
             if !data.group.is_leader() {
                 sweeps.remove(group);
                 continue;
@@ -89,7 +89,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
             match round(node, consumers, data, sweeps.entry(*group).or_default(), now_ms).await {
                 Ok(true) => pause_max = ROUND_BEHIND,
                 // The partition's next group purges it.
-                Ok(false) | Err(RetentionError::Refused(ProposeFailed::Moved)) => {}
+                Ok(false) | Err(RetentionError::Refused(SubmitError::Moved)) => {}
                 Err(RetentionError::Disk(error)) if error.kind() == machine::partitions::MOVED => {}
                 Err(error) => {
                     tracing::warn!(group = group.name(), %error, "expired data could not be purged; retrying")
@@ -100,9 +100,9 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
 }
 
 async fn confirmed_now(node: &Node) -> Option<u64> {
-    match node.home().machine.has_defect(defects::UNDECIDED) {
+    match node.home_group().machine.has_defect(defects::UNDECIDED) {
         true => Some(node.world.clock.wall_ms()),
-        false => node.confirmed_now().await,
+        false => node.confirmed_now_ms().await,
     }
 }
 
@@ -127,7 +127,7 @@ async fn round(
 ) -> Result<bool, RetentionError> {
     sweep.follow(node, data);
     changes::purge(node, consumers, data, &mut sweep.ages, &mut sweep.lagging).await?;
-    if data.group.id() == node.home_id() {
+    if data.group.id() == node.home_group_id() {
         events::purge(node, consumers, data).await?;
     }
     let mut is_behind = rows::purge_requests(node, data, sweep).await?;

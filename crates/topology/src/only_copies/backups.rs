@@ -6,7 +6,7 @@
 use super::answer::is_accepted;
 use super::inquiry::Inquiry;
 use model::{RegionId, Tenant, TenantId};
-use replica::holdings::{BackUp, BackupState};
+use replica::holdings::{BackupState, FinalBackupRequest};
 
 impl Inquiry<'_> {
     /// Requires a backup of the tenant in one of the `target_regions`, except for the `absent_files` that no node has.
@@ -51,10 +51,10 @@ impl Inquiry<'_> {
         let topology = self.facts.topology;
         let mut waiting = Vec::new();
         for region in regions.into_iter().filter(|_| !self.has(crate::defects::MOVED_WITHOUT_BACKUP)) {
-            let request = BackUp { epoch: topology.epoch, tenant };
+            let request = FinalBackupRequest { epoch: topology.epoch, tenant };
             let members = Vec::from_iter(self.facts.reachable(region));
             // Without a majority no node can take the backups over.
-            let is_led = self.facts.survey.leader(topology, region, self.node.home_id()).is_some();
+            let is_led = self.facts.survey.leader(topology, region, self.node.home_group_id()).is_some();
             if is_led && request.is_pending(self.node, &members).await {
                 waiting.push(format!("region {} makes a backup", topology.region_name(region)));
             }
@@ -80,7 +80,7 @@ impl Inquiry<'_> {
         if !self.is_for_step || is_given_up || !self.answer.waits(topology).is_empty() {
             return;
         }
-        let detail = match self.ask_all(region, &BackUp { epoch: topology.epoch, tenant }).await.pop() {
+        let detail = match self.ask_all(region, &FinalBackupRequest { epoch: topology.epoch, tenant }).await.pop() {
             Some(BackupState::Done { missing_files }) if missing_files <= absent_files => return,
             Some(BackupState::Running) => {
                 return self.answer.pending.push(format!("region {region_name} makes a backup"));

@@ -8,8 +8,8 @@ use crate::defects;
 use crate::recordings::{arrears, leftovers, reason};
 use model::topology::ChangeKind;
 use model::{NodeId, RegionId, Tenant, TenantId, VersionVector};
-use replica::backlog::{self, Arrears, Scope};
-use replica::holdings::AbsentFiles;
+use replica::backlog::{self, BacklogScope, RepairBacklog};
+use replica::holdings::AbsentFilesRequest;
 use std::sync::Arc;
 
 /// The number of absent files whose paths a message lists.
@@ -19,15 +19,15 @@ impl Inquiry<'_> {
     /// Waits until a running node has handed its files over, or the region has repaired those of an unreachable one.
     pub(super) async fn files_of_node(&mut self, node: NodeId, region: RegionId) {
         let facts = self.facts;
-        let mut sum = Arrears::default();
-        if backlog::tenants(facts.control, region).is_empty() || self.has(defects::LAST_FILES_REMOVED) {
+        let mut sum = RepairBacklog::default();
+        if backlog::tenants_with_blobs(facts.control, region).is_empty() || self.has(defects::LAST_FILES_REMOVED) {
             return;
         }
         let is_running = facts.survey.is_reachable(node);
         if is_running {
             self.answer.pending.extend(leftovers(self.node, facts, node, true).await);
         }
-        for (tenant, found) in arrears(self.node, facts, region, Scope::Passed).await {
+        for (tenant, found) in arrears(self.node, facts, region, BacklogScope::FullScan).await {
             self.absent(region, tenant, found.absent).await;
             sum.add(&found);
         }
@@ -52,7 +52,7 @@ impl Inquiry<'_> {
         let mut most = 0;
         let regions = if facts.topology.running.is_some() { to } else { &owner.allowed_regions };
         for region in regions {
-            let mut all = arrears(self.node, facts, *region, Scope::Tenant(owner.id, changes.clone())).await;
+            let mut all = arrears(self.node, facts, *region, BacklogScope::Tenant(owner.id, changes.clone())).await;
             let Some(found) = all.remove(&owner.id) else { continue };
             self.answer.pending.extend(reason(facts, *region, &found, found.below_majority));
             most = most.max(found.absent);
@@ -70,7 +70,7 @@ impl Inquiry<'_> {
             if !facts.topology.is_replication_source(region) {
                 continue;
             }
-            for (tenant, found) in arrears(self.node, facts, region, Scope::All).await {
+            for (tenant, found) in arrears(self.node, facts, region, BacklogScope::All).await {
                 // Each region has its own archive of events.
                 let is_shared = |owner: &&Arc<Tenant>| owner.id != TenantId::PLATFORM && owner.allows_region(lost);
                 let Some(owner) = facts.control.tenants.get(&tenant).filter(is_shared) else {
@@ -80,7 +80,7 @@ impl Inquiry<'_> {
                     let (name, detail) = self.describe(region, tenant, found.absent).await;
                     self.answer.loses(name, detail);
                 }
-                if found.is_partial || found.lacking_since_ms.contains_key(&lost) {
+                if found.is_partial || found.below_majority_since_ms.contains_key(&lost) {
                     let detail = format!("region {} checks and copies their files", facts.topology.region_name(region));
                     self.answer.awaits(format!("unchecked recordings of tenant {}", owner.name), detail);
                 }
@@ -98,13 +98,13 @@ impl Inquiry<'_> {
     /// Returns the name and the detail of a loss. The name has a digest of the files, so that an acceptance covers no
     /// others.
     async fn describe(&self, region: RegionId, tenant: TenantId, count: u64) -> (String, String) {
-        let mut all = self.ask_all(region, &AbsentFiles(tenant)).await.concat();
+        let mut all = self.ask_all(region, &AbsentFilesRequest(tenant)).await.concat();
         all.sort();
         let digest = blake3::hash(&all.iter().flat_map(|(id, _)| *id).collect::<Vec<u8>>()).to_hex();
         let paths: Vec<String> = all.into_iter().take(NAMED_MAX).map(|(_, path)| path).collect();
         let more = if count > paths.len() as u64 { " and others" } else { "" };
         let files = if count == 1 { "1 file".to_owned() } else { format!("{count} files") };
-        let what = backlog::describe(self.node, tenant);
+        let what = backlog::describe_blobs(self.node, tenant);
         (format!("{files} of {what} (set {digest:.8})"), format!("no running node can read {}{more}", paths.join(", ")))
     }
 }

@@ -5,7 +5,7 @@
 use super::inquiry::Inquiry;
 use machine::compat::since;
 use model::{NodeId, RegionId};
-use replica::holdings::{Events, Holdings, ListHoldings};
+use replica::holdings::{HoldingsRequest, NodeHoldings, PipelineEvents};
 
 impl Inquiry<'_> {
     pub(super) async fn holdings_of_node(&mut self, node: NodeId, region: RegionId) {
@@ -26,7 +26,7 @@ impl Inquiry<'_> {
         if self.facts.control.feature_version >= since::SHARED_ARCHIVE {
             return self.answer.awaits(name, "its region has not taken it over yet".into());
         }
-        let all = self.ask_all(region, &ListHoldings(false)).await;
+        let all = self.ask_all(region, &HoldingsRequest(false)).await;
         if all.iter().flatten().filter(|holdings| holdings.has_archive).count() < 2 {
             self.answer.awaits(name, "no other running node of its region has opened one".into());
         }
@@ -45,8 +45,9 @@ impl Inquiry<'_> {
     }
 
     /// Returns whether any node of a region has something, or `None` if that is not known. The change then waits.
-    pub(super) async fn region_has(&mut self, region: RegionId, has: fn(&Holdings) -> bool) -> Option<bool> {
-        let all: Vec<Holdings> = self.ask_all(region, &ListHoldings(false)).await.into_iter().flatten().collect();
+    pub(super) async fn region_has(&mut self, region: RegionId, has: fn(&NodeHoldings) -> bool) -> Option<bool> {
+        let all: Vec<NodeHoldings> =
+            self.ask_all(region, &HoldingsRequest(false)).await.into_iter().flatten().collect();
         let is_so = all.iter().any(has);
         if !is_so && all.len() < self.facts.reachable(region).len().max(1) {
             let name = self.facts.topology.region_name(region);
@@ -58,13 +59,13 @@ impl Inquiry<'_> {
         Some(is_so)
     }
 
-    async fn disk(&mut self, node: NodeId) -> Option<Holdings> {
+    async fn disk(&mut self, node: NodeId) -> Option<NodeHoldings> {
         if self.has(crate::defects::BUFFERS_IGNORED) {
             return None;
         }
         let name = self.facts.topology.node_name(node);
         let answer = &mut self.answer;
-        let holdings = match self.node.call(node, &ListHoldings(true)).await {
+        let holdings = match self.node.call(node, &HoldingsRequest(true)).await {
             Ok(Ok(holdings)) => holdings,
             Ok(Err(reason)) => {
                 answer.awaits(format!("the pipeline of {name}"), reason);
@@ -76,9 +77,9 @@ impl Inquiry<'_> {
             }
         };
         // Without `..`, so that a new member cannot be overlooked.
-        let Holdings { events, unknown_folders, has_archive: _, has_backups: _, has_buffers: _, notifications: _ } =
+        let NodeHoldings { events, unknown_folders, has_archive: _, has_backups: _, has_buffers: _, notifications: _ } =
             &holdings;
-        let Events { is_open, undelivered, dead_letters } = events;
+        let PipelineEvents { is_open, undelivered, dead_letters } = events;
         if *is_open && undelivered.is_empty() {
             answer.pending.push(format!("{name} closes the sources of its pipeline"));
         }

@@ -25,7 +25,7 @@ impl<'a> Inquiry<'a> {
     }
 
     pub(super) fn has(&self, defect: model::Defect) -> bool {
-        self.node.home().machine.has_defect(defect)
+        self.node.home_group().machine.has_defect(defect)
     }
 
     /// Returns the responses of the running nodes of a region.

@@ -14,7 +14,7 @@ use machine::data::DataMachine;
 use model::topology::{Cuts, MissingChanges, RegionLosses, is_beyond_cuts};
 use model::{Origin, PartitionId, RegionId, TenantId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Bound;
@@ -58,17 +58,17 @@ pub(super) struct Cut {
     pub tails: Vec<(Tail, Vec<Seen>)>,
 }
 
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, answer);
+pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, answer);
 }
 
 async fn answer(node: Arc<Node>, _: Peer, tail: Tail) -> Option<Vec<Seen>> {
-    let group = node.group_of_partition(tail.partition);
-    let machine = Arc::clone(&node.data.get(&group).filter(|_| node.holds(group))?.machine);
+    let group = node.partition_group_id(tail.partition);
+    let machine = Arc::clone(&node.data_groups.get(&group).filter(|_| node.holds(group))?.machine);
     if !machine.owns(tail.partition) || machine.vector(tail.partition).get(tail.origin) < tail.last {
         return None;
     }
-    replica::wait::aside(move || read(&machine, tail)).await.ok()?.ok()
+    replica::wait::run_blocking(move || read(&machine, tail)).await.ok()?.ok()
 }
 
 fn read(machine: &DataMachine, Tail { partition, origin, mut after, last }: Tail) -> io::Result<Vec<Seen>> {

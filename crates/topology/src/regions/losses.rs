@@ -16,7 +16,7 @@ use machine::control::ControlState;
 use model::topology::{Cuts, MissingChanges, RegionLosses};
 use model::{RegionId, TenantId};
 use replica::Node;
-use replica::backlog::{self, Backlog, Scope};
+use replica::backlog::{self, BacklogRequest, BacklogScope};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
@@ -35,8 +35,8 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
 /// It has each region that is fenced or forgotten, or has returned. The losses are a lower bound.
 #[utoipa::path(get, path = "/v1/topology/losses", tag = "cluster", responses((status = 200, body = LossList)))]
 async fn list_losses(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-    topic.node.viewed(&who, RESOURCE).await?;
+    topic.node.authorize(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+    topic.node.audit_view(&who, RESOURCE).await?;
     let mut losses = list(&topic.node.control());
     if !losses.regions.is_empty() {
         add_recordings(&topic.node, &mut losses).await;
@@ -47,14 +47,14 @@ async fn list_losses(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiRe
 /// Adds the recordings whose rows have arrived in another region, and whose bytes have not.
 async fn add_recordings(node: &Node, losses: &mut LossList) {
     let control = node.control();
-    let request = Backlog { epoch: 0, scope: Scope::All };
+    let request = BacklogRequest { epoch: 0, scope: BacklogScope::All };
     let topology = &control.topology;
     let mut absent = BTreeMap::<(RegionId, TenantId), u64>::new();
     for survivor in &topology.cluster.regions {
-        if !topology.is_replication_source(survivor.id) || backlog::buckets(&control, survivor.id).is_empty() {
+        if !topology.is_replication_source(survivor.id) || backlog::stored_buckets(&control, survivor.id).is_empty() {
             continue;
         }
-        for (tenant, arrears) in request.ask(node, topology.nodes_in(survivor.id)).await {
+        for (tenant, arrears) in request.send(node, topology.nodes_in(survivor.id)).await {
             for (region, count) in arrears.absent_recordings {
                 // Each region of the tenant counts the same recordings.
                 let most = absent.entry((region, tenant)).or_default();

@@ -17,12 +17,12 @@ use crate::plan::{Facts, Plan, Refusal, Step, size};
 use machine::control::topology::TopologyUpdate;
 use model::topology::{ChangeKind, RunningChange};
 use model::{PartitionId, RegionId};
-use replica::call::Calls;
+use replica::call::CallRegistry;
 use std::sync::Arc;
 
 const OTHER_CHANGE: &str = "not a change of a region";
 
-pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+pub(crate) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
     positions::register(calls, manager);
     cut::register(calls, &manager.node);
     remove::register(calls, &manager.node);

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use machine::command::Command;
 use model::topology::Cuts;
 use model::{GroupId, Origin, PartitionId, RegionId, VersionVector};
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,14 +40,14 @@ impl Call for Inquire {
     type Response = Positions;
 }
 
-pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    calls.on(manager, answer);
+pub(super) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
+    calls.register(manager, answer);
 }
 
 async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Positions> {
     let node = &manager.node;
     let Inquire { group, epoch, fenced } = request;
-    let data = node.data.get(&group).filter(|data| data.group.is_leader() && node.topology().epoch >= epoch)?;
+    let data = node.data_groups.get(&group).filter(|data| data.group.is_leader() && node.topology().epoch >= epoch)?;
     if let Some(region) = fenced {
         let is_pulling = manager.links.views.lock().contains_key(&(group, region));
         if is_pulling {
@@ -58,9 +58,9 @@ async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Posi
         node.propose(group, &barrier).await.ok()?;
     }
     let index = data.group.read_index().await?;
-    replica::wait::reach(data, index).await.ok()?;
+    replica::wait::wait_for_index(data, index).await.ok()?;
     let mut vectors = Vectors::new();
-    for partition in (0..node.shape.partitions).map(PartitionId::new) {
+    for partition in (0..node.partitioning.partitions).map(PartitionId::new) {
         // Read first: the group deletes a partition only after it has given it up.
         let vector = data.machine.vector(partition);
         vectors.extend(data.machine.owns(partition).then_some((partition, vector)));

@@ -16,7 +16,7 @@ use machine::control::topology::TopologyUpdate;
 use model::topology::{ChangeKind, NodeState, RegionState, RunningChange};
 use model::{GroupId, NodeId, RegionId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +38,8 @@ impl Call for Flush {
     type Response = ();
 }
 
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, flush);
+pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, flush);
 }
 
 /// Refuses until this node knows that its region leaves, and so refuses writes.

@@ -14,7 +14,7 @@ use machine::control::topology::TopologyUpdate;
 use model::topology::{Barrier, RegionState, Residence, TenantMove};
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::call::Call;
-use replica::holdings::Prove;
+use replica::holdings::CompareCopyRequest;
 use store::residence::{Inspect, Order, Report, State};
 
 /// The time after which a barrier that has not led to the commit is lifted, so that writes go on.
@@ -254,7 +254,7 @@ impl Mover<'_> {
     /// Waits until the coming regions have compared their copies with one that is to be erased.
     async fn await_comparison(&self, moving: &TenantMove) -> Awaited<()> {
         let Some(from) = without(&self.owner.allowed_regions, &moving.to).pop() else { return Ok(()) };
-        let request = Prove { tenant: self.owner.id, from, id: moving.id };
+        let request = CompareCopyRequest { tenant: self.owner.id, from, move_id: moving.id };
         let asked: Vec<_> = moving.to.iter().map(|region| self.inspect(*region, &request)).collect();
         let reasons = moving.to.iter().zip(join_all(asked).await).filter_map(|(region, response)| {
             let state = response.map_or_else(|| Some("does not respond, or needs an upgrade".into()), Result::err)?;
@@ -323,7 +323,7 @@ impl Mover<'_> {
     async fn inspect<C: Call>(&self, region: RegionId, request: &C) -> Option<C::Response> {
         let node = &self.manager.node;
         let topology = self.facts.topology;
-        let group = topology.partition_group(node.partition_of(self.owner.id));
+        let group = topology.partition_group(node.tenant_partition(self.owner.id));
         let leader = self.facts.survey.leader(topology, region, group)?.0;
         node.call(leader, request).await.ok()
     }

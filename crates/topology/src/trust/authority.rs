@@ -14,8 +14,8 @@ use machine::control::secrets::{RedactedString, SecretChange};
 use model::Topology;
 use model::duration::HOUR_MS;
 use model::topology::{ActiveCertificates, AuthorityRotation, CertificateUse, Fingerprint, RootCertificate, Trust};
-use replica::audit_log::record::described;
-use replica::problems::{internal, starting};
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::{internal_problem, starting_problem};
 use transport::CertificateAuthority;
 
 /// The number of online authorities, when rotations overtake each other.
@@ -45,7 +45,7 @@ fn add(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiR
         Some(first) => CertificateAuthority::load(&first.certificate_pem, &first.key_pem),
         None => CertificateAuthority::create_online(&next.cluster.name, world.clock.wall_ms(), &*world.entropy),
     };
-    let created = created.map_err(|error| internal("an authority could not be created", &error))?;
+    let created = created.map_err(|error| internal_problem("an authority could not be created", &error))?;
     let root: RootCertificate =
         transport::certificate::parse_roots(created.certificate_pem()).pop().ok_or(Problem::Internal)?;
     let trust = &mut next.trust;
@@ -91,7 +91,7 @@ pub(super) async fn rotate(manager: &Manager, who: &Requester, request: &NewAuth
     let held = report::held(manager).ok_or_else(|| Problem::conflict("this node has no certificates"))?;
     manager.adopt(who).await?;
     manager.ensure_authority().await?;
-    node.confirmed_now().await.ok_or_else(starting)?;
+    node.confirmed_now_ms().await.ok_or_else(starting_problem)?;
     let mut next = node.topology().next();
     if next.trust.online.len() >= ONLINE_MAX {
         return Err(Problem::conflict("too many rotations are unfinished: see what the last one waits for"));
@@ -103,7 +103,8 @@ pub(super) async fn rotate(manager: &Manager, who: &Requester, request: &NewAuth
     let also = if drops_offline { ", and drop the offline one" } else { "" };
     let effect = format!("replace the online authority, for clients after {hours} h{also}");
     let values = serde_json::json!({"change": effect, "authority": id(&key)});
-    let draft = described(node.draft(who, audit::Action::AuthorityRotate), RESOURCE.into(), &values);
+    let draft =
+        with_resource_and_values(node.caller_draft(who, audit::Action::AuthorityRotate), RESOURCE.into(), &values);
     submit(manager, SecretChange::AddAuthority { key, private, update: Some(next.into()) }, vec![effect], draft).await
 }
 

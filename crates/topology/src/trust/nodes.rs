@@ -32,7 +32,7 @@ pub(super) async fn pin_own(manager: &Manager) -> ApiResult<()> {
             && matches!(link.signed_by, CertificateIssuer::Offline | CertificateIssuer::Foreign)
     };
     // A node that lags would only fill the audit log with refused attempts.
-    if !is_due(&node.topology()) || node.confirmed_now().await.is_none() {
+    if !is_due(&node.topology()) || node.confirmed_now_ms().await.is_none() {
         return Ok(());
     }
     let topology = node.topology();
@@ -82,7 +82,7 @@ pub(super) async fn revoke(manager: &Manager, who: &Requester, request: &NewRevo
     }
     manager.adopt(who).await?;
     let resource = Some(format!("nodes/{}", request.node));
-    let draft = AuditDraft { resource, ..node.draft(who, audit::Action::NodeRevoke) };
+    let draft = AuditDraft { resource, ..node.caller_draft(who, audit::Action::NodeRevoke) };
     let also = if request.accept_outage { ", even if data becomes unavailable" } else { "" };
     let effects = vec![format!("revoke the key of node {}{also}", request.node)];
     manager.update(effects, draft, |next| revoke_in(next, request)).await

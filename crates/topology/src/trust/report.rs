@@ -4,7 +4,7 @@ use crate::manager::Manager;
 use model::topology::{ActiveCertificates, Fingerprint};
 use model::{NodeId, Topology};
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ impl Call for Certificates {
     type Response = Report;
 }
 
-pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    calls.on(manager, |manager, _: Peer, _: Certificates| async move {
+pub(super) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
+    calls.register(manager, |manager, _: Peer, _: Certificates| async move {
         let newest = manager.node.control().topology.trust.online.last().map(|root| root.key);
         held(&manager).map(|held| Report { held, newest })
     });

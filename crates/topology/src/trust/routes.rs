@@ -33,8 +33,8 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
 /// Get the state of certificates and keys
 #[utoipa::path(get, path = "/v1/trust", tag = "cluster", responses((status = 200, body = TrustView)))]
 async fn get_trust(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-    topic.node.viewed(&who, RESOURCE).await?;
+    topic.node.authorize(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+    topic.node.audit_view(&who, RESOURCE).await?;
     json(StatusCode::OK, &view(&topic).await)
 }
 
@@ -49,9 +49,9 @@ async fn revoke_node(
     _: NoQuery,
     request: Json<NewRevocation>,
 ) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
     let done = nodes::revoke(&topic, &who, &request.value).await;
-    topic.node.audit_refusal(&who, audit::Action::NodeRevoke, RESOURCE.into(), done).await?;
+    topic.node.audit_if_rejected(&who, audit::Action::NodeRevoke, RESOURCE.into(), done).await?;
     json(StatusCode::OK, &view(&topic).await)
 }
 
@@ -66,9 +66,9 @@ async fn rotate_authority(
     _: NoQuery,
     request: Json<NewAuthority>,
 ) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
     let done = authority::rotate(&topic, &who, &request.value).await;
-    topic.node.audit_refusal(&who, audit::Action::AuthorityRotate, RESOURCE.into(), done).await?;
+    topic.node.audit_if_rejected(&who, audit::Action::AuthorityRotate, RESOURCE.into(), done).await?;
     json(StatusCode::ACCEPTED, &view(&topic).await)
 }
 
@@ -78,7 +78,7 @@ async fn rotate_authority(
 #[utoipa::path(get, path = "/v1/trust/signing-requests", tag = "cluster",
     responses((status = 200, body = SigningRequests)))]
 async fn get_signing_requests(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
     json(StatusCode::OK, &signatures::requests(&topic.node).await?)
 }
 
@@ -93,10 +93,10 @@ async fn store_signatures(
     _: NoQuery,
     request: Json<NewSignatures>,
 ) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-    let draft = topic.node.draft(&who, audit::Action::CertificateRenew);
+    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    let draft = topic.node.caller_draft(&who, audit::Action::CertificateRenew);
     let done = signatures::store(&topic, &request.value.certificates, draft).await;
-    topic.node.audit_refusal(&who, audit::Action::CertificateRenew, RESOURCE.into(), done).await?;
+    topic.node.audit_if_rejected(&who, audit::Action::CertificateRenew, RESOURCE.into(), done).await?;
     json(StatusCode::OK, &view(&topic).await)
 }
 
@@ -111,9 +111,9 @@ async fn rotate_session_key(
     _: NoQuery,
     request: Json<NewSessionKey>,
 ) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
     let done = signing::rotate_session_key(&topic, &who, &request.value).await;
-    topic.node.audit_refusal(&who, audit::Action::SessionKeyRotate, RESOURCE.into(), done).await?;
+    topic.node.audit_if_rejected(&who, audit::Action::SessionKeyRotate, RESOURCE.into(), done).await?;
     json(StatusCode::ACCEPTED, &view(&topic).await)
 }
 
@@ -128,8 +128,8 @@ async fn rotate_audit_key(
     _: NoQuery,
     request: Json<NewAuditKey>,
 ) -> ApiResult<Response> {
-    topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
     let done = signing::rotate_audit_key(&topic, &who, &request.value).await;
-    topic.node.audit_refusal(&who, audit::Action::AuditKeyRotate, RESOURCE.into(), done).await?;
+    topic.node.audit_if_rejected(&who, audit::Action::AuditKeyRotate, RESOURCE.into(), done).await?;
     json(StatusCode::OK, &view(&topic).await)
 }

@@ -14,9 +14,9 @@ use machine::control::secrets::SecretChange;
 use machine::draft::AuditDraft;
 use model::topology::{CertificateIssuer, RootCertificate};
 use replica::Node;
-use replica::audit_log::record::described;
-use replica::call::{Call, Calls};
-use replica::problems::starting;
+use replica::audit_log::record::with_resource_and_values;
+use replica::call::{Call, CallRegistry};
+use replica::problems::starting_problem;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,8 +37,8 @@ impl Call for ApiCertificate {
     type Response = Option<String>;
 }
 
-pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    calls.on(manager, |manager, _: Peer, _: ApiCertificate| async move {
+pub(super) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
+    calls.register(manager, |manager, _: Peer, _: ApiCertificate| async move {
         let (held, pem) = manager.certificates.lock().clone()?;
         Some((held.api.signed_by != CertificateIssuer::Foreign).then_some(pem))
     });
@@ -46,10 +46,10 @@ pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 
 /// Returns the control plane, if it can store signatures.
 async fn current(node: &Node) -> ApiResult<Arc<ControlState>> {
-    node.confirmed_now().await.ok_or_else(starting)?;
+    node.confirmed_now_ms().await.ok_or_else(starting_problem)?;
     let control = node.control();
     if control.feature_version < since::SIGNATURES {
-        return Err(Problem::conflict(replica::control::OLD_NODES));
+        return Err(Problem::conflict(replica::control::UPGRADE_REQUIRED));
     }
     if control.topology.trust.online.is_empty() {
         return Err(Problem::conflict("the cluster has no online authority: run `holdfast cluster adopt` first"));
@@ -135,6 +135,6 @@ pub async fn store(manager: &Manager, certificates: &[String], draft: AuditDraft
         keys.push(id(&signed.key));
         all.insert(signed.key, signed.certificate);
     }
-    let draft = described(draft, RESOURCE.into(), &serde_json::json!({"signed_offline": keys}));
+    let draft = with_resource_and_values(draft, RESOURCE.into(), &serde_json::json!({"signed_offline": keys}));
     submit(manager, SecretChange::ReplaceSignatures(all), Vec::new(), draft).await
 }

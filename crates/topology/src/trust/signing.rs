@@ -11,8 +11,8 @@ use keyring::{Secret, SigningKey};
 use machine::control::secrets::{RedactedString, SecretChange};
 use model::duration::HOUR_MS;
 use replica::Node;
-use replica::audit_log::record::described;
-use replica::call::{Call, Calls};
+use replica::audit_log::record::with_resource_and_values;
+use replica::call::{Call, CallRegistry};
 use replica::problems::RETRY_AFTER;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -34,8 +34,8 @@ impl Call for Verifiers {
     type Response = [String; 2];
 }
 
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, Verifiers(salt)| async move {
+pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, Verifiers(salt)| async move {
         let public = |key: &SigningKey| {
             let named = CosignerKey::new(&node.cluster().name, &node.region.name, key.verifying_key());
             named.ok().map(|named| named.to_string())
@@ -52,8 +52,8 @@ pub(super) async fn rotate_session_key(manager: &Manager, who: &Requester, reque
         true => (SecretChange::ReplaceSessionKeys(key), "replace the session key, and end all sessions"),
         false => (SecretChange::AnnounceSessionKey(key), "replace the session key"),
     };
-    let draft = node.draft(who, audit::Action::SessionKeyRotate);
-    let draft = described(draft, RESOURCE.into(), &json!({"change": effect, "key": id}));
+    let draft = node.caller_draft(who, audit::Action::SessionKeyRotate);
+    let draft = with_resource_and_values(draft, RESOURCE.into(), &json!({"change": effect, "key": id}));
     submit(manager, change, vec![effect.into()], draft).await
 }
 
@@ -81,9 +81,10 @@ pub(super) async fn rotate_audit_key(manager: &Manager, who: &Requester, request
     let salt = RedactedString(hex::encode(Secret::generate(&*node.world.entropy).as_bytes()));
     let silent =
         || Problem::unavailable(UnavailableReason::Timeout, format!("no node of {name} responds"), RETRY_AFTER);
-    let verifiers = node.call_region(region, node.home_id(), &Verifiers(salt.clone())).await.ok_or_else(silent)?;
-    let draft = node.draft(who, audit::Action::AuditKeyRotate);
-    let draft = described(draft, format!("regions/{name}"), &json!({"key": verifiers[1]}));
+    let verifiers =
+        node.call_region(region, node.home_group_id(), &Verifiers(salt.clone())).await.ok_or_else(silent)?;
+    let draft = node.caller_draft(who, audit::Action::AuditKeyRotate);
+    let draft = with_resource_and_values(draft, format!("regions/{name}"), &json!({"key": verifiers[1]}));
     let effects = vec![format!("replace the audit key of region {name}")];
     submit(manager, SecretChange::ReplaceAuditKey { region, salt, verifiers }, effects, draft).await
 }

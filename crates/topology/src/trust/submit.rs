@@ -15,7 +15,7 @@ pub(super) async fn submit(
     draft: AuditDraft,
 ) -> ApiResult<()> {
     let command = ControlCommand::Secrets { secret_command: Box::new(SecretCommand { change, effects }), draft };
-    match manager.node.submit(&command).await? {
+    match manager.node.submit_control(&command).await? {
         ControlOutcome::Done => Ok(()),
         ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
         _ => Err(Problem::conflict("another change came first: try again")),

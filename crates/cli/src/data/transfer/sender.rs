@@ -9,7 +9,7 @@ use crate::terminal::show::plain;
 use anyhow::Result;
 use holdfast_client::{Kind, Problem, Violation};
 use model::MergeRule;
-use replica::control::OLD_NODES;
+use replica::control::UPGRADE_REQUIRED;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
@@ -102,8 +102,8 @@ impl<'a> Sender<'a> {
 
     /// Turns comparisons off if the problem is about them, with one warning. Returns whether it is.
     fn gives_up_comparing(&self, problem: &Problem) -> bool {
-        let reason = if problem.detail == OLD_NODES || problem.violations.iter().any(|one| one.at == "query") {
-            OLD_NODES
+        let reason = if problem.detail == UPGRADE_REQUIRED || problem.violations.iter().any(|one| one.at == "query") {
+            UPGRADE_REQUIRED
         } else if self.is_dry && problem.kind == Kind::Forbidden && !problem.detail.ends_with(INCOMPLETE) {
             // A session that may only see the table can still learn how the file is read.
             &problem.detail

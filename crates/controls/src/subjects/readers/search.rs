@@ -6,9 +6,9 @@ use audit::{AuditEvent, Detail};
 use model::GroupId;
 use replica::Node;
 use replica::audit_log::holder::{Freshness, GroupLog};
-use replica::audit_log::reads::settle;
-use replica::audit_log::scan::{Part, Scan};
-use replica::call::{Call, Calls};
+use replica::audit_log::reads::wait_all_written;
+use replica::audit_log::scan::{AuditRowKind, LogScan};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -53,17 +53,17 @@ struct Searcher {
     turn: Mutex<()>,
 }
 
-pub(in crate::subjects) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(&Arc::new(Searcher { node: Arc::clone(node), turn: Mutex::new(()) }), serve);
+pub(in crate::subjects) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(&Arc::new(Searcher { node: Arc::clone(node), turn: Mutex::new(()) }), serve);
 }
 
 async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Found> {
     let node = &searcher.node;
     // The readers go only where the tenant's data may be.
     let tenant = node.control().tenant(&search.sought.tenant).filter(|tenant| tenant.allows_region(peer.region))?.id;
-    let data = node.data.get(&search.group).filter(|_| node.holds(search.group))?;
-    let partition = node.partition_of(tenant);
-    settle(node, TIME_MAX / 2).await;
+    let data = node.data_groups.get(&search.group).filter(|_| node.holds(search.group))?;
+    let partition = node.tenant_partition(tenant);
+    wait_all_written(node, TIME_MAX / 2).await;
     let log = GroupLog::open(node, search.group, Freshness::Committed).await.ok()?;
     if log.is_local() && !data.machine.owns(partition) && data.machine.generation(partition) == 0 {
         return Some(Found::default());
@@ -85,7 +85,7 @@ impl Search {
         let control = node.control();
         let start = format!("tenants/{}/tables/", self.sought.tenant);
         while next < size && found.readers.len() < READERS_MAX && node.world.clock.monotonic() < deadline {
-            let leaves = log.scan(Scan::forwards(Part::Leaves, next..size, BATCH_ENTRIES), size).await?.rows;
+            let leaves = log.scan(LogScan::forwards(AuditRowKind::Leaves, next..size, BATCH_ENTRIES), size).await?.rows;
             let (first, leaf) = leaves.first().ok_or(io::ErrorKind::UnexpectedEof)?;
             if *first > next {
                 found.purged_until_ms = Some(decode(leaf)?.time_ms);
@@ -102,7 +102,7 @@ impl Search {
                     others.extend(self.sought.other_listen(&event, &start, &control));
                     continue;
                 };
-                let values = log.scan(Scan::forwards(Part::Details, index..next, 1), size).await?.rows;
+                let values = log.scan(LogScan::forwards(AuditRowKind::Details, index..next, 1), size).await?.rows;
                 found
                     .readers
                     .extend(read.reader(values.first().and_then(|(_, bytes)| Detail::decode(bytes).ok()), &control));

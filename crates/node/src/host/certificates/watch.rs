@@ -131,10 +131,10 @@ impl Certificates {
         all.extend(unsigned.and_then(|gap| gap.expiry(&self.files, now_ms)));
         for Expiry { purpose, expires_ms, .. } in &all {
             let seconds = expires_ms.map_or(0, |ms| i64::try_from(ms / 1_000).unwrap_or(i64::MAX));
-            node.metrics.certificates.with_label_values(&[purpose]).set(seconds);
+            node.metrics.certificate_expiry_seconds.with_label_values(&[purpose]).set(seconds);
         }
         for (gone, _) in state.reported.iter().filter(|(purpose, _)| all.iter().all(|one| one.purpose != *purpose)) {
-            let _ = node.metrics.certificates.remove_label_values(&[gone]);
+            let _ = node.metrics.certificate_expiry_seconds.remove_label_values(&[gone]);
         }
         let reported = Vec::from_iter(all.iter().map(|one| (one.purpose.clone(), one.warning(now_ms).is_some())));
         if is_replaced || reported != state.reported || now_ms.abs_diff(state.warned_ms) >= WARN_INTERVAL_MS {
@@ -185,7 +185,7 @@ impl Certificates {
         for list in lists {
             loop {
                 let Some(draft) = list(&mut self.state.lock()).pop() else { break };
-                if node.propose(node.home_id(), &Command::Audit(draft.clone())).await.is_err() {
+                if node.propose(node.home_group_id(), &Command::Audit(draft.clone())).await.is_err() {
                     list(&mut self.state.lock()).push(draft);
                     break;
                 }

@@ -88,7 +88,7 @@ impl History {
     pub async fn heal(&self) {
         self.network.heal_all();
         for client in &self.regions {
-            until(async || client.node.confirmed_now().await).await;
+            until(async || client.node.confirmed_now_ms().await).await;
         }
     }
 

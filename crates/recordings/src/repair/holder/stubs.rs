@@ -10,7 +10,7 @@ use crate::row::Blob;
 use blobs::BlobName;
 use blobs::files::Files;
 use blobs::format::sealed_size;
-use replica::wait::aside;
+use replica::wait::run_blocking;
 use std::io;
 
 /// The largest number of objects that S3 removes with one request.
@@ -22,7 +22,7 @@ impl Holder {
         work: impl FnOnce(&dyn Files) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let files = self.copies.files().cloned().ok_or_else(|| io::Error::other("this node has no root key"))?;
-        aside(move || work(&*files)).await.map_err(io::Error::other)?
+        run_blocking(move || work(&*files)).await.map_err(io::Error::other)?
     }
 
     /// Replaces those of these files that exist. Their objects must have been verified.
@@ -63,7 +63,7 @@ impl Holder {
         storage: &ObjectStorage,
         names: &[BlobName],
     ) -> io::Result<()> {
-        if names.is_empty() || self.node.home().machine.has_defect(defects::OBJECT_KEPT) {
+        if names.is_empty() || self.node.home_group().machine.has_defect(defects::OBJECT_KEPT) {
             return Ok(());
         }
         let result = storage.remove(names).await;

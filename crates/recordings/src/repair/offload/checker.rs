@@ -14,7 +14,7 @@ use crate::row::Blob;
 use blobs::BlobName;
 use blobs::files::BlobInfo;
 use blobs::format::sealed_size;
-use replica::backlog::ORPHAN_MS;
+use replica::backlog::ORPHAN_AGE_MS;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::RangeInclusive;
@@ -108,7 +108,7 @@ impl Offload {
         for BlobInfo { name, size, written_ms, .. } in objects.iter().copied() {
             match fates.remove(&name) {
                 Some(Fate::Deleted) => unneeded.push(name),
-                Some(Fate::Missing) if written_ms + ORPHAN_MS < now_ms => unneeded.push(name),
+                Some(Fate::Missing) if written_ms + ORPHAN_AGE_MS < now_ms => unneeded.push(name),
                 Some(Fate::Live(blob)) if own.contains_key(&name) => {
                     let is_back = storage.policy.age_ms(&control, name.tenant, name.bucket).is_none();
                     returned.extend(is_back.then_some((name, blob)));

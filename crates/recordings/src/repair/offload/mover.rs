@@ -13,7 +13,7 @@ use blobs::format::sealed_size;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use model::duration::HOUR_MS;
-use replica::ledger::Amount;
+use replica::ledger::DeliveryAmount;
 use std::io;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -157,9 +157,9 @@ impl Offload {
         storage.put(*name, blob, frames.boxed()).await?;
         let way = format!("object-storage/{}", self.node.region.name);
         let bytes = sealed_size(blob.size);
-        let amount = Amount { records: 1, bytes, ..Amount::default() };
+        let amount = DeliveryAmount { records: 1, bytes, ..DeliveryAmount::default() };
         self.node.count_delivery(name.tenant, &way, storage.policy.recipient.as_deref(), amount);
-        if self.node.home().machine.has_defect(defects::OBJECT_UNREAD) || storage.verify(*name, blob).await? {
+        if self.node.home_group().machine.has_defect(defects::OBJECT_UNREAD) || storage.verify(*name, blob).await? {
             return Ok(());
         }
         Err(io::Error::other(format!("{} does not return what it was given", storage.location())))
@@ -184,7 +184,7 @@ impl Offload {
 
     async fn bring_back(&self, storage: &ObjectStorage, names: Vec<BlobName>, pass: &mut Pass) {
         // A node that has rejoined passes through earlier states of the control plane.
-        let Some(_) = self.node.confirmed_now().await else { return };
+        let Some(_) = self.node.confirmed_now_ms().await else { return };
         let fates = fate::ask(&self.node, &names).await;
         let control = self.node.control();
         let blobs = fates.into_iter().filter_map(|(name, fate)| match fate {

@@ -8,8 +8,8 @@ use crate::ingest::streams::{self, Turn};
 use detection::engine::Effect;
 use machine::command::Command;
 use machine::draft::AuditDraft;
-use replica::audit_log::record::draft;
-use replica::leases::handle::certainly;
+use replica::audit_log::record::platform_draft;
+use replica::leases::handle::propose_with_retry;
 
 /// The result of reading one batch of every stream.
 #[derive(Default)]
@@ -94,9 +94,11 @@ impl Runner {
         for (log, first, last) in gaps {
             tracing::error!(log, first, last, "entries of an audit log are missing");
             let values = serde_json::to_string(&format!("entries {first} to {last} are not there")).ok();
-            let draft =
-                AuditDraft { values: Some((None, values)), ..draft(&self.lease.node, audit::Action::AuditGap, log) };
-            certainly(&self.lease.node, &Command::Audit(draft)).await;
+            let draft = AuditDraft {
+                values: Some((None, values)),
+                ..platform_draft(&self.lease.node, audit::Action::AuditGap, log)
+            };
+            propose_with_retry(&self.lease.node, &Command::Audit(draft)).await;
         }
     }
 

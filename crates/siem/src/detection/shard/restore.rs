@@ -21,8 +21,8 @@ use detection::rules::RuleSet;
 use machine::command::{Command, RowUpdate};
 use machine::draft::AuditDraft;
 use model::codec::decode;
-use replica::audit_log::record::draft;
-use replica::leases::handle::{LeaseHandle, LeaseLost, certainly};
+use replica::audit_log::record::platform_draft;
+use replica::leases::handle::{LeaseHandle, LeaseLost, propose_with_retry};
 use std::sync::Arc;
 
 impl Runner {
@@ -35,13 +35,13 @@ impl Runner {
         let has_match_records = streams::has_match_records(&lease.node);
         let all = &*snapshot.rules;
         let share = |rules: &RuleSet| shard.own(rules, has_match_records);
-        let memo: Option<Memo> = lease.stored(MEMO).await.pop().and_then(|(_, row)| decode(&row).ok());
+        let memo: Option<Memo> = lease.load_rows(MEMO).await.pop().and_then(|(_, row)| decode(&row).ok());
         let own = share(all);
         let earlier = if let Some(memo) = &memo { memo.active(snapshot, share).await } else { None };
         let mut rollouts = Rollouts::new(earlier.unwrap_or_else(|| Arc::clone(&own)), snapshot.limits.clone());
         rollouts.version = memo.as_ref().map_or(0, |memo| memo.version);
         let watched: Vec<Watched> =
-            lease.stored(WATCHED).await.pop().and_then(|(_, row)| decode(&row).ok()).unwrap_or_default();
+            lease.load_rows(WATCHED).await.pop().and_then(|(_, row)| decode(&row).ok()).unwrap_or_default();
         if !watched.is_empty() {
             let versions = load_versions(snapshot, watched.iter().map(|one| one.before_version).collect(), share).await;
             rollouts.watch_again(watched, &versions.unwrap_or_default());
@@ -49,7 +49,7 @@ impl Runner {
         let (detector, segments, cursor) = restore(&mut lease, rollouts.active()).await?;
         let (late, unreadable) = Reprocessor::restore(&lease).await;
         if unreadable > 0 {
-            lease.degraded(format!("{unreadable} spans of late events cannot be read")).await;
+            lease.alert_degraded(format!("{unreadable} spans of late events cannot be read")).await;
         }
         let replay = Replay::restore(&lease, !cursor.next.is_empty()).await;
         let gauges = Gauges::new(Arc::clone(&lease.node), shard.number);
@@ -82,9 +82,12 @@ impl Runner {
             runner.record_disabled_for(&memo.disabled, &memo.assignments, runner.detector.rules()).await;
             // Files may have changed while the nodes were down, or differ between them.
             if snapshot.stored.is_none() && memo.known != runner.known {
-                let draft =
-                    draft(&runner.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", runner.lease.task()));
-                certainly(&runner.lease.node, &Command::Audit(draft)).await;
+                let draft = platform_draft(
+                    &runner.lease.node,
+                    audit::Action::ConfigUpdate,
+                    format!("rules/{}", runner.lease.task()),
+                );
+                propose_with_retry(&runner.lease.node, &Command::Audit(draft)).await;
                 runner.record_disabled(&memo.detecting - &(&all.alerting_ids() | &own.alerting_ids())).await;
             }
         } else {
@@ -96,15 +99,18 @@ impl Runner {
     /// Audits rules that have changed with an upgrade. Earlier releases stored no `SavedRollouts`, only the identity
     /// and number of their rules.
     async fn record_upgrade(&self, all: &RuleSet) {
-        let before = self.lease.stored(STATUS).await.pop().and_then(|(_, row)| Status::read(&row));
+        let before = self.lease.load_rows(STATUS).await.pop().and_then(|(_, row)| Status::read(&row));
         let Some(before) = before.filter(|before| before.known != Some(self.known)) else { return };
         let node = &self.lease.node;
         let now = Status::default().with_counts(&self.detector);
         let describe =
             |of: &Status| Some(serde_json::json!({"rules": of.rules, "correlations": of.correlations}).to_string());
-        let draft = draft(node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));
-        certainly(node, &Command::Audit(AuditDraft { values: Some((describe(&before), describe(&now))), ..draft }))
-            .await;
+        let draft = platform_draft(node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));
+        propose_with_retry(
+            node,
+            &Command::Audit(AuditDraft { values: Some((describe(&before), describe(&now))), ..draft }),
+        )
+        .await;
         // A built-in rule that has lost its name may have moved to another shard.
         if all.built_in_overrides().is_empty() && (now.rules < before.rules || now.correlations < before.correlations) {
             self.record_disabled(["*".into()].into()).await;
@@ -114,8 +120,8 @@ impl Runner {
 
 /// Restores the detector from its stored state, with the positions that belong to it.
 async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detector, Segments, Cursor), LeaseLost> {
-    let (mut segments, rows) = Segments::restore(lease.stored(LOOSE).await, lease.stored(SEGMENT).await);
-    let cursor = lease.stored(CURSOR).await.pop().map(|(_, row)| decode::<Cursor>(&row)).transpose();
+    let (mut segments, rows) = Segments::restore(lease.load_rows(LOOSE).await, lease.load_rows(SEGMENT).await);
+    let cursor = lease.load_rows(CURSOR).await.pop().map(|(_, row)| decode::<Cursor>(&row)).transpose();
     let deletions: Vec<RowUpdate> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
     let (why, cursor) = match (Detector::restore(Arc::clone(rules), DetectorOptions::default(), rows), cursor) {
         (Ok((detector, restored)), Ok(cursor)) => {
@@ -127,7 +133,7 @@ async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detec
                 "restored"
             );
             if segments.is_damaged() {
-                lease.degraded(format!("a part of the state of {} cannot be read", lease.task())).await;
+                lease.alert_degraded(format!("a part of the state of {} cannot be read", lease.task())).await;
             }
             return Ok((detector, segments, cursor.unwrap_or_default()));
         }
@@ -146,11 +152,11 @@ async fn discard_state(lease: &mut LeaseHandle, deletions: Vec<RowUpdate>, why: 
     let task = lease.task().to_owned();
     let draft = AuditDraft {
         refused: Some(why.clone()),
-        ..draft(&lease.node, audit::Action::DetectionStateLost, task.clone())
+        ..platform_draft(&lease.node, audit::Action::DetectionStateLost, task.clone())
     };
-    certainly(&lease.node, &Command::Audit(draft)).await;
+    propose_with_retry(&lease.node, &Command::Audit(draft)).await;
     let now_ms = lease.node.world.clock.wall_ms();
     let text = format!("the state of {task} was lost: {why}");
     let alert = coverage_degraded_alert("platform".into(), now_ms, &task, text);
-    lease.report(deletions, alert_transaction(&lease.node, &alert).into_iter().collect()).await
+    lease.checkpoint(deletions, alert_transaction(&lease.node, &alert).into_iter().collect()).await
 }

@@ -11,8 +11,8 @@ use machine::command::{Command, RowUpdate};
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::codec::encode;
-use replica::audit_log::record::draft;
-use replica::leases::handle::{LeaseLost, certainly};
+use replica::audit_log::record::platform_draft;
+use replica::leases::handle::{LeaseLost, propose_with_retry};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -71,10 +71,11 @@ impl Runner {
             // Stored before anything is read under other rules, so that the next leaseholder starts with those as well.
             self.is_dirty = true;
             self.report(now_ms, effects).await?;
-            let draft = draft(&self.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));
+            let draft =
+                platform_draft(&self.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));
             let values = serde_json::to_string(&change.to_string()).ok();
             let draft = AuditDraft { refused: change.refusal(), values: Some((None, values)), ..draft };
-            certainly(&self.lease.node, &Command::Audit(draft)).await;
+            propose_with_retry(&self.lease.node, &Command::Audit(draft)).await;
             if matches!(change.kind, Kind::Active | Kind::Immediate) {
                 self.record_disabled(&self.detector.rules().alerting_ids() - &self.rollouts.active().alerting_ids())
                     .await;
@@ -87,8 +88,8 @@ impl Runner {
     /// Writes an audit log entry for each rule that detected until now and will not any more.
     pub(super) async fn record_disabled(&self, rules: BTreeSet<Arc<str>>) {
         for ((), rule) in abridged(rules.into_iter().map(|rule| ((), rule))) {
-            let draft = draft(&self.lease.node, audit::Action::RuleDisable, format!("rules/{rule}"));
-            certainly(&self.lease.node, &Command::Audit(draft)).await;
+            let draft = platform_draft(&self.lease.node, audit::Action::RuleDisable, format!("rules/{rule}"));
+            propose_with_retry(&self.lease.node, &Command::Audit(draft)).await;
         }
     }
 
@@ -105,11 +106,11 @@ impl Runner {
         let own: BTreeSet<_> = pairs.into_iter().filter_map(|(tenant, name)| Some((tenant, id_of(&name)?))).collect();
         for (tenant, rule) in abridged(own) {
             let mut draft =
-                draft(&self.lease.node, audit::Action::RuleDisable, format!("tenants/{tenant}/rules/{rule}"));
+                platform_draft(&self.lease.node, audit::Action::RuleDisable, format!("tenants/{tenant}/rules/{rule}"));
             if &*tenant != OTHER_TENANTS {
                 draft.tenant = Some(tenant.to_string());
             }
-            certainly(&self.lease.node, &Command::Audit(draft)).await;
+            propose_with_retry(&self.lease.node, &Command::Audit(draft)).await;
         }
     }
 }

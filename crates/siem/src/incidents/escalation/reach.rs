@@ -60,10 +60,10 @@ fn probes(policy: &Policy, channel: &Channel) -> Vec<Notification> {
 
 /// Logs and counts the contacts that no sink of this node can page.
 pub(super) fn observe(node: &Node, unreached: &[(String, String)]) {
-    node.metrics.unreached.reset();
+    node.metrics.unreachable_contacts.reset();
     for (policy, who) in unreached {
         tracing::error!(policy, who, "no sink of this node can page a contact of the escalation policy");
-        node.metrics.unreached.with_label_values(&[policy]).inc();
+        node.metrics.unreachable_contacts.with_label_values(&[policy]).inc();
     }
 }
 

@@ -49,7 +49,7 @@ impl Incidents {
         let what = "escalation/policy";
         may_manage(&self.node, who, what).await?;
         let done = self.replace_policy(who, request, precondition).await;
-        self.node.audit_refusal(who, audit::Action::EscalationPolicy, what.to_owned(), done).await
+        self.node.audit_if_rejected(who, audit::Action::EscalationPolicy, what.to_owned(), done).await
     }
 
     /// Lists who is on call at a time; now if `at_ms` is `None`.
@@ -122,10 +122,10 @@ impl Incidents {
             Problem::Invalid { violations: errors.iter().map(violation).collect() }
         })?;
         let resource = Some(format!("escalation/policy/{}", document.revision));
-        let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::EscalationPolicy) };
+        let draft = AuditDraft { resource, ..self.node.caller_draft(who, audit::Action::EscalationPolicy) };
         let key = PolicyDocument::key(document.revision);
         // A concurrent change uses the same key, so that only one of them succeeds.
-        match self.node.keep_json(platform::POLICIES, key, WriteCondition::Absent, &document, draft).await {
+        match self.node.store_json(platform::POLICIES, key, WriteCondition::Absent, &document, draft).await {
             Err(Problem::Conflict { .. }) => Err(Problem::PreconditionFailed { operation: None }),
             other => other.and_then(|()| document.view(self)),
         }

@@ -33,9 +33,9 @@ use model::{RegionId, TenantId, VersionVector};
 use pipeline::sink::{Notification, Topic};
 use pipeline::switch::NotificationSinks;
 use replica::Node;
-use replica::audit_log::record::draft;
+use replica::audit_log::record::platform_draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
-use replica::platform::{put, transact, word};
+use replica::platform::{platform_transaction, put_operation, variant_name};
 use replica::telemetry::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,11 +63,11 @@ pub struct Escalation {
 
 #[async_trait]
 impl LeasedTask for Escalation {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         "escalation".into()
     }
 
-    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let mut planner = Planner::default();
         let mut tickets_due_ms = 0u64;
         let mut unreached = Vec::new();
@@ -89,7 +89,7 @@ impl LeasedTask for Escalation {
             }
             // During a flood of alerts, incidents are checked at intervals and not after each alert.
             tokio::time::sleep(POLL_INTERVAL_MIN).await;
-            change_log::wait_for_changes(&lease.node, wait.min(lease.node.world.until_beat(POLL_INTERVAL))).await;
+            change_log::wait_for_changes(&lease.node, wait.min(lease.node.world.until_next_tick(POLL_INTERVAL))).await;
         }
     }
 }
@@ -100,8 +100,8 @@ struct Gauges(Arc<Metrics>);
 impl Drop for Gauges {
     fn drop(&mut self) {
         self.0.incidents.reset();
-        self.0.clocks.reset();
-        self.0.unreached.reset();
+        self.0.reporting_deadlines.reset();
+        self.0.unreachable_contacts.reset();
     }
 }
 
@@ -155,7 +155,7 @@ impl Planner {
         let node = Arc::clone(&lease.node);
         let now_ms = node.now_ms();
         // Read before the records, which are therefore at least as new.
-        let vector = node.home().machine.vector(node.partition_of(TenantId::PLATFORM));
+        let vector = node.home_group().machine.vector(node.tenant_partition(TenantId::PLATFORM));
         if self.read_at.as_ref() != Some(&vector) || now_ms >= self.next_ms {
             match self.plan(task, &node, now_ms).await {
                 Ok((steps, reminders, next_ms)) => {
@@ -321,12 +321,17 @@ fn wait_ms(node: &Node, opened_in: Option<RegionId>) -> u64 {
 async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedStep) -> Result<bool, LeaseLost> {
     let node = Arc::clone(&lease.node);
     let id = step.run.incident;
-    let draft = draft(&node, audit::Action::EscalationStep, format!("escalations/{id}"));
-    let run =
-        put(platform::ESCALATIONS, id.to_string(), WriteCondition::Always, &step.run, format!("escalations/{id}"));
+    let draft = platform_draft(&node, audit::Action::EscalationStep, format!("escalations/{id}"));
+    let run = put_operation(
+        platform::ESCALATIONS,
+        id.to_string(),
+        WriteCondition::Always,
+        &step.run,
+        format!("escalations/{id}"),
+    );
     let pages = pages.iter().map(|page| {
         // Another region may have stored the notification already. It is then left unchanged.
-        put(platform::NOTIFICATIONS, page.key.clone(), WriteCondition::Absent, page, page.key.clone())
+        put_operation(platform::NOTIFICATIONS, page.key.clone(), WriteCondition::Absent, page, page.key.clone())
     });
     let operations: ApiResult<Vec<_>> = std::iter::once(run).chain(pages).collect();
     let Ok(operations) = operations else { return Ok(true) };
@@ -346,7 +351,7 @@ async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedSte
     let is_as_planned = |engine: &IncidentEngine| {
         engine.get(id).is_some_and(|now| EscalationState::from_incident(now).stop_reason.is_some() == stops)
     };
-    let writes = vec![transact(operations, draft.clone())];
+    let writes = vec![platform_transaction(operations, draft.clone())];
     if !cache.report(lease, Vec::new(), writes, &inputs, &draft, is_as_planned).await? {
         return Ok(false);
     }
@@ -377,18 +382,18 @@ fn count(node: &Node, step: &Step) {
 /// Stores notifications about tickets that two regions changed at the same time.
 async fn notify_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), LeaseLost> {
     let node = Arc::clone(&lease.node);
-    if node.known.with(|topology| topology.cluster.regions.len() == 1 && topology.former_regions.is_empty()) {
+    if node.known_topology.with(|topology| topology.cluster.regions.len() == 1 && topology.former_regions.is_empty()) {
         return Ok(());
     }
     let notifications = unsent_tickets(cache).await.unwrap_or_default();
     for one in notifications {
         let Ok(operation) =
-            put(platform::NOTIFICATIONS, one.key.clone(), WriteCondition::Absent, &one, one.key.clone())
+            put_operation(platform::NOTIFICATIONS, one.key.clone(), WriteCondition::Absent, &one, one.key.clone())
         else {
             continue;
         };
-        let draft = draft(&node, audit::Action::TicketUpdate, one.key.clone());
-        lease.report(Vec::new(), vec![transact(vec![operation], draft)]).await?;
+        let draft = platform_draft(&node, audit::Action::TicketUpdate, one.key.clone());
+        lease.checkpoint(Vec::new(), vec![platform_transaction(vec![operation], draft)]).await?;
     }
     Ok(())
 }
@@ -399,12 +404,12 @@ async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notification>) 
     // A transaction has a size limit, and the reminders of one incident must not block those of others.
     for some in reminders.chunks(REMINDERS_AT_ONCE) {
         let put = |one: &Notification| {
-            put(platform::NOTIFICATIONS, one.key.clone(), WriteCondition::Absent, one, one.key.clone())
+            put_operation(platform::NOTIFICATIONS, one.key.clone(), WriteCondition::Absent, one, one.key.clone())
         };
         let operations: Vec<_> = some.iter().filter_map(|one| put(one).ok()).collect();
         let count = operations.len() as u64;
-        let draft = draft(&node, audit::Action::EscalationStep, "escalations/reminders".to_owned());
-        lease.report(Vec::new(), vec![transact(operations, draft)]).await?;
+        let draft = platform_draft(&node, audit::Action::EscalationStep, "escalations/reminders".to_owned());
+        lease.checkpoint(Vec::new(), vec![platform_transaction(operations, draft)]).await?;
         node.metrics.pages.with_label_values(&["reminded"]).inc_by(count);
     }
     Ok(())
@@ -484,13 +489,13 @@ fn page_notification(candidate: &Candidate, one: &DuePage, together: usize) -> N
 /// Updates the metrics of incidents and reporting deadlines.
 fn observe<'a>(node: &Node, config: &EscalationConfig, incidents: impl Iterator<Item = &'a Incident>, now_ms: u64) {
     let incident_gauge = &node.metrics.incidents;
-    let clock_gauge = &node.metrics.clocks;
+    let clock_gauge = &node.metrics.reporting_deadlines;
     incident_gauge.reset();
     for state in ["running", "overdue", "nobody_reminded"] {
         clock_gauge.with_label_values(&[state]).set(0);
     }
     for incident in incidents.filter(|incident| incident.merged_into.is_none()) {
-        incident_gauge.with_label_values(&[&*word(&incident.status), incident.severity.name()]).inc();
+        incident_gauge.with_label_values(&[&*variant_name(&incident.status), incident.severity.name()]).inc();
         let open = |clock: &ReportingDeadline| match clock.state(now_ms) {
             DeadlineState::Running { .. } => Some("running"),
             DeadlineState::Overdue { .. } => Some("overdue"),

@@ -12,7 +12,7 @@ use incidents::{IncidentCommand, IncidentEngine, IncidentInput};
 use machine::command::{RecordOperation, WriteCondition};
 use machine::control::platform;
 use pipeline::sink::Notification;
-use replica::platform::put;
+use replica::platform::put_operation;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u32 = 1;
@@ -57,7 +57,13 @@ impl PageRecord {
     /// Returns the operation that stores the outcome.
     pub fn put(page: &Notification, sink: &str, outcome: Outcome, at_ms: u64) -> ApiResult<RecordOperation> {
         let record = Self { version: VERSION, sink: sink.to_owned(), outcome, at_ms };
-        put(platform::PAGES, page.key.clone(), WriteCondition::Always, &record, format!("sinks/{sink}/{}", page.key))
+        put_operation(
+            platform::PAGES,
+            page.key.clone(),
+            WriteCondition::Always,
+            &record,
+            format!("sinks/{sink}/{}", page.key),
+        )
     }
 }
 

@@ -12,8 +12,8 @@ use machine::draft::AuditDraft;
 use model::RegionId;
 use pipeline::sink::Topic;
 use replica::Node;
-use replica::audit_log::record::draft;
-use replica::platform::{put, transact};
+use replica::audit_log::record::platform_draft;
+use replica::platform::{platform_transaction, put_operation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -81,7 +81,13 @@ impl RejectedNotification {
 
     pub fn put(&self) -> ApiResult<RecordOperation> {
         let key = Self::record_key(&self.sink, &self.key);
-        put(platform::REJECTED_NOTIFICATIONS, key, WriteCondition::Always, self, Self::resource(&self.sink, &self.key))
+        put_operation(
+            platform::REJECTED_NOTIFICATIONS,
+            key,
+            WriteCondition::Always,
+            self,
+            Self::resource(&self.sink, &self.key),
+        )
     }
 
     pub fn delete(sink: &str, key: &str) -> RecordOperation {
@@ -113,14 +119,15 @@ pub(super) fn refused(node: &Node, sink: &str, item: &Item) -> ApiResult<Vec<Rec
         && let Some(oldest) = stored.iter().min_by_key(|rejected| rejected.refused_ms)
     {
         tracing::error!(sink, key = oldest.key, "too many notifications were rejected: the oldest is lost");
-        node.metrics.notices.with_label_values(&[sink, "lost"]).inc();
+        node.metrics.notifications.with_label_values(&[sink, "lost"]).inc();
         let why = Some(format!("more than {REJECTED_MAX} were refused"));
-        let draft = AuditDraft { refused: why, ..draft(node, audit::Action::NotificationRefused, String::new()) };
-        writes.push(transact(vec![RejectedNotification::delete(sink, &oldest.key)], draft));
+        let draft =
+            AuditDraft { refused: why, ..platform_draft(node, audit::Action::NotificationRefused, String::new()) };
+        writes.push(platform_transaction(vec![RejectedNotification::delete(sink, &oldest.key)], draft));
     }
     let action =
         if rejected.topic == Topic::Page { audit::Action::PageRefused } else { audit::Action::NotificationRefused };
-    let draft = AuditDraft { refused: Some(rejected.reason.clone()), ..draft(node, action, String::new()) };
-    writes.push(transact(vec![rejected.put()?], draft));
+    let draft = AuditDraft { refused: Some(rejected.reason.clone()), ..platform_draft(node, action, String::new()) };
+    writes.push(platform_transaction(vec![rejected.put()?], draft));
     Ok(writes)
 }

@@ -10,7 +10,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Requester;
 use machine::command::RecordOperation;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The highest number of waiting notifications in a response.
@@ -65,7 +65,7 @@ impl Incidents {
         let mut waiting = Vec::new();
         for one in self.sinks.current().iter().filter(|one| sink.is_none_or(|sink| sink == one.name())) {
             let found = task::waiting(&self.node, one.name());
-            let found = found.map_err(|error| internal("a sink's backlog cannot be read", &error))?;
+            let found = found.map_err(|error| internal_problem("a sink's backlog cannot be read", &error))?;
             let view = |(key, since_ms): (String, u64)| WaitingNotice { sink: one.name().to_owned(), key, since_ms };
             waiting.extend(found.into_iter().map(view));
         }
@@ -110,7 +110,9 @@ impl Incidents {
             |rejected: &&RejectedNotification| wanted.as_ref().is_none_or(|wanted| wanted.contains(&rejected.key));
         let operations = stored.iter().filter(is_wanted).map(operation).collect::<ApiResult<Vec<RecordOperation>>>()?;
         for some in operations.chunks(AT_ONCE) {
-            self.node.keep_all(some.to_vec(), self.node.draft(who, audit::Action::NotificationUpdate)).await?;
+            self.node
+                .store_records(some.to_vec(), self.node.caller_draft(who, audit::Action::NotificationUpdate))
+                .await?;
         }
         Ok(NoticesDone { count: operations.len() as u64 })
     }

@@ -22,10 +22,10 @@ use model::codec::{decode, encode};
 use model::{TenantId, VersionVector};
 use pipeline::sink::{Notification, Sink, SinkError, Topic};
 use replica::Node;
-use replica::audit_log::record::draft;
+use replica::audit_log::record::platform_draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
-use replica::platform::transact;
-use replica::problems::internal;
+use replica::platform::platform_transaction;
+use replica::problems::internal_problem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -66,14 +66,14 @@ impl Outbox {
 
 #[async_trait]
 impl LeasedTask for Outbox {
-    fn task(&self) -> String {
+    fn name(&self) -> String {
         match self.lane {
             Lane::Pages => format!("sink/{}/calls", self.sink.name()),
             Lane::Other => format!("sink/{}", self.sink.name()),
         }
     }
 
-    async fn work(&self, lease: LeaseHandle) -> LeaseLost {
+    async fn run(&self, lease: LeaseHandle) -> LeaseLost {
         let Err(lost) = NotificationSender::run(lease, self).await;
         lost
     }
@@ -83,7 +83,7 @@ impl LeasedTask for Outbox {
 pub(crate) fn waiting(node: &Node, sink: &str) -> io::Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
     for task in [format!("sink/{sink}/calls"), format!("sink/{sink}")] {
-        for (key, row) in node.home().machine.task_rows(&task, WAITING)? {
+        for (key, row) in node.home_group().machine.task_rows(&task, WAITING)? {
             if let Ok((WAITING_VERSION, _, since_ms)) = decode::<Waiting>(&row) {
                 found.push((String::from_utf8_lossy(&key[WAITING.len()..]).into_owned(), since_ms));
             }
@@ -143,7 +143,8 @@ impl<'a> NotificationSender<'a> {
 
     /// Queues the notifications that earlier leaseholders postponed, and deletes the rows of those that are gone.
     async fn restore(&mut self) -> ApiResult<()> {
-        let rows = self.lease.rows(WAITING).map_err(|error| internal("a task's state cannot be read", &error))?;
+        let rows =
+            self.lease.rows(WAITING).map_err(|error| internal_problem("a task's state cannot be read", &error))?;
         for (key, value) in rows {
             let Ok((WAITING_VERSION, source, since_ms)) = decode::<Waiting>(&value) else {
                 tracing::error!(key = %String::from_utf8_lossy(&key), "a postponed notification cannot be decoded");
@@ -180,7 +181,7 @@ impl<'a> NotificationSender<'a> {
         self.store().await?;
         if is_idle {
             let left = self.queue.next_ms().map(|at_ms| at_ms.saturating_sub(node.now_ms()).max(1));
-            let left = left.map_or(Duration::MAX, Duration::from_millis).min(node.world.until_beat(POLL_INTERVAL));
+            let left = left.map_or(Duration::MAX, Duration::from_millis).min(node.world.until_next_tick(POLL_INTERVAL));
             change_log::wait_for_changes(&node, left).await;
         }
         Ok(())
@@ -190,7 +191,7 @@ impl<'a> NotificationSender<'a> {
     async fn read_new(&mut self) -> ApiResult<bool> {
         let node = Arc::clone(&self.lease.node);
         // Read before the records, which are therefore at least as new.
-        let vector = node.home().machine.vector(node.partition_of(TenantId::PLATFORM));
+        let vector = node.home_group().machine.vector(node.tenant_partition(TenantId::PLATFORM));
         if self.replays_read_at.as_ref() != Some(&vector) {
             let sink = self.outbox.sink.name();
             let is_replay = |one: &RejectedNotification| one.is_asked_for && one.region == node.region.id;
@@ -204,7 +205,7 @@ impl<'a> NotificationSender<'a> {
             self.replays_read_at = Some(vector);
         }
         let read = change_log::after(&node, self.position);
-        let (entries, end) = read.map_err(|error| internal("the change log cannot be read", &error))?;
+        let (entries, end) = read.map_err(|error| internal_problem("the change log cannot be read", &error))?;
         let mut items = Vec::new();
         let outbox = self.outbox;
         // All pages are in the table of notifications, so their lane skips the other tables.
@@ -316,7 +317,7 @@ impl<'a> NotificationSender<'a> {
     }
 
     fn count(&self, what: &str) {
-        self.lease.node.metrics.notices.with_label_values(&[self.outbox.sink.name(), what]).inc();
+        self.lease.node.metrics.notifications.with_label_values(&[self.outbox.sink.name(), what]).inc();
     }
 
     fn on_accepted(&mut self, node: &Node, item: &Item) {
@@ -378,8 +379,8 @@ impl<'a> NotificationSender<'a> {
         );
         let rejections = found.unwrap_or_default().into_iter().map(|(_, _, rejection)| rejection);
         for rejection in rejections.filter(is_done) {
-            let draft = draft(node, audit::Action::NotificationUpdate, String::new());
-            self.writes.push(transact(vec![RejectedNotification::delete(sink, &rejection.key)], draft));
+            let draft = platform_draft(node, audit::Action::NotificationUpdate, String::new());
+            self.writes.push(platform_transaction(vec![RejectedNotification::delete(sink, &rejection.key)], draft));
         }
     }
 
@@ -404,14 +405,17 @@ impl<'a> NotificationSender<'a> {
         }
         node.metrics.pages.with_label_values(&[what]).inc();
         if let Ok(operation) = PageRecord::put(notification, self.outbox.sink.name(), outcome, node.now_ms()) {
-            self.writes.push(transact(vec![operation], draft(node, audit::Action::EscalationStep, String::new())));
+            self.writes.push(platform_transaction(
+                vec![operation],
+                platform_draft(node, audit::Action::EscalationStep, String::new()),
+            ));
         }
     }
 
     /// Stores the sink's response in the ticket that the notification is about, if any.
     fn record_ticket(&mut self, node: &Node, notification: &Notification, refused: Option<String>) {
         if notification.topic == Topic::Ticket {
-            let draft = draft(node, audit::Action::TicketUpdate, notification.key.clone());
+            let draft = platform_draft(node, audit::Action::TicketUpdate, notification.key.clone());
             self.writes.extend(ticket_response(node, self.outbox.sink.name(), notification, refused, &draft));
         }
     }
@@ -433,9 +437,9 @@ impl<'a> NotificationSender<'a> {
         let writes = std::mem::take(&mut self.writes);
         let inputs = std::mem::take(&mut self.inputs);
         if inputs.is_empty() {
-            return self.lease.report(rows, writes).await;
+            return self.lease.checkpoint(rows, writes).await;
         }
-        let draft = draft(&self.lease.node, audit::Action::IncidentUpdate, String::new());
+        let draft = platform_draft(&self.lease.node, audit::Action::IncidentUpdate, String::new());
         // Commands for incidents go through the cache, which returns `false` while the incidents cannot be read.
         while !self
             .outbox

@@ -21,7 +21,7 @@ use machine::command::WriteCondition;
 use machine::control::platform;
 use model::Hlc;
 use pipeline::sink::Sink;
-use replica::platform::put;
+use replica::platform::put_operation;
 use std::sync::Arc;
 
 /// The number of attempts to apply a change while others change the same ticket.
@@ -57,7 +57,7 @@ impl Incidents {
         let what = resource("tickets", &request.incident);
         may_manage(&self.node, who, &what).await?;
         let done = self.open_new_ticket(who, request).await;
-        self.node.audit_refusal(who, audit::Action::TicketUpdate, what, done).await
+        self.node.audit_if_rejected(who, audit::Action::TicketUpdate, what, done).await
     }
 
     /// Changes a ticket: all requested changes or none.
@@ -71,7 +71,7 @@ impl Incidents {
         let what = resource("tickets", id);
         may_manage(&self.node, who, &what).await?;
         let done = self.apply_changes(who, id, request, precondition).await;
-        self.node.audit_refusal(who, audit::Action::TicketUpdate, what, done).await
+        self.node.audit_if_rejected(who, audit::Action::TicketUpdate, what, done).await
     }
 
     async fn open_new_ticket(&self, who: &Requester, request: NewTicket) -> ApiResult<TicketView> {
@@ -152,15 +152,15 @@ impl Incidents {
         let condition = head.version.map_or(WriteCondition::Absent, |version| WriteCondition::AtVersion(vec![version]));
         let head = Head { last: when, sinks, ..Head::default() };
         let view = view(ticket, &head)?;
-        operations.push(put(platform::TICKET_HEADS, id.clone(), condition, &head, format!("tickets/{id}"))?);
-        operations.push(put(
+        operations.push(put_operation(platform::TICKET_HEADS, id.clone(), condition, &head, format!("tickets/{id}"))?);
+        operations.push(put_operation(
             platform::NOTIFICATIONS,
             update.key.clone(),
             WriteCondition::Absent,
             &update,
             update.key.clone(),
         )?);
-        self.node.keep_all(operations, self.node.draft(who, audit::Action::TicketUpdate)).await?;
+        self.node.store_records(operations, self.node.caller_draft(who, audit::Action::TicketUpdate)).await?;
         Ok(view)
     }
 }

@@ -19,8 +19,8 @@ use machine::draft::AuditDraft;
 use model::{Hlc, Stamp};
 use pipeline::sink::{Notification, Topic};
 use replica::Node;
-use replica::platform::{put, transact};
-use replica::problems::internal;
+use replica::platform::{platform_transaction, put_operation};
+use replica::problems::internal_problem;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -129,7 +129,7 @@ pub(crate) fn ticket_response(
         None => TicketChangeKind::Sent { sink, revision },
     };
     let change = ticket_change(node, last, OUTBOX_AUTHOR, act);
-    Some(transact(vec![put_change(id, &change).ok()?], draft.clone()))
+    Some(platform_transaction(vec![put_change(id, &change).ok()?], draft.clone()))
 }
 
 /// Returns the ticket and the revision from a notification's key, or `None` if it is not about a ticket.
@@ -141,7 +141,7 @@ pub(crate) fn parse_key(key: &str) -> Option<(&str, u64)> {
 /// Shortens a notification to the size limit of a field. Removes the oldest comments first, then the description,
 /// fields and links. The other system has them from earlier revisions, and the ticket keeps them.
 fn fit_to_field(notification: Notification, mut view: TicketView) -> ApiResult<Notification> {
-    let json = |error| internal("a ticket cannot be encoded as JSON", &error);
+    let json = |error| internal_problem("a ticket cannot be encoded as JSON", &error);
     let comments = view.comments.len();
     let mut has_details = true;
     loop {
@@ -166,7 +166,7 @@ fn fit_to_field(notification: Notification, mut view: TicketView) -> ApiResult<N
 
 pub(crate) fn put_change(id: &str, change: &TicketChange) -> ApiResult<RecordOperation> {
     let ticket = id.parse().map_err(|_| Problem::not_found("ticket"))?;
-    put(platform::TICKETS, change.key(ticket), WriteCondition::Absent, change, format!("tickets/{id}"))
+    put_operation(platform::TICKETS, change.key(ticket), WriteCondition::Absent, change, format!("tickets/{id}"))
 }
 
 pub(crate) const fn state(state: TicketState) -> wire::TicketState {

@@ -13,7 +13,7 @@ use blobs::BlobName;
 use model::NodeId;
 use model::duration::HOUR_MS;
 use recordings::archive::{self as rows, Journal};
-use replica::backlog::ARCHIVE;
+use replica::backlog::ARCHIVE_BUCKET;
 use replica::leases::handle::LeaseLost;
 use std::collections::BTreeMap;
 use std::io;
@@ -45,7 +45,9 @@ impl Writer<'_> {
             head.inherited_since_ms.get_or_insert(now_ms);
         }
         let storage = self.worker.catalog.blobs.recordings.copies.object_storage();
-        if let Some(age_ms) = storage.and_then(|storage| storage.policy.age_ms(&node.control(), ARCHIVE.0, ARCHIVE.1)) {
+        if let Some(age_ms) =
+            storage.and_then(|storage| storage.policy.age_ms(&node.control(), ARCHIVE_BUCKET.0, ARCHIVE_BUCKET.1))
+        {
             // It never goes back, so that bringing files back deletes none.
             head.moved_before_ms = head.moved_before_ms.max(now_ms.saturating_sub(age_ms) / HOUR_MS * HOUR_MS);
         }
@@ -56,7 +58,7 @@ impl Writer<'_> {
         // This node may not know of a new legal hold yet, so it confirms its control plane before it removes anything.
         if knows_settings
             && !archive.plan_removals(&self.policy, now_ms).is_empty()
-            && node.confirmed_now().await.is_some()
+            && node.confirmed_now_ms().await.is_some()
         {
             self.read_policy()?;
             self.remove_expired(now_ms).await?;
@@ -76,7 +78,7 @@ impl Writer<'_> {
     /// Stores the settings of the nodes that have responded. Returns whether those of all are known.
     async fn store_settings(&mut self, survey: &Survey) -> Result<bool, LeaseLost> {
         let stored: BTreeMap<NodeId, Option<ArchiveConfig>> =
-            or_restart(rows::settings(&*self.node.home().machine.read_store()))?;
+            or_restart(rows::settings(&*self.node.home_group().machine.read_store()))?;
         let gone = stored.keys().filter(|id| self.node.topology().node_region(**id) != Some(self.node.region.id));
         let mut changes = Vec::from_iter(gone.map(|id| rows::write_settings(*id, None::<&()>)));
         for (id, report) in survey {
@@ -144,7 +146,7 @@ impl Writer<'_> {
         };
         let replaced_rows: u64 = old.iter().map(|file| file.name.rows).sum();
         assert_eq!(merged.rows, replaced_rows, "a merged file has all events of those that it replaces");
-        if self.node.home().machine.has_defect(defects::MERGE_LOST) {
+        if self.node.home_group().machine.has_defect(defects::MERGE_LOST) {
             return Ok(Some((Vec::new(), old)));
         }
         Ok(Some((catalog.store(vec![merged]).await?, old)))
@@ -153,7 +155,7 @@ impl Writer<'_> {
     /// Trims the journal, and has the blobs deleted that its entries have removed.
     async fn delete_blobs(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
         loop {
-            let mut old = or_restart(Journal::oldest(&*self.node.home().machine.read_store(), JOURNAL_AT_ONCE))?;
+            let mut old = or_restart(Journal::oldest(&*self.node.home_group().machine.read_store(), JOURNAL_AT_ONCE))?;
             old.truncate(
                 old.iter()
                     .take_while(|(_, journal)| now_ms.abs_diff(journal.at_ms) >= self.worker.pace.grace_ms)

@@ -161,7 +161,7 @@ fn unsettled(world: &World) -> Option<String> {
             .running_copies(tenant)
             .next()
             .is_none()
-            .then(|| node.data_of(tenant).machine.vector(node.partition_of(tenant)))
+            .then(|| node.tenant_group(tenant).machine.vector(node.tenant_partition(tenant)))
     };
     let all: Vec<_> = world.nodes().map(|node| state(&node)).collect();
     let is_settled = all.len() == world.all().len() && all.iter().all(|one| one.is_some() && *one == all[0]);
@@ -264,7 +264,7 @@ async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>, files: &BTree
     };
     settle(world, Instant::now() + HEAL_WITHIN, file_left).await?;
     for node in world.nodes() {
-        let records = node.data.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA));
+        let records = node.data_groups.values().flat_map(|data| rows(&*data.machine.read_store(), keys::DATA));
         let mut records = records.filter(|(_, row)| codec::decode(row).is_ok_and(|record: Record| record.exists()));
         if let Some((key, _)) =
             records.find(|(key, _)| dana.copies.lock().contains(&(ANN.name, keys::record_key(key).into())))

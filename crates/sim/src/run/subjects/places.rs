@@ -33,7 +33,7 @@ pub(super) fn rows_with(world: &World, text: &str) -> BTreeSet<Row> {
     let has = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text);
     let mut found = BTreeSet::new();
     for node in world.nodes() {
-        let of_data = node.data.values().map(|data| (false, data.machine.read_store()));
+        let of_data = node.data_groups.values().map(|data| (false, data.machine.read_store()));
         for (is_control, space) in of_data.chain([(true, node.control.machine.read_store())]) {
             for keyspace in (0..).map(Keyspace).take(KEYSPACES.len()) {
                 for (key, value) in rows(&*space, keyspace).into_iter().filter(|(key, value)| has(key) || has(value)) {

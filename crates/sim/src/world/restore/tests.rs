@@ -9,7 +9,7 @@ use crate::{Options, logging};
 use machine::command::{Command, WriteCondition};
 use machine::control::{ControlCommand, platform};
 use machine::draft::AuditDraft;
-use replica::platform::{put, transact};
+use replica::platform::{platform_transaction, put_operation};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -33,10 +33,17 @@ async fn await_backups(world: &World) {
             while world.last_backup(region) < next {
                 // A region makes a backup only if it has something new.
                 let node = world.node_in(region).unwrap();
-                let row =
-                    put(platform::PAGES, "test".into(), WriteCondition::Always, &node.now_ms(), "test".into()).unwrap();
-                let write = Command::Transact(transact(vec![row], AuditDraft::new(audit::Action::ConfigUpdate)));
-                let _ = node.propose(node.home_id(), &write).await;
+                let row = put_operation(
+                    platform::PAGES,
+                    "test".into(),
+                    WriteCondition::Always,
+                    &node.now_ms(),
+                    "test".into(),
+                )
+                .unwrap();
+                let write =
+                    Command::Transact(platform_transaction(vec![row], AuditDraft::new(audit::Action::ConfigUpdate)));
+                let _ = node.propose(node.home_group_id(), &write).await;
                 sleep(Duration::from_secs(1)).await;
             }
         };

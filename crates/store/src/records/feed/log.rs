@@ -7,7 +7,7 @@ use crate::records::visibility::Visibility;
 use crate::types::Read;
 use api::ApiResult;
 use api::types::Requester;
-use replica::auth::authorize::Target;
+use replica::auth::authorize::AuthorizedTable;
 use replication::{ChangeHeader, Op};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -29,15 +29,15 @@ impl Records {
     /// read.
     pub async fn follow_log<T: Send>(
         &self,
-        (who, target): (&Requester, &Target),
+        (who, target): (&Requester, &AuthorizedTable),
         token: Option<&str>,
         (wait, limit): (Duration, usize),
         select: impl Fn(&ChangeHeader, &[&Op]) -> Option<T> + Send,
     ) -> ApiResult<Read<News<T>>> {
         let tenant = target.tenant.id;
         let began = Instant::now();
-        let machine = &self.node.data_of(tenant).machine;
-        let partition = self.node.partition_of(tenant);
+        let machine = &self.node.tenant_group(tenant).machine;
+        let partition = self.node.tenant_partition(tenant);
         let visibility = Visibility::of(&self.node, who, target);
         let respond = |changes, restrictions, has_more, at| {
             Ok(Read { value: News { changes, restrictions, has_more }, token: self.sign_position(target, at)? })

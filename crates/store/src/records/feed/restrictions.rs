@@ -11,12 +11,12 @@ use api::problem::{Problem, UnavailableReason};
 use api::types::ChangeView;
 use machine::reads::page::PAGE_BYTES;
 use model::Record;
-use replica::problems::{RETRY_AFTER, internal};
+use replica::problems::{RETRY_AFTER, internal_problem};
 
 impl Records {
     /// Makes sure that this node knows the restrictions that a consumer does. It would skip the wrong changes otherwise.
     pub(super) async fn require_restrictions(&self, is_behind: bool) -> ApiResult<()> {
-        if is_behind && self.node.confirmed_now().await.is_none() {
+        if is_behind && self.node.confirmed_now_ms().await.is_none() {
             let detail = "this node does not know the latest restrictions yet: retry, or use another node";
             return Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER));
         }
@@ -48,7 +48,7 @@ impl Records {
         for together in later.chunk_by(|one, next| one.0 == next.0).take(limit) {
             for &(at_ms, key) in together {
                 let found = reader.record(target.tenant.id, target.table.id, key);
-                let found = found.map_err(|error| internal("a record cannot be read", &error))?;
+                let found = found.map_err(|error| internal_problem("a record cannot be read", &error))?;
                 let Some((record, size_bytes)) = found.filter(|(record, _)| consumer.may_have(record)) else {
                     continue;
                 };

@@ -8,7 +8,7 @@ use model::column::{ColumnForm, ColumnName};
 use model::filter::{Filter, Predicate};
 use model::limit::NAME_BYTES_MAX;
 use model::{Column, Table};
-use replica::auth::authorize::Target;
+use replica::auth::authorize::AuthorizedTable;
 
 /// The number of columns of an order. An index has twice as many, so that equalities fit in front of them.
 const ORDER_COLUMNS_MAX: usize = 4;
@@ -43,7 +43,7 @@ impl<'a> Asked<'a> {
         self.filter.iter().flat_map(Expression::names).chain(self.order.iter().map(|name| name.field)).collect()
     }
 
-    pub fn resolve(&self, target: &Target) -> ApiResult<Query> {
+    pub fn resolve(&self, target: &AuthorizedTable) -> ApiResult<Query> {
         let filter = self.filter.as_ref().map(|written| filter::convert(target, written, "filter")).transpose()?;
         let order = order(&target.table, &self.order).map_err(|message| Problem::invalid("order", message))?;
         Ok(Query { filter: filter.unwrap_or(Filter::EVERYTHING), order })

@@ -5,11 +5,11 @@ use machine::command::IndexRange;
 use model::filter::Predicate;
 use model::index::{CompareOp, Condition, TEXT_BYTES_MAX};
 use model::{Column, Index, Value};
-use replica::auth::authorize::Target;
+use replica::auth::authorize::AuthorizedTable;
 
 /// Returns the index that fits best, unless none does or it is not plain.
 pub(super) fn choose<'a>(
-    target: &Target,
+    target: &AuthorizedTable,
     indexes: &[&'a Index],
     tests: &[&Predicate],
     order: Option<Column>,
@@ -23,7 +23,12 @@ pub(super) fn choose<'a>(
 }
 
 /// Returns the range of an index that has the matching records, without a limit.
-pub(super) fn range(target: &Target, index: &Index, tests: &[&Predicate], order: Option<Column>) -> IndexRange {
+pub(super) fn range(
+    target: &AuthorizedTable,
+    index: &Index,
+    tests: &[&Predicate],
+    order: Option<Column>,
+) -> IndexRange {
     let (from, to) = bounds(&index.fields, tests, false);
     let condition =
         |test: &&Predicate| Condition { field: test.field, compare: test.compare, value: test.value.clone() };
@@ -33,7 +38,7 @@ pub(super) fn range(target: &Target, index: &Index, tests: &[&Predicate], order:
         to,
         descending: order.is_some_and(|order| order.descending),
         conditions: tests.iter().map(condition).collect(),
-        evolved: target.evolved().clone(),
+        evolved: target.evolved_fields().clone(),
         ..IndexRange::default()
     }
 }

@@ -9,7 +9,7 @@ use crate::records::report::copy_target;
 use api::ApiResult;
 use machine::reads::reader::PartitionReader;
 use model::sql::{RowBatch, Scan};
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
                 None => break None,
                 Some(Pending::Cached(part)) => (part, None),
                 Some(Pending::Reading(thread)) => {
-                    thread.join().map_err(|_| internal("a scan failed", &"its thread panicked"))??
+                    thread.join().map_err(|_| internal_problem("a scan failed", &"its thread panicked"))??
                 }
             };
             records += part.records;
@@ -149,7 +149,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
                 continue;
             }
             let middle = self.reader.split_key(table, (&from, to.as_deref()), PART_BYTES);
-            if let Some(middle) = middle.map_err(|error| internal("records cannot be read", &error))? {
+            if let Some(middle) = middle.map_err(|error| internal_problem("records cannot be read", &error))? {
                 self.unassigned.extend([(middle.clone(), to), (from, Some(middle))]);
             } else {
                 let thread = self.spawn((from, to))?;
@@ -166,7 +166,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
         let projection = self.projection;
         let builder = thread::Builder::new().name("scan".into());
         let thread = builder.spawn_scoped(self.scope, move || read_part(reader, &source, &scan, &projection, keys));
-        thread.map(Pending::Reading).map_err(|error| internal("a scan cannot start a thread", &error))
+        thread.map(Pending::Reading).map_err(|error| internal_problem("a scan cannot start a thread", &error))
     }
 }
 

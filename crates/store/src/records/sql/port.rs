@@ -12,7 +12,7 @@ use model::sensitive::Masker;
 use model::sql::port::{self, CatalogTable, PortSession, Statement, TextResult, put_cell, take_cell, take_row};
 use model::sql::{Dialect, Query, QueryOutput, types};
 use model::{Table, Tenant};
-use replica::release::export::Exported;
+use replica::release::export::Exportable;
 use serde::{Serialize, Serializer};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -25,8 +25,8 @@ impl Records {
         statement: Statement,
         token: Option<&str>,
     ) -> ApiResult<TextResult> {
-        let tenant = &*self.node.own_tenant(who, tenant).await?;
-        self.node.resident(tenant)?;
+        let tenant = &*self.node.authorize_tenant(who, tenant).await?;
+        self.node.check_residency(tenant)?;
         if statement.sql.is_empty() {
             return Ok(TextResult::default());
         }
@@ -45,7 +45,7 @@ impl Records {
     /// Returns a digest of the fields that the session may read, and of the erasures and restrictions of their tables.
     /// The rest of a result is sent only while it stays the same.
     pub async fn port_tag(&self, who: &Requester, tenant: &str) -> ApiResult<String> {
-        let tenant = self.node.own_tenant(who, tenant).await?;
+        let tenant = self.node.authorize_tenant(who, tenant).await?;
         let control = self.node.control();
         let capability = self.node.capability(&who.session);
         let facts = tenant.tables.iter().filter(|table| !table.is_bucket()).filter_map(|table| {
@@ -59,8 +59,8 @@ impl Records {
 
     /// Returns the tables and fields that the session may read. The audit log has it like a list of the tables.
     pub(super) async fn catalog(&self, who: &Requester, tenant: &Tenant) -> ApiResult<Vec<CatalogTable>> {
-        self.node.viewed(who, &format!("tenants/{}/tables", tenant.name)).await?;
-        let capability = self.node.capability(&self.node.verified(&who.caller).await?);
+        self.node.audit_view(who, &format!("tenants/{}/tables", tenant.name)).await?;
+        let capability = self.node.capability(&self.node.verify_session(&who.caller).await?);
         let readable = |table: &Table| {
             let mask = capability.check_table(Action::RecordRead, table.id).ok()?;
             Some(CatalogTable {
@@ -119,7 +119,7 @@ impl Serialize for Row<'_> {
     }
 }
 
-impl Exported for Row<'_> {
+impl Exportable for Row<'_> {
     fn mask(&mut self, inspection: &mut Masker) -> bool {
         let mut masked = Vec::with_capacity(self.cells.len());
         for (text, (_, oid)) in self.texts().zip(self.columns) {

@@ -10,7 +10,7 @@ use machine::reads::reader::PartitionReader;
 use model::sql::port::CatalogTable;
 use model::sql::{self, ExecutorRequest, Query, QueryError, QueryOutput, RowBatch};
 use parking_lot::Mutex;
-use replica::problems::internal;
+use replica::problems::internal_problem;
 use std::io;
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout};
@@ -52,7 +52,8 @@ impl Drop for Program {
 
 impl Program {
     pub(super) fn start(spare: &Spare, path: &Path, query: Query, slot: Slot) -> ApiResult<Self> {
-        let mut child = spare.get(path).map_err(|error| internal("holdfast-search cannot be started", &error))?;
+        let mut child =
+            spare.get(path).map_err(|error| internal_problem("holdfast-search cannot be started", &error))?;
         let (input, output) = child.stdin.take().zip(child.stdout.take()).expect("stdin and stdout are piped");
         Ok(Self { child: Arc::new(Mutex::new(child)), input, output, query, _slot: slot })
     }
@@ -148,7 +149,7 @@ impl Program {
             }
             // The process aborts when an allocation fails, and the kernel's OOM killer picks it first.
             Ok(None) => self.problem(QueryError::Memory),
-            other => internal("holdfast-search ended without a result", &format!("{other:?}")),
+            other => internal_problem("holdfast-search ended without a result", &format!("{other:?}")),
         }
     }
 
@@ -171,5 +172,5 @@ pub(super) fn unknown_zone() -> Problem {
 }
 
 pub(super) fn unexpected() -> Problem {
-    internal("protocol mismatch with holdfast-search", &"install the same version as holdfast")
+    internal_problem("protocol mismatch with holdfast-search", &"install the same version as holdfast")
 }

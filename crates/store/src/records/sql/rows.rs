@@ -15,9 +15,9 @@ use model::filter::Filter;
 use model::index::CompareOp;
 use model::sql::{RowBatch, Scan, ScanCondition, TableSchema};
 use model::{Field, FieldKind, Record, Table, Value};
-use replica::auth::authorize::Target;
-use replica::problems::internal;
-use replica::release::mask::{encode_masking, keeps_values, masked, visible_ids};
+use replica::auth::authorize::AuthorizedTable;
+use replica::problems::internal_problem;
+use replica::release::mask::{encode_masking, mask_record, preserves_values, visible_ids};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -33,7 +33,7 @@ const LARGE_TABLE_ROWS: usize = 100_000_000;
 
 /// A table of a query, and its reads so far.
 pub(super) struct Source {
-    pub(super) target: Target,
+    pub(super) target: AuthorizedTable,
     pub(super) fields: BTreeSet<String>,
     pub(super) count: u64,
 }
@@ -54,7 +54,7 @@ pub(super) fn columns(table: &Table) -> Vec<(String, FieldKind)> {
 }
 
 impl Source {
-    pub(super) const fn new(target: Target) -> Self {
+    pub(super) const fn new(target: AuthorizedTable) -> Self {
         Self { target, fields: BTreeSet::new(), count: 0 }
     }
 
@@ -132,7 +132,7 @@ impl Source {
         mut each: impl FnMut(&str, &RowCollector) -> ControlFlow<()>,
     ) -> ApiResult<()> {
         let target = &self.target;
-        let is_plain = keeps_values(target);
+        let is_plain = preserves_values(target);
         let restricted = target.restricted.keys();
         let mut decoded = Ok(());
         let visited = reader.visit((target.tenant.id, target.table.id), range, |key, stored| {
@@ -142,12 +142,12 @@ impl Source {
             // Copying the stored values is much faster than masking a decoded record.
             let is_done = is_plain && !restricted.contains(key) && rows.push_stored(key, stored).is_some();
             if !is_done {
-                decoded = decode::<Record>(stored).map(|record| rows.push(key, &masked(target, key, &record)));
+                decoded = decode::<Record>(stored).map(|record| rows.push(key, &mask_record(target, key, &record)));
             }
             if decoded.is_ok() { each(key, rows) } else { ControlFlow::Break(()) }
         });
-        visited.map_err(|error| internal("records cannot be read", &error))?;
-        decoded.map_err(|error| internal("a record is damaged", &error))
+        visited.map_err(|error| internal_problem("records cannot be read", &error))?;
+        decoded.map_err(|error| internal_problem("a record is damaged", &error))
     }
 
     fn by_index(
@@ -159,24 +159,24 @@ impl Source {
     ) -> ApiResult<Option<Vec<u8>>> {
         let target = &self.target;
         let mut after = scan.after.clone();
-        let is_plain = keeps_values(target) && target.restricted.keys().is_empty();
+        let is_plain = preserves_values(target) && target.restricted.keys().is_empty();
         if let Some(range) = find::plain_range(reader, target, filter).filter(|_| is_plain) {
             let range = IndexRange { after, limit: scan.rows_max.clamp(1, BATCH_RECORDS_MAX) as u32, ..range };
             let mut decoded = Ok(());
             let more = reader.visit_index((target.tenant.id, target.table.id), &range, |key, stored| {
                 if rows.push_stored(key, stored).is_none() {
-                    decoded = decode(stored).map(|record| rows.push(key, &masked(target, key, &record)));
+                    decoded = decode(stored).map(|record| rows.push(key, &mask_record(target, key, &record)));
                 }
                 if decoded.is_err() || is_full(rows, scan) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             });
-            decoded.map_err(|error| internal("a record is damaged", &error))?;
-            return more.map_err(|error| internal("records cannot be read", &error));
+            decoded.map_err(|error| internal_problem("a record is damaged", &error))?;
+            return more.map_err(|error| internal_problem("records cannot be read", &error));
         }
         for _ in 0..BATCH_STEPS_MAX {
             let limit = scan.rows_max.saturating_sub(rows.count).max(1);
             let (records, more) = find::scan(reader, &self.target, Some(filter), after.as_deref(), limit)?;
             for (key, record) in &records {
-                rows.push(key, &masked(&self.target, key, record));
+                rows.push(key, &mask_record(&self.target, key, record));
             }
             after = more;
             if after.is_none() || is_full(rows, scan) {
@@ -197,7 +197,7 @@ impl Source {
         });
         let (fields, texts): (Vec<_>, Vec<String>) = spelled.unzip();
         let indexes = reader.indexes(self.target.tenant.id, self.target.table.id);
-        let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
+        let indexes = indexes.map_err(|error| internal_problem("the indexes cannot be read", &error))?;
         let helps = |state: &IndexState| {
             let first = state.index.fields.first().filter(|first| first.form == ColumnForm::Plain);
             let is_visible = state.index.fields.iter().all(|one| self.target.table.field_by_id(one.field).is_some());

@@ -103,7 +103,7 @@ impl Work<'_> {
             && !self.control.retention.holds.contains_key(&tenant)
             && self.owner.allows_region(node.region.id)
             && home::of(node, self.owner) == node.region.id
-            && node.data_of(tenant).group.is_leader()
+            && node.tenant_group(tenant).group.is_leader()
     }
 
     /// Returns the erasure and those that continue it.
@@ -147,9 +147,9 @@ impl Work<'_> {
             insert_key(&mut result.waiting, table, &key);
             due.entry(table).or_default().remove(&key);
         }
-        due.retain(|_, keys| !keys.is_empty() && !node.home().machine.has_defect(defects::ERASURE_ABANDONED));
+        due.retain(|_, keys| !keys.is_empty() && !node.home_group().machine.has_defect(defects::ERASURE_ABANDONED));
         result.is_final = has_ended && due.is_empty();
-        if result.is_final && !node.home().machine.has_defect(defects::VERIFIED_BY_MAJORITY) {
+        if result.is_final && !node.home_group().machine.has_defect(defects::VERIFIED_BY_MAJORITY) {
             result.unsearched.extend(lagging(node, &family).await);
         }
         let waits = !result.unsearched.is_empty() || !due.is_empty();
@@ -165,7 +165,7 @@ impl Work<'_> {
         if last.is_none_or(|last| *last != ErasureVerification { at_ms: last.at_ms, ..result.clone() }) {
             let change = ErasureChange::Verified(self.id, self.erasure.ended_ms, result);
             let draft = draft(node, self.id, self.owner.id, audit::Action::DataErased);
-            node.submit(&ControlCommand::Erase { change, draft }).await?;
+            node.submit_control(&ControlCommand::Erase { change, draft }).await?;
         }
         Ok(waits)
     }

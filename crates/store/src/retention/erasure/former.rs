@@ -9,7 +9,7 @@ use machine::control::erasure::ErasureScope;
 use machine::retention::cleanup::PurgeCommand;
 use model::GroupId;
 use replica::Node;
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +44,8 @@ impl Call for PurgeValues {
 }
 
 /// Registers the handler of the requests of other nodes.
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, answer);
+pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, answer);
 }
 
 async fn answer(node: Arc<Node>, _: Peer, request: PurgeValues) -> Option<Option<Purged>> {
@@ -57,9 +57,9 @@ impl Work<'_> {
     pub(super) async fn purge_former_values(&self) -> Result<u64, ErasureError> {
         let node = self.node;
         let mut count = 0;
-        let mut groups = node.home().machine.former_groups(node.partition_of(self.owner.id));
+        let mut groups = node.home_group().machine.former_groups(node.tenant_partition(self.owner.id));
         // The platform's group has the entries of a tenant's blocks and saved searches.
-        groups.extend((self.erasure.subject == ErasureScope::Tenant).then(|| node.home_id()));
+        groups.extend((self.erasure.subject == ErasureScope::Tenant).then(|| node.home_group_id()));
         groups.remove(&self.data.group.id());
         for group in groups {
             let mut position = Some(0);
@@ -77,7 +77,7 @@ impl Work<'_> {
 async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
     let PurgeValues { erasure: id, group, mut next } = request;
     let control = node.control();
-    let data = node.data.get(&group).filter(|_| node.holds(group))?;
+    let data = node.data_groups.get(&group).filter(|_| node.holds(group))?;
     let erasure = control.erasures.get(&id).filter(|_| !control.is_erasure_held(id))?;
     let matcher = Matcher::of(&control, id, erasure, control.tenants.get(&erasure.tenant)?);
     // A replica that lags or is deleted meanwhile would miss entries.

@@ -16,7 +16,7 @@ mod watch;
 pub use parse::Order;
 
 /// Registers the handlers of the requests of other nodes.
-pub fn register(calls: &mut replica::call::Calls, topic: &std::sync::Arc<super::Retention>) {
+pub fn register(calls: &mut replica::call::CallRegistry, topic: &std::sync::Arc<super::Retention>) {
     former::register(calls, &topic.node);
     replicas::register(calls, &topic.node);
     super::search::scan::register(calls, topic);

@@ -32,19 +32,19 @@ impl Retention {
         wanted: &Wanted,
         limit: usize,
     ) -> ApiResult<Vec<Located>> {
-        let target = self.node.target_by(Tenant::bucket, who, Action::RecordRead, tenant, name).await?;
+        let target = self.node.authorize_table_with(Tenant::bucket, who, Action::RecordRead, tenant, name).await?;
         if !target.table.is_bucket() {
             return Err(Problem::forbidden("the grant covers no field of the bucket"));
         }
         let found = self.buckets.locate(&target.tenant, target.table.id, wanted, limit).await?;
         let seen: Vec<String> = found.iter().map(|one| format!("{}@", one.id)).collect();
         let draft = AuditDraft {
-            resource: Some(target.resource("*")),
+            resource: Some(target.record_resource("*")),
             fields: vec![bucket::field().name],
             values: Some((None, serde_json::to_string(&seen).ok())),
-            ..self.node.draft(who, audit::Action::RecordingList)
+            ..self.node.caller_draft(who, audit::Action::RecordingList)
         };
-        self.node.record(target.tenant.id, draft).await?;
+        self.node.write_audit(target.tenant.id, draft).await?;
         Ok(found)
     }
 
@@ -57,7 +57,7 @@ impl Retention {
         wanted: BTreeMap<TableId, Wanted>,
         records: &mut BTreeMap<TableId, BTreeSet<String>>,
     ) -> ApiResult<ErasedRecordings> {
-        self.node.resident(owner)?;
+        self.node.check_residency(owner)?;
         wanted.keys().try_for_each(|bucket| self.node.require_data(Action::RecordDelete, owner, *bucket))?;
         let action = audit::Action::RecordingPurge;
         let fields = vec![bucket::field().name];

@@ -6,8 +6,8 @@
 use futures::future::join_all;
 use machine::control::erasure::Erasure;
 use replica::Node;
-use replica::call::{Call, Calls};
-use replica::wait::is_current;
+use replica::call::{Call, CallRegistry};
+use replica::wait::wait_caught_up;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ impl Call for IsCurrent {
 }
 
 /// Registers the handler of the requests of other nodes.
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _, IsCurrent| async move {
+pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _, IsCurrent| async move {
         // Also replicas that wait for their deletion, and those of groups that the tenant has left.
-        let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+        let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
         let stored = groups.filter(|group| group.status().last_log_index.is_some());
-        Some(join_all(stored.map(is_current)).await.into_iter().all(|is_current| is_current))
+        Some(join_all(stored.map(wait_caught_up)).await.into_iter().all(|is_current| is_current))
     });
 }
 

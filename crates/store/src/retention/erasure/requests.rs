@@ -23,9 +23,9 @@ use model::Tenant;
 use model::register::kind;
 use model::topology::{FormerNode, KeyDestruction};
 use model::{NodeId, RegionId, Table, TableId, TenantId};
-use replica::audit_log::record::described;
-use replica::problems::failed_in_control;
-use replica::raft::batch::ProposeFailed;
+use replica::audit_log::record::with_resource_and_values;
+use replica::problems::control_submit_problem;
+use replica::raft::batch::SubmitError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,11 +38,11 @@ impl Retention {
     /// Deletes a tenant: nobody sees it any more, and later its data is erased.
     pub async fn delete_tenant(&self, who: &Requester, name: &str) -> ApiResult<ErasureView> {
         let resource = format!("tenants/{name}");
-        self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.authorize(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let found =
             self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).map(|tenant| tenant.id);
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
-        let draft = self.node.draft(who, audit::Action::TenantDelete);
+        let draft = self.node.caller_draft(who, audit::Action::TenantDelete);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let control = self.node.control();
         if let Some(bucket) = buckets::find_locked(&*self.buckets, &control, DiscardedData::Tenant(tenant)).await? {
@@ -55,38 +55,38 @@ impl Retention {
     /// Restores a deleted tenant during its grace period.
     pub async fn restore_tenant(&self, who: &Requester, name: &str) -> ApiResult<TenantView> {
         let resource = format!("tenants/{name}");
-        self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.authorize(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let control = self.node.control();
         let found = control.tenant_ids.get(name).filter(|tenant| control.is_deleted(**tenant));
         let tenant = *found.ok_or(Problem::not_found("deleted tenant"))?;
-        let draft = self.node.draft(who, audit::Action::TenantRestore);
+        let draft = self.node.caller_draft(who, audit::Action::TenantRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
         let command = ControlCommand::Erase { change: ErasureChange::Undelete(tenant), draft };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.propose_control(&command).await.map_err(control_submit_problem)? {
             ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
             _ => Err(Problem::conflict("the grace period has expired: its data is being erased")),
         }
     }
 
     pub async fn erase(&self, who: &Requester, name: &str, request: NewErasure) -> ApiResult<ErasureView> {
-        let owner = self.node.own_tenant(who, name).await?;
+        let owner = self.node.authorize_tenant(who, name).await?;
         let resource = format!("tenants/{name}/erasures");
-        self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
+        self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
         let mut order = parse(&self.node, &owner, request)?;
         order.follow_up.absent = self.absent(&owner, &order.records).await;
         order.add_copies(&self.node.control(), owner.id);
-        self.carry_out(&owner, order, self.node.draft(who, audit::Action::RecordErase)).await
+        self.carry_out(&owner, order, self.node.caller_draft(who, audit::Action::RecordErase)).await
     }
 
     /// Returns the keys under which this region has neither a record nor its deletion, as far as it can tell.
     pub async fn absent(&self, owner: &Tenant, records: &KeysByTable) -> KeysByTable {
         let node = &self.node;
-        let data = self.node.data_of(owner.id);
+        let data = self.node.tenant_group(owner.id);
         let mut absent = KeysByTable::new();
         if node.serves(owner.id)
-            && node.resident(owner).is_ok()
+            && node.check_residency(owner).is_ok()
             && let Some(index) = data.group.read_index().await
-            && replica::wait::reach(data, index).await.is_ok()
+            && replica::wait::wait_for_index(data, index).await.is_ok()
         {
             for (table, key) in iter_keys(records) {
                 let row =
@@ -104,12 +104,12 @@ impl Retention {
     pub async fn catch_up(&self) -> ApiResult<u64> {
         let until = Instant::now() + ELECTION_WAIT;
         while Instant::now() < until {
-            if let Some(now_ms) = self.node.confirmed_now().await {
+            if let Some(now_ms) = self.node.confirmed_now_ms().await {
                 return Ok(now_ms);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        Err(failed_in_control(ProposeFailed::NoLeader))
+        Err(control_submit_problem(SubmitError::NoLeader))
     }
 
     /// Starts an erasure. The caller has checked the permission of the actor that `draft` names.
@@ -122,7 +122,7 @@ impl Retention {
         let counts = order.records.iter().map(|(table, keys)| (table_name(&control, owner.id, *table), keys.len()));
         let mut values = serde_json::json!(counts.collect::<BTreeMap<_, _>>());
         if let Some(reason) = obstacle(&control, owner, &order) {
-            return Err(self.refuse(described(draft, resource, &values), reason).await);
+            return Err(self.refuse(with_resource_and_values(draft, resource, &values), reason).await);
         }
         let Order { mut records, recordings, mut follow_up } = order;
         let mut found = None;
@@ -137,36 +137,41 @@ impl Retention {
             return Err(Problem::conflict("none of the remaining recordings can be erased yet"));
         }
         let change = ErasureChange::WithFollowUp(owner.id, records, found, follow_up.into());
-        self.begin_erasure(change, described(draft, resource, &values)).await
+        self.begin_erasure(change, with_resource_and_values(draft, resource, &values)).await
     }
 
     /// Audits a refusal where the control plane audits its own, and returns the problem to respond with.
     async fn refuse(&self, draft: AuditDraft, reason: String) -> Problem {
         let command = ControlCommand::Audit(AuditDraft { refused: Some(reason.clone()), ..draft });
-        self.node.propose_control(&command).await.map_or_else(failed_in_control, |_| Problem::conflict(reason))
+        self.node.propose_control(&command).await.map_or_else(control_submit_problem, |_| Problem::conflict(reason))
     }
 
     /// Lists the erasures that the session may see, newest first.
     pub async fn erasures(&self, who: &Requester) -> ApiResult<ErasureList> {
         let is_of_platform = who.session.tenant() == TenantId::PLATFORM;
         let action = if is_of_platform { Action::TenantManage } else { Action::TableManage };
-        self.node.permit(who, action, who.session.tenant(), "erasures").await?;
-        self.node.viewed(who, "erasures").await?;
+        self.node.authorize(who, action, who.session.tenant(), "erasures").await?;
+        self.node.audit_view(who, "erasures").await?;
         let control = self.node.control();
         // After a restore, erasures may refer to tenants that were created after the restore point and do not exist.
         let seen = control.erasures.iter().rev().filter(|(_, erasure)| control.tenants.contains_key(&erasure.tenant));
         let seen = seen.filter(|(_, erasure)| is_of_platform || erasure.tenant == who.session.tenant());
         let erasures: Vec<_> = seen.map(|(id, erasure)| self.erasure_view(*id, erasure, !is_of_platform)).collect();
         let tenants: BTreeSet<String> = erasures.iter().map(|erasure| erasure.tenant.clone()).collect();
-        self.node.viewed_tenants(who, "erasures", tenants).await?;
+        self.node.audit_tenant_views(who, "erasures", tenants).await?;
         Ok(ErasureList { erasures, places: Place::ALL.iter().copied().map(Into::into).collect() })
     }
 
     async fn begin_erasure(&self, change: ErasureChange, draft: AuditDraft) -> ApiResult<ErasureView> {
-        match self.node.propose_control(&ControlCommand::Erase { change, draft }).await.map_err(failed_in_control)? {
+        match self
+            .node
+            .propose_control(&ControlCommand::Erase { change, draft })
+            .await
+            .map_err(control_submit_problem)?
+        {
             ControlOutcome::Erasure(id) => {
                 let begun = self.node.control().erasures.get(&id).cloned();
-                let begun = begun.ok_or_else(|| failed_in_control(ProposeFailed::Unknown))?;
+                let begun = begun.ok_or_else(|| control_submit_problem(SubmitError::OutcomeUnknown))?;
                 let pending_regions = delete_at_once(&self.node, id, &begun).await;
                 Ok(ErasureView { pending_regions, keys: BTreeMap::new(), ..self.erasure_view(id, &begun, true) })
             }

@@ -43,7 +43,7 @@ use machine::retention::erase::EraseCommand;
 use machine::retention::fence::{Fence, RecordErasure};
 use model::topology::{RegionState, Residence};
 use model::{GroupId, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
-use replica::raft::batch::ProposeFailed;
+use replica::raft::batch::SubmitError;
 use replica::{DataGroup, Node};
 use replication::stamp::SKEW_MS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,7 +63,7 @@ pub(crate) enum ErasureError {
     #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] ProposeFailed),
+    Refused(#[from] SubmitError),
     #[error("group {0}, which had the tenant before, has not erased its audit values")]
     Former(GroupId),
 }
@@ -108,7 +108,7 @@ pub async fn run(topic: Arc<Retention>) {
         progress.retain(|id, _| due.contains_key(id));
         for (id, erasure) in &due {
             let Some(owner) = control.tenants.get(&erasure.tenant) else { continue };
-            let work = Work { node, topic: &topic, id: *id, erasure, owner, data: node.data_of(owner.id) };
+            let work = Work { node, topic: &topic, id: *id, erasure, owner, data: node.tenant_group(owner.id) };
             let result = match erasure.ended_ms {
                 None => work.advance(progress.entry(*id).or_default()).await,
                 Some(ended_ms) if work.is_leader() => {
@@ -149,7 +149,8 @@ fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
 
 /// Raises an erasure's fence, which deletes its records, in all regions. Returns those that have not confirmed it.
 pub(crate) async fn delete_at_once(node: &Node, id: u64, erasure: &Erasure) -> Vec<String> {
-    let is_wanted = erasure.subject != ErasureScope::Tenant && !node.home().machine.has_defect(defects::ERASED_ONCE);
+    let is_wanted =
+        erasure.subject != ErasureScope::Tenant && !node.home_group().machine.has_defect(defects::ERASED_ONCE);
     let owner = node.control().tenants.get(&erasure.tenant).cloned();
     let Some(owner) = owner.filter(|_| is_wanted) else { return Vec::new() };
     let pending = fence::raise(node, &owner, fence_of(node, id, erasure)).await;
@@ -183,7 +184,7 @@ pub async fn raise_fences(node: &Node) {
         let is_of_records = erasure.subject != ErasureScope::Tenant;
         if is_here && is_open && is_of_records {
             let command = own_fence(node, *id, erasure);
-            while node.propose_and_apply(node.group_of(erasure.tenant), &command).await.is_err() {
+            while node.propose_and_apply(node.tenant_group_id(erasure.tenant), &command).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -322,7 +323,7 @@ impl Work<'_> {
     }
 
     fn residence(&self) -> Option<Residence> {
-        self.node.known.with(|topology| topology.residences.get(&self.owner.id).cloned())
+        self.node.known_topology.with(|topology| topology.residences.get(&self.owner.id).cloned())
     }
 
     /// Returns whether no copy of the partition is being made, and no records are left of a tenant that leaves this
@@ -457,7 +458,7 @@ impl Work<'_> {
     }
 
     fn partition(&self) -> PartitionId {
-        self.node.partition_of(self.owner.id)
+        self.node.tenant_partition(self.owner.id)
     }
 
     /// Returns the changes of the tenant's partition that this node has applied.
@@ -516,7 +517,7 @@ impl Work<'_> {
     /// Returns whether the region still has events that an erased tenant may have sent: any that were received up to
     /// the request for the erasure. Events are stored in order of receipt, so the oldest one decides.
     fn has_events(&self) -> io::Result<bool> {
-        let oldest = self.node.home().machine.events(0, 1)?;
+        let oldest = self.node.home_group().machine.events(0, 1)?;
         let received_ms = oldest.first().and_then(|(_, row)| self.topic.consumers.received_ms(row));
         let precedes_request = received_ms.is_some_and(|received_ms| received_ms <= self.erasure.at_ms);
         Ok(self.is_of_tenant() && precedes_request)

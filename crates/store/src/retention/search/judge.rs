@@ -44,7 +44,7 @@ impl<'a> Judge<'a> {
         let tables = tables.map(|table| (table.id, (table, control.related_tables(tenant, table.id)))).collect();
         let records = iter_keys(&sought.known).filter(|(table, _)| has_values && !control.is_bucket(tenant, *table));
         let subjects = records.map(|(_, key)| key).collect();
-        let ignores_types = node.home().machine.has_defect(defects::TYPES_IGNORED);
+        let ignores_types = node.home_group().machine.has_defect(defects::TYPES_IGNORED);
         Self { control, sought, tables, subjects, ignores_types, is_shared: false, found: Found::default() }
     }
 

@@ -120,7 +120,7 @@ impl Search {
     }
 
     async fn ask(&mut self, node: &Node, region: RegionId, cursor: Cursor) {
-        let nodes = node.candidates(region, node.group_of(self.sought.tenant));
+        let nodes = node.candidate_nodes(region, node.tenant_group_id(self.sought.tenant));
         if self.failures >= ROUNDS * nodes.len() {
             self.found
                 .unsearched
@@ -163,7 +163,7 @@ impl Search {
                 is_new |= insert_key(&mut self.sought.known, *table, key);
             }
         }
-        is_new && !node.home().machine.has_defect(defects::REFERENCES_UNFOLLOWED)
+        is_new && !node.home_group().machine.has_defect(defects::REFERENCES_UNFOLLOWED)
     }
 
     fn end(&mut self, topic: &Retention, owner: &Tenant) -> Found {

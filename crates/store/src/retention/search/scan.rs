@@ -17,7 +17,7 @@ use machine::control::retention::RetentionKind;
 use machine::keys;
 use model::codec::decode;
 use model::{GroupId, Record, Table, TableId, Tenant};
-use replica::call::{Call, Calls};
+use replica::call::{Call, CallRegistry};
 use replication::Conflict;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,8 +60,8 @@ impl Call for Scan {
     type Response = (Found, Option<Cursor>);
 }
 
-pub(in crate::retention) fn register(calls: &mut Calls, topic: &Arc<Retention>) {
-    calls.on(topic, serve);
+pub(in crate::retention) fn register(calls: &mut CallRegistry, topic: &Arc<Retention>) {
+    calls.register(topic, serve);
 }
 
 async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, Option<Cursor>)> {
@@ -75,23 +75,23 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     {
         return node.call(keeper, &scan).await.ok();
     }
-    let group = node.group_of(owner.id);
-    let place = node.place(owner.id);
+    let group = node.tenant_group_id(owner.id);
+    let place = node.tenant_location(owner.id);
     let mut cursor = scan.cursor;
-    let mut groups = node.home().machine.former_groups(node.partition_of(owner.id));
+    let mut groups = node.home_group().machine.former_groups(node.tenant_partition(owner.id));
     groups.insert(group);
     // The platform's group has the entries of a tenant's blocks and saved searches.
-    groups.extend((control.feature_version >= since::PLATFORM_ENTRIES).then(|| node.home_id()));
+    groups.extend((control.feature_version >= since::PLATFORM_ENTRIES).then(|| node.home_group_id()));
     let read = match &cursor {
         Cursor::Events(from) => {
             let (found, next) = topic.consumers.search_events(owner, &sought.person, *from).await?;
             return Some((found, next.map(Cursor::Events)));
         }
         Cursor::Audit(from, _) => *groups.range(*from..).next()?,
-        Cursor::Rows(..) => (node.serves(owner.id) && node.resident(owner).is_ok()).then_some(group)?,
+        Cursor::Rows(..) => (node.serves(owner.id) && node.check_residency(owner).is_ok()).then_some(group)?,
     };
     // A replica that lags, or is deleted meanwhile, would miss rows.
-    let data = node.data.get(&read).filter(|_| node.holds(read))?;
+    let data = node.data_groups.get(&read).filter(|_| node.holds(read))?;
     let deletions = data.group.deletion_count();
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
     let space = data.machine.read_store();
@@ -115,7 +115,8 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
         tokio::task::yield_now().await;
     };
     page.doubt_past()?;
-    let is_intact = node.holds(read) && data.group.deletion_count() == deletions && node.place(owner.id) == place;
+    let is_intact =
+        node.holds(read) && data.group.deletion_count() == deletions && node.tenant_location(owner.id) == place;
     is_intact.then_some((page.judge.found, next))
 }
 
@@ -192,7 +193,7 @@ impl Page<'_> {
         let first = keys::number(*next);
         let leaves = self.space.scan(keys::AUDIT_LEAF, Bound::Included(&first), Bound::Unbounded, false, ROWS).ok()?;
         let Some((last, _)) =
-            leaves.last().filter(|_| !self.topic.node.home().machine.has_defect(defects::PAST_UNSEARCHED))
+            leaves.last().filter(|_| !self.topic.node.home_group().machine.has_defect(defects::PAST_UNSEARCHED))
         else {
             return Some(false);
         };

@@ -24,43 +24,44 @@ pub enum Divergence {
 }
 
 #[derive(Default)]
-pub struct Past(watch::Sender<State>);
+pub struct RollbackCheck(watch::Sender<RollbackState>);
 
 #[derive(Default)]
-struct State {
+struct RollbackState {
     /// The data groups that are not compared yet; all of them until the other regions have been asked.
-    doubted: Option<BTreeSet<GroupId>>,
-    awaits_backups: bool,
+    unchecked_groups: Option<BTreeSet<GroupId>>,
+    is_backup_check_pending: bool,
     /// Whether the node serves although no other region has confirmed its history.
     is_unconfirmed: bool,
     divergence: Option<Divergence>,
 }
 
-impl State {
-    fn is_clear(&self, group: GroupId) -> bool {
-        let is_compared = self.doubted.as_ref().is_some_and(|doubted| !doubted.contains(&group));
-        group == GroupId::CONTROL || is_compared && !self.awaits_backups && self.divergence.is_none()
+impl RollbackState {
+    fn is_writable(&self, group: GroupId) -> bool {
+        let is_compared = self.unchecked_groups.as_ref().is_some_and(|unchecked| !unchecked.contains(&group));
+        group == GroupId::CONTROL || is_compared && !self.is_backup_check_pending && self.divergence.is_none()
     }
 }
 
-impl Past {
+impl RollbackCheck {
     /// Returns whether this node may write to a group as its leader.
-    pub fn is_clear(&self, group: GroupId) -> bool {
-        self.0.borrow().is_clear(group)
+    pub fn is_writable(&self, group: GroupId) -> bool {
+        self.0.borrow().is_writable(group)
     }
 
-    /// Waits until [`Past::is_clear`].
-    pub async fn cleared(&self, group: GroupId) {
-        let _ = self.0.subscribe().wait_for(|state| state.is_clear(group)).await;
+    /// Waits until [`RollbackCheck::is_writable`].
+    pub async fn wait_writable(&self, group: GroupId) {
+        let _ = self.0.subscribe().wait_for(|state| state.is_writable(group)).await;
     }
 
     /// Waits until all groups are compared with the other regions.
-    pub async fn compared(&self) {
-        let _ = self.0.subscribe().wait_for(|state| state.doubted.as_ref().is_some_and(BTreeSet::is_empty)).await;
+    pub async fn wait_compared(&self) {
+        let _ =
+            self.0.subscribe().wait_for(|state| state.unchecked_groups.as_ref().is_some_and(BTreeSet::is_empty)).await;
     }
 
-    /// Waits for [`Past::diverge`].
-    pub async fn diverged(&self) {
+    /// Waits for [`RollbackCheck::mark_diverged`].
+    pub async fn wait_diverged(&self) {
         let _ = self.0.subscribe().wait_for(|state| state.divergence.is_some()).await;
     }
 
@@ -69,8 +70,8 @@ impl Past {
     }
 
     /// Sets the groups that are not compared yet.
-    pub fn doubt(&self, groups: BTreeSet<GroupId>) {
-        self.0.send_modify(|state| state.doubted = Some(groups));
+    pub fn set_unchecked_groups(&self, groups: BTreeSet<GroupId>) {
+        self.0.send_modify(|state| state.unchecked_groups = Some(groups));
     }
 
     /// Returns whether this node started while it was cut off, and has not been compared with another region since.
@@ -83,12 +84,12 @@ impl Past {
     }
 
     /// Sets whether the comparison with the last backup is still pending.
-    pub fn await_backups(&self, is_to_come: bool) {
-        self.0.send_modify(|state| state.awaits_backups = is_to_come);
+    pub fn set_backup_check_pending(&self, is_pending: bool) {
+        self.0.send_modify(|state| state.is_backup_check_pending = is_pending);
     }
 
     /// Ends this node's writes for good. The first reason stays.
-    pub fn diverge(&self, divergence: Divergence) {
+    pub fn mark_diverged(&self, divergence: Divergence) {
         self.0.send_modify(|state| state.divergence = state.divergence.take().or(Some(divergence)));
     }
 }

@@ -1,17 +1,17 @@
 //! Sends a node's [`Call`]s: to a node, to a holder of a group, or to a region.
 
 use crate::Node;
-use crate::call::{Call, Calls, framed, send};
-use crate::locate::Leads;
+use crate::call::{Call, CallRegistry, encode_frame, send};
+use crate::locate::IsLeaderRequest;
 use model::codec::decode;
 use model::{GroupId, NodeId, RegionId};
 use std::sync::{Arc, Weak};
 use transport::{LinkError, Peer};
 
 /// Registers the handler by which other nodes find the holders of a group.
-pub fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, |node, _: Peer, Leads(group)| async move {
-        node.data.get(&group).filter(|_| node.holds(group)).map(|data| data.group.is_leader())
+pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, IsLeaderRequest(group)| async move {
+        node.data_groups.get(&group).filter(|_| node.holds(group)).map(|data_group| data_group.group.is_leader())
     });
 }
 
@@ -22,8 +22,8 @@ impl Node {
             return send(&*self.world.link, to, request).await;
         }
         let calls = self.calls.get().and_then(Weak::upgrade).ok_or(LinkError::Refused(to))?;
-        let own = Peer { node: to, region: self.region.id, zone: self.local.zone.clone() };
-        let response = tokio::time::timeout(C::TIMEOUT, calls.answer(&own, &framed(request))).await;
+        let local_peer = Peer { node: to, region: self.region.id, zone: self.local.zone.clone() };
+        let response = tokio::time::timeout(C::TIMEOUT, calls.dispatch(&local_peer, &encode_frame(request))).await;
         let response = response.map_err(|_| LinkError::Timeout(to))?.ok_or(LinkError::Refused(to))?;
         decode(&response).map_err(|_| LinkError::Closed(to))
     }
@@ -43,10 +43,10 @@ impl Node {
         let response = tokio::select! {
             biased;
             response = self.call(holder, request) => response,
-            () = self.locator.lost(group, holder) => Err(LinkError::Timeout(holder)),
+            () = self.locator.wait_unresponsive(group, holder) => Err(LinkError::Timeout(holder)),
         };
         if response.is_err() {
-            self.locator.forget(group).await;
+            self.locator.invalidate(group).await;
         }
         response
     }
@@ -54,7 +54,7 @@ impl Node {
     /// Sends a request to the nodes of a region in turn, a group's voters first, until one responds. The request must
     /// be safe to repeat.
     pub async fn call_region<C: Call>(&self, region: RegionId, group: GroupId, request: &C) -> Option<C::Response> {
-        for to in self.candidates(region, group) {
+        for to in self.candidate_nodes(region, group) {
             if let Ok(response) = self.call(to, request).await {
                 return Some(response);
             }

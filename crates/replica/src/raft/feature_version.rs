@@ -15,12 +15,12 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the names of the nodes for which an upgrade waits: those that have not reported the newest feature version.
-pub fn awaited(node: &Node) -> Vec<String> {
+pub fn nodes_pending_upgrade(node: &Node) -> Vec<String> {
     let cluster = node.cluster();
     let is_upgrading = node.control().feature_version < FeatureVersion::NEWEST;
     let others = cluster.nodes().map(|(_, other)| other).filter(|other| is_upgrading && other.id != node.local.id);
     others
-        .filter(|other| node.clocks.edition([other.id]) < FeatureVersion::NEWEST)
+        .filter(|other| node.clocks.common_feature_version([other.id]) < FeatureVersion::NEWEST)
         .map(|other| other.name.clone())
         .collect()
 }
@@ -40,7 +40,8 @@ pub async fn run(node: Arc<Node>) {
         }
         // The newest version that all nodes have reported, or else the active one. Another entry may have activated it
         // already. This one is written anyway, because operators wait for it.
-        let supported = node.clocks.edition_in(&node.topology(), node.local.id).max(control.feature_version);
+        let supported =
+            node.clocks.cluster_feature_version(&node.topology(), node.local.id).max(control.feature_version);
         if node.control.group.is_leader() && upgraded_from.is_some_and(|upgraded_from| supported > upgraded_from) {
             let draft = AuditDraft {
                 resource: Some(format!("editions/{}", supported.number())),
