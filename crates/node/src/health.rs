@@ -6,7 +6,7 @@ use replica::Node;
 use replica::call::Call;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use store::replication::links::{LinkView, Links};
+use store::replication::links::{LinkView, ReplicationLinks};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ReadHealth;
@@ -35,7 +35,7 @@ impl Report {
         Self { not_ready: Some("it is starting, or copying its data from the other nodes".into()), ..Self::default() }
     }
 
-    pub fn own(node: &Node, links: &Links) -> Self {
+    pub fn own(node: &Node, links: &ReplicationLinks) -> Self {
         let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
         Self {
             not_ready: node.readiness().err().map(|problem| problem.to_string()),

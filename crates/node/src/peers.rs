@@ -107,12 +107,12 @@ impl LinkHandler for Router {
             Service::Home => {
                 // A region that is still catching up would evaluate commands on incomplete data.
                 let topics = self.with_data().filter(|topics| is_other_region(&topics.node, peer))?;
-                home::answer(&topics.node, peer, &request).await.map(Bytes::from)
+                home::handle_forward(&topics.node, peer, &request).await.map(Bytes::from)
             }
             // A snapshot of partitions, for another region that lacks purged changes.
             Service::Pull => {
                 let topics = self.running().filter(|topics| is_other_region(&topics.node, peer))?;
-                snapshot::answer(&topics.node, &topics.links, peer, &request).await
+                snapshot::handle_request(&topics.node, &topics.links, peer, &request).await
             }
             Service::Call | Service::Forward => match self.calls.dispatch(peer, &request).await {
                 None => self.running()?.calls.dispatch(peer, &request).await,

@@ -62,7 +62,7 @@ async fn prove(
     count: Arc<AtomicU64>,
 ) -> Result<(), String> {
     let node = &recordings.node;
-    store::residence::compare(node, tenant, from, &count).await?;
+    store::residence::compare_tenant(node, tenant, from, &count).await?;
     // A new region checks each file as it arrives. In a region that stays, files may not have been read for weeks.
     if node.control().tenants.get(&tenant).is_some_and(|owner| owner.allows_region(node.region.id)) {
         recordings

@@ -42,7 +42,7 @@ use siem::search::worker::Pace;
 use std::sync::Arc;
 use store::catalog::Catalog;
 use store::records::Records;
-use store::replication::links::Links;
+use store::replication::links::ReplicationLinks;
 use store::retention::Retention;
 use tokio::sync::watch;
 
@@ -71,7 +71,7 @@ pub struct Settings {
 /// A node's Raft groups, and the topics on them.
 pub struct Topics {
     pub node: Arc<Node>,
-    pub links: Arc<Links>,
+    pub links: Arc<ReplicationLinks>,
     pub records: Arc<Records>,
     pub catalog: Arc<Catalog>,
     pub recordings: Arc<Recordings>,
@@ -150,7 +150,7 @@ impl Topics {
     fn connect(node: &Arc<Node>, settings: &Settings) -> Self {
         let Settings { session_ms, password_cost, rules, addresses, sinks, backup, blobs, .. } = settings.clone();
         let node = || Arc::clone(node);
-        let links = Arc::new(Links::default());
+        let links = Arc::new(ReplicationLinks::default());
         let auditor = Arc::new(Auditor::new(node()));
         let workflow = Arc::new(Workflow::new(node(), Arc::clone(&auditor)));
         let recordings = Arc::new(Recordings::new(node(), blobs, settings.has_root_key));
@@ -177,7 +177,7 @@ impl Topics {
         };
         let records = Arc::new(Records::new(node()));
         let processing = Arc::new(Processing::new(node()));
-        records.locate_engine_with(archive::searcher::find_binary);
+        records.set_search_binary_locator(archive::searcher::find_binary);
         let bucket_feed = Arc::new(Feed { recordings: Arc::clone(&recordings), records: Arc::clone(&records) });
         let detection = Arc::new(Detection::new(node(), rules));
         let assessor =

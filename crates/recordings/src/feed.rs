@@ -21,8 +21,8 @@ use replication::stamp::SKEW_MS_MAX;
 use replication::{ChangeHeader, Op, OpKind};
 use std::sync::Arc;
 use std::time::Duration;
-use store::records::{News, Records};
-use store::types::Read;
+use store::records::{FeedPage, Records};
+use store::types::ReadResponse;
 
 /// Serves the consumers of buckets' feeds.
 pub struct Feed {
@@ -47,7 +47,7 @@ impl Feed {
         bucket: &Bucket,
         token: Option<&str>,
         (wait, limit): (Duration, usize),
-    ) -> Result<Read<RecordingChangeList>> {
+    ) -> Result<ReadResponse<RecordingChangeList>> {
         let topic = &*self.recordings;
         let node = &*self.recordings.node;
         if node.control().feature_version < since::BUCKET_FEEDS {
@@ -60,8 +60,8 @@ impl Feed {
         let select = |header: &ChangeHeader, ops: &[&Op]| {
             Some((header.clone(), event(ops).filter(|_| has_rewrites || !ops.iter().any(|op| Row::is_rewrite(op)))?))
         };
-        let Read { value: News { changes: events, restrictions, has_more: more }, token } =
-            self.records.follow_log((who, &target), token, (wait, limit), select).await?;
+        let ReadResponse { value: FeedPage { changes: events, restrictions, has_more: more }, token } =
+            self.records.poll_change_log((who, &target), token, (wait, limit), select).await?;
         let gate = ReleaseGate::open(node, who);
         let bucket = topic.confirm(who, bucket).await?;
         if bucket.id != target.table.id {
@@ -87,7 +87,7 @@ impl Feed {
             node.write_audit(bucket.tenant.id, draft).await?;
         }
         gate.confirm().await?;
-        Ok(Read { value: RecordingChangeList { changes, more }, token })
+        Ok(ReadResponse { value: RecordingChangeList { changes, more }, token })
     }
 }
 

@@ -262,7 +262,7 @@ impl<'a> Rows<'a> {
     /// Commits a write, and returns the changes up to it. Returns `None` if a guard failed; the caller reads again.
     pub async fn write(&self, Write { guards, ops, drafts, is_strong }: Write) -> Result<Option<VersionVector>> {
         let moving = || Error::unavailable("the tenant is moving to other regions, or was deleted; nothing was done");
-        let is_allowed = !is_strong || home::of(self.node, &self.tenant) == self.node.region.id;
+        let is_allowed = !is_strong || home::home_region(self.node, &self.tenant) == self.node.region.id;
         let residence = home::known_residence(self.node, &self.tenant, is_strong).ok().filter(|_| is_allowed);
         let tenant = self.tenant.id;
         let table = self.table;

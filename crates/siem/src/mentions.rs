@@ -18,7 +18,7 @@ use model::duration::DAY_MS;
 use model::{TableId, Tenant};
 use replica::Node;
 use std::time::Duration;
-use store::retention::search::{Found, terms};
+use store::retention::search::{PersonSearchResult, terms};
 use tokio::time::Instant;
 
 /// The time after which a page of the archive ends.
@@ -36,9 +36,9 @@ pub(crate) async fn in_events(
     owner: &Tenant,
     person: &Fingerprints,
     from: u64,
-) -> Option<(Found, Option<u64>)> {
+) -> Option<(PersonSearchResult, Option<u64>)> {
     let worker = search.archive();
-    let mut found = Found::default();
+    let mut found = PersonSearchResult::default();
     let (times, next) = match worker.filter(|_| from < IN_LOG) {
         Some(worker) if worker.catalog.refresh().await.is_err() || worker.is_awaited(node) => return None,
         Some(worker) => {
@@ -54,8 +54,9 @@ pub(crate) async fn in_events(
             let events = node.home_group().machine.events(from & !IN_LOG, EVENTS_AT_ONCE).ok()?;
             let all: Vec<Taken> = events.iter().map(|(_, row)| Taken::read(row).ok()).collect::<Option<_>>()?;
             let own = all.iter().filter(|event| event.tenant.as_ref() == Some(&owner.name));
-            let times =
-                own.filter(|event| terms::in_document(person, &event.raw.bytes)).map(|event| event.raw.received_ms);
+            let times = own
+                .filter(|event| terms::document_matches(person, &event.raw.bytes))
+                .map(|event| event.raw.received_ms);
             (times.collect(), events.get(EVENTS_AT_ONCE - 1).map(|(last, _)| IN_LOG | (last + 1)))
         }
     };
@@ -97,14 +98,14 @@ fn in_archive(archive: &Archive, tenant: &str, person: &Fingerprints, from_ms: u
             break;
         }
         last_ms = event.time_ms;
-        times.extend(terms::in_document(person, &event.raw.bytes).then_some(event.raw.received_ms));
+        times.extend(terms::document_matches(person, &event.raw.bytes).then_some(event.raw.received_ms));
     }
     progress.report_broken(archive);
     (progress.skipped_files().is_empty() && progress.check().is_ok()).then_some((times, next))
 }
 
 pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<ResidualData>> {
-    let has = |text: String| terms::in_document(person, text.as_bytes());
+    let has = |text: String| terms::document_matches(person, text.as_bytes());
     let for_good = format!("{EVIDENCE}, and kept as long as the cluster");
     let alerts = stored_alerts(node, |one| one.is_for(&owner.name) && has(format!("{:?}", one.alert)))?.len();
     let incidents = incidents(node)?.iter().filter(|one| *one.tenant == owner.name && has(format!("{one:?}"))).count();
@@ -120,7 +121,7 @@ pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> A
 
 /// Returns the keys of the tenant's rows in a table of the platform that name a person, each with its last change.
 fn naming(node: &Node, table: TableId, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<(String, u64)>> {
-    let has = |text: String| terms::in_document(person, text.as_bytes());
+    let has = |text: String| terms::document_matches(person, text.as_bytes());
     let prefix = format!("{}/", owner.id.get());
     let mut found = Vec::new();
     node.for_each_record(table, &prefix, |key, record| {

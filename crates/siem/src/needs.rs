@@ -17,8 +17,8 @@ use model::{Origin, Tenant};
 use replica::Node;
 use std::io;
 use std::sync::Arc;
-use store::retention::Consumers;
-use store::retention::search::Found;
+use store::retention::RetentionConsumers;
+use store::retention::search::PersonSearchResult;
 
 /// The leased task that reconciles the events of sites, and the row with its position in the event log.
 pub const SITES_TASK: &str = "sites";
@@ -46,10 +46,10 @@ impl Needs {
 }
 
 #[async_trait::async_trait]
-impl Consumers for Needs {
+impl RetentionConsumers for Needs {
     // Lowers `last`, the last change of `origin` that may be purged, to what all consumers have read. Changes contain
     // the match records that detection reads, and this region's own also feed grouping and the outbox.
-    fn unneeded_changes(&self, origin: Origin, mut last: u64) -> io::Result<u64> {
+    fn last_unneeded_change(&self, origin: Origin, mut last: u64) -> io::Result<u64> {
         let node = &*self.node;
         for stream in streams::detected(node).iter().filter(|stream| streams::origin_of(node, stream) == Some(origin)) {
             last = last.min(shard::next_of_all(node, stream)?.saturating_sub(1));
@@ -77,11 +77,16 @@ impl Consumers for Needs {
         Taken::read(event).ok().map(|event| event.raw.received_ms)
     }
 
-    async fn archive_keeper(&self) -> Option<model::NodeId> {
+    async fn archive_node(&self) -> Option<model::NodeId> {
         if self.search.is_awaited() { self.search.keeper().await } else { None }
     }
 
-    async fn search_events(&self, owner: &Tenant, person: &Fingerprints, from: u64) -> Option<(Found, Option<u64>)> {
+    async fn search_events(
+        &self,
+        owner: &Tenant,
+        person: &Fingerprints,
+        from: u64,
+    ) -> Option<(PersonSearchResult, Option<u64>)> {
         mentions::in_events(&self.node, &self.search, owner, person, from).await
     }
 

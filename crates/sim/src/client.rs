@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use store::types::{Change, Level, Operation, Patch, ReadOptions};
+use store::types::{Level, Patch, ReadOptions, RecordChange, TransactionOperation};
 
 /// The time that a client waits for a response.
 pub const TIMEOUT: Duration = Duration::from_secs(9);
@@ -123,16 +123,16 @@ impl ClientPool {
         };
         let owner = ("owner".to_owned(), Json::from(op.owner()));
         let note = ("note".to_owned(), Json::from(op.note()));
-        let patch = |field| Change::Patch(Patch { set: [field].into(), ..Patch::default() });
+        let patch = |field| RecordChange::Patch(Patch { set: [field].into(), ..Patch::default() });
         // No entity tag is excluded, so this precondition always holds.
         let anything = || Precondition::Differs(Vec::new());
         let (change, precondition) = match &op.kind {
-            Kind::Put => (Change::Put([owner, note].into_iter().collect()), anything()),
+            Kind::Put => (RecordChange::Put([owner, note].into_iter().collect()), anything()),
             Kind::Patch => (patch(note), Precondition::Exists),
-            Kind::Delete => (Change::Delete, Precondition::Exists),
+            Kind::Delete => (RecordChange::Delete, Precondition::Exists),
             Kind::Transact => {
-                let add = Change::Patch(Patch { increment: [("n".to_owned(), 1)].into(), ..Patch::default() });
-                let operations = [(CALLS, patch(owner)), (METERS, add)].map(|(table, change)| Operation {
+                let add = RecordChange::Patch(Patch { increment: [("n".to_owned(), 1)].into(), ..Patch::default() });
+                let operations = [(CALLS, patch(owner)), (METERS, add)].map(|(table, change)| TransactionOperation {
                     table: table.into(),
                     key: op.key.clone(),
                     precondition: anything(),

@@ -88,7 +88,7 @@ pub const TRIALS: &[Trial] = {
     use Feature::*;
     use Plant::Inside;
     &[
-        model(Inside(store::defects::UNDECIDED), "records", &[Drops]).under(&[Fault::Sever]).at(1021),
+        model(Inside(store::defects::DESTROYED_WITHOUT_DECISION), "records", &[Drops]).under(&[Fault::Sever]).at(1021),
         model(Inside(consensus::defects::COMMIT_FORGOTTEN), "control", &[Fields, Indexes])
             .under(&[Fault::Sever, Fault::Flicker])
             .at(1101),
@@ -113,7 +113,7 @@ pub const TRIALS: &[Trial] = {
         model(Inside(machine::defects::COPY_TORN), "atomicity", &[Copies, Bank]).at(7),
         model(Inside(machine::defects::GAP_IGNORED), "feed", &[Feed]).at(7),
         model(Inside(machine::defects::JOIN_BLIND), "records", &[Snapshots]).under(&[Fault::Sever]).at(45),
-        model(Inside(store::defects::DELETION_FORGOTTEN), "convergence", &[Deletes]).under(&[Fault::Sever]).at(243),
+        model(Inside(store::defects::TOMBSTONE_PURGED_EARLY), "convergence", &[Deletes]).under(&[Fault::Sever]).at(243),
         model(Inside(backup::defects::DELETION_NOT_RESTORED), "backups", &[Backups, Leavers]).at(1003),
         model(Inside(backup::defects::LATE_CHANGES_LOST), "backups", &[Backups]).at(285),
         model(Inside(machine::defects::CUT_FORGOTTEN), "records", &[Backups, Erasures]).at(40),

@@ -5,9 +5,9 @@ use model::Defect;
 /// Strong tables are written in the region that received the request, and not in the home region.
 pub const HOME_IGNORED: Defect = Defect::named("home-ignored");
 /// Tombstones are purged before all regions have them.
-pub const DELETION_FORGOTTEN: Defect = Defect::named("deletion-forgotten");
+pub const TOMBSTONE_PURGED_EARLY: Defect = Defect::named("deletion-forgotten");
 /// Tenants and tables are destroyed by a node's own copy of the control plane, without a committed decision.
-pub const UNDECIDED: Defect = Defect::named("undecided");
+pub const DESTROYED_WITHOUT_DECISION: Defect = Defect::named("undecided");
 /// An erasure deletes the records that the home region has when it begins, whenever they were written.
 pub const ERASED_ONCE: Defect = Defect::named("erased-once");
 /// Records expire without waiting for the writes of other regions.

@@ -11,7 +11,7 @@ mod mover;
 mod propose;
 mod recover;
 
-pub(crate) use durable::is_durable;
+pub(crate) use durable::wait_durable;
 
 use model::PartitionId;
 use replica::Node;
@@ -26,12 +26,12 @@ pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
-    let recovering = node.data_groups.run_each(|group| recover::run(&node, &node.data_groups[&group]));
-    futures::future::join(recovering, mover::run(&node)).await;
+    let recovery = node.data_groups.run_each(|group| recover::run(&node, &node.data_groups[&group]));
+    futures::future::join(recovery, mover::run(&node)).await;
 }
 
 /// Waits until the routes of this region are those of the topology.
-pub async fn aligned(node: &Node) {
+pub async fn wait_until_placed(node: &Node) {
     loop {
         let change = propose::next_change(node, node.home_group());
         let topology = node.topology();

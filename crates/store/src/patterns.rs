@@ -12,24 +12,24 @@ const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 
 /// The compiled patterns, by source text.
 #[derive(Default)]
-pub struct Patterns(Mutex<BTreeMap<String, Arc<Regex>>>);
+pub struct PatternCache(Mutex<BTreeMap<String, Arc<Regex>>>);
 
-impl Patterns {
+impl PatternCache {
     /// Returns whether the whole text matches, or the reason why the pattern does not compile.
     pub fn matches(&self, pattern: &str, text: &str) -> Result<bool, String> {
         // All tenants share the lock, so no text is matched under it.
-        let known = self.0.lock().get(pattern).cloned();
-        if let Some(known) = known {
-            return Ok(known.is_match(text));
+        let cached = self.0.lock().get(pattern).cloned();
+        if let Some(cached) = cached {
+            return Ok(cached.is_match(text));
         }
         // Earlier releases stored patterns such as `a)|(b`. The second group keeps both halves between the anchors.
         let compiled = compile(&format!("^(?:(?:{pattern}))$"))?;
         let is_match = compiled.is_match(text);
-        let mut known = self.0.lock();
-        if known.len() >= PATTERNS_MAX {
-            known.clear();
+        let mut cached = self.0.lock();
+        if cached.len() >= PATTERNS_MAX {
+            cached.clear();
         }
-        known.insert(pattern.to_owned(), Arc::new(compiled));
+        cached.insert(pattern.to_owned(), Arc::new(compiled));
         Ok(is_match)
     }
 }
@@ -47,15 +47,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unbalanced_pattern_is_refused_and_a_stored_one_matches_whole_texts() {
+    fn unbalanced_pattern_is_rejected_but_stays_anchored() {
         assert!(compile("a)|(b").unwrap_err().contains("unopened group"));
-        let matches = |text| Patterns::default().matches("a)|(b", text).unwrap();
+        let matches = |text| PatternCache::default().matches("a)|(b", text).unwrap();
         assert_eq!(["a", "b", "ax", "xb"].map(matches), [true, true, false, false]);
     }
 
     #[test]
-    fn a_pattern_matches_whole_texts_and_is_kept() {
-        let patterns = Patterns::default();
+    fn pattern_matches_whole_text_and_is_cached() {
+        let patterns = PatternCache::default();
         for _ in 0..2 {
             assert_eq!(patterns.matches("[a-z]+|x1", "abc"), Ok(true));
             assert_eq!(patterns.matches("[a-z]+|x1", "abc1"), Ok(false));

@@ -16,7 +16,7 @@ use replica::Node;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use store::replication::links::Links;
+use store::replication::links::ReplicationLinks;
 use tokio::time::Instant;
 
 pub(crate) const RESOURCE: &str = "topology";
@@ -26,7 +26,7 @@ const ATTEMPTS: usize = 8;
 
 pub struct Manager {
     pub node: Arc<Node>,
-    pub links: Arc<Links>,
+    pub links: Arc<ReplicationLinks>,
     /// The text of this node's `[archive]`, for the nodes that it admits.
     pub archive_section: OnceLock<String>,
     /// The first online authority, if `holdfast init` has created it and this node sets the cluster up.
@@ -61,7 +61,7 @@ pub(crate) struct FillSample {
 }
 
 impl Manager {
-    pub fn new(node: Arc<Node>, links: Arc<Links>) -> Self {
+    pub fn new(node: Arc<Node>, links: Arc<ReplicationLinks>) -> Self {
         Self {
             node,
             links,

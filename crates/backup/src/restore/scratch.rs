@@ -11,9 +11,9 @@ use super::{Progress, Source};
 use crate::Chain;
 use crate::blob::file::Tag;
 use crate::schedule::part::{CONTROL, part_name};
-use ::store::retention::erasure::follow_up::covering;
-use ::store::retention::search::Identifiers;
-use ::store::retention::search::terms::{self, Degree};
+use ::store::retention::erasure::follow_up::covering_searches;
+use ::store::retention::search::IdentifyingFields;
+use ::store::retention::search::terms::{self, MatchDegree};
 use anyhow::{Context as _, bail};
 use archive::LocalArchive;
 use blobs::{BlobName, Id};
@@ -179,16 +179,18 @@ impl Scratch {
     /// Returns whether a record has a value of a person whom a later erasure has searched for.
     pub fn is_forgotten(&self, table: &Table, key: &str, record: &Record) -> bool {
         let mut persons =
-            covering(&self.latest, self.tenant.id, table.id, key, record.written_at().wall_ms()).peekable();
-        let Some(identifiers) = persons.peek().map(|_| Identifiers::of(&self.latest, self.tenant.id, table.id)) else {
+            covering_searches(&self.latest, self.tenant.id, table.id, key, record.written_at().wall_ms()).peekable();
+        let Some(identifiers) =
+            persons.peek().map(|_| IdentifyingFields::for_table(&self.latest, self.tenant.id, table.id))
+        else {
             return false;
         };
         let values = record.visible_fields().filter(|(_, state)| !matches!(state, FieldState::Counter { .. }));
         let values = values.map(|(id, state)| (table.field_by_id(id).map_or("", |field| &field.name), state.value()));
-        let values = Vec::from_iter(values.filter(|(name, value)| identifiers.has(name, value)));
+        let values = Vec::from_iter(values.filter(|(name, value)| identifiers.identifies(name, value)));
         persons.any(|person| {
-            let degrees = values.iter().map(|(_, value)| terms::in_value(person, value));
-            degrees.chain([terms::in_text(person, key)]).any(|degree| degree == Some(Degree::Whole))
+            let degrees = values.iter().map(|(_, value)| terms::match_value(person, value));
+            degrees.chain([terms::match_text(person, key)]).any(|degree| degree == Some(MatchDegree::Exact))
         })
     }
 

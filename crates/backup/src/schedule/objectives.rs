@@ -7,18 +7,18 @@ use super::destination::{CONTINUITY, Destination};
 use bia::{Bia, ContinuityClass, Disruption};
 use model::Tenant;
 use std::sync::{Arc, LazyLock};
-use store::records::recovery_point::Analysis;
+use store::records::recovery_point::AppliedAnalysis;
 
 static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(CONTINUITY).expect("the built-in analysis is valid"));
 
 /// The business impact analyses that a node currently follows.
 pub struct Objectives {
-    applied: Option<Arc<Analysis>>,
+    applied: Option<Arc<AppliedAnalysis>>,
     to: Option<Arc<Destination>>,
 }
 
 impl Objectives {
-    pub(super) fn new(applied: Option<Arc<Analysis>>, to: Option<Arc<Destination>>) -> Self {
+    pub(super) fn new(applied: Option<Arc<AppliedAnalysis>>, to: Option<Arc<Destination>>) -> Self {
         Self { applied: applied.filter(|applied| applied.is_binding), to }
     }
 

@@ -65,7 +65,7 @@ mod tests {
     use bia::Bia;
     use model::cluster::Environment;
     use std::sync::Arc;
-    use store::records::recovery_point::Analysis;
+    use store::records::recovery_point::AppliedAnalysis;
 
     #[test]
     fn a_clock_that_jumps_ahead_and_back_neither_removes_nor_stops_backups() {
@@ -103,7 +103,7 @@ mod tests {
     fn the_applied_analysis_decides_unless_a_named_file_is_stricter() {
         let applied = |rpo: &str, is_binding| {
             let bia = Bia::parse(&CONTINUITY.replace("rpo = \"1 h\"", &format!("rpo = \"{rpo}\""))).unwrap();
-            Some(Arc::new(Analysis { bia, is_binding }))
+            Some(Arc::new(AppliedAnalysis { bia, is_binding }))
         };
         assert_eq!(every(&Objectives::new(applied("10 min", true), None), &[3]), 300);
         assert_eq!(every(&Objectives::new(applied("90 min", true), None), &[3]), 2_700);

@@ -127,7 +127,7 @@ impl LeasedTask for BackupTask {
             lost = self.run(lease, &beside) => lost,
             never = beside.copier.run() => match never {},
             never = beside.inspector.run() => match never {},
-            never = store::replication::lineage::confirm_later(&node) => match never {},
+            never = store::replication::lineage::retry_until_confirmed(&node) => match never {},
         }
     }
 }

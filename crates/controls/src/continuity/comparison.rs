@@ -7,7 +7,7 @@ use bia::{Bia, ClusterInventory, Difference, DifferenceSubject};
 use machine::control::platform::CONTINUITY;
 use replica::Node;
 use std::collections::BTreeSet;
-use store::records::recovery_point::ANALYSIS;
+use store::records::recovery_point::ANALYSIS_KEY;
 
 const SILENT: &str = "has not reported its listeners; a node that runs does so within a minute";
 
@@ -54,7 +54,8 @@ pub(super) fn is_silence(difference: &Difference) -> bool {
 
 /// Returns for each node the analysis that its backups and its replication target follow.
 pub(super) fn in_use(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<BiaInUse>> {
-    let is_binding = node.json_record::<Applied>(CONTINUITY, ANALYSIS)?.is_some_and(|(_, applied)| applied.is_binding);
+    let is_binding =
+        node.json_record::<Applied>(CONTINUITY, ANALYSIS_KEY)?.is_some_and(|(_, applied)| applied.is_binding);
     let points = bia.recovery_points();
     let follows = |report: &NodeReport| {
         let mut pairs = report.recovery_points.as_flattened().iter().zip(points.as_flattened());

@@ -17,7 +17,7 @@ use model::duration::HOUR_MS;
 use model::limit::VALUE_BYTES_MAX;
 use replica::platform::{put_operation, variant_name};
 use std::collections::BTreeMap;
-use store::records::recovery_point::ANALYSIS;
+use store::records::recovery_point::ANALYSIS_KEY;
 
 /// The most errors in a refusal. `holdfast bia lint` lists all.
 const FAULTS_MAX: usize = 100;
@@ -38,7 +38,7 @@ impl Continuity {
         let bia = node.audit_if_rejected(who, audit::Action::BiaApply, "bia".into(), checked(&applied)).await?;
         let resource = Some(format!("bia/{}", bia.sha256()));
         let draft = AuditDraft { resource, ..node.caller_draft(who, audit::Action::BiaApply) };
-        node.store_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft).await?;
+        node.store_json(CONTINUITY, ANALYSIS_KEY.into(), WriteCondition::Always, &applied, draft).await?;
         self.view(applied, &bia)
     }
 

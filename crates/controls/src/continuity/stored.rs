@@ -18,7 +18,7 @@ use replica::audit_log::record::platform_draft;
 use replica::observation::REFRESH_INTERVAL_MS;
 use replica::problems::internal_problem;
 use serde::{Deserialize, Serialize};
-use store::records::recovery_point::{ANALYSIS, Analysis};
+use store::records::recovery_point::{ANALYSIS_KEY, AppliedAnalysis};
 
 pub(super) const DRILLS: &str = "drills/";
 /// The age from which a node's report no longer counts.
@@ -29,7 +29,7 @@ pub(super) struct Applied {
     pub text: String,
     pub at_ms: u64,
     pub by: String,
-    /// See [`Analysis::is_binding`].
+    /// See [`AppliedAnalysis::is_binding`].
     #[serde(default)]
     pub is_binding: bool,
 }
@@ -59,7 +59,7 @@ pub fn lint(text: &str) -> Result<Bia, Vec<BiaError>> {
 }
 
 pub(super) fn applied(node: &Node) -> ApiResult<Option<(Applied, Bia)>> {
-    let Some((_, applied)) = node.json_record::<Applied>(CONTINUITY, ANALYSIS)? else { return Ok(None) };
+    let Some((_, applied)) = node.json_record::<Applied>(CONTINUITY, ANALYSIS_KEY)? else { return Ok(None) };
     let bia =
         Bia::parse(&applied.text).map_err(|error| internal_problem("the applied analysis cannot be read", &error))?;
     Ok(Some((applied, bia)))
@@ -127,7 +127,7 @@ pub(super) fn reports(node: &Node, now_ms: u64) -> ApiResult<Vec<(String, Option
 
 /// Returns whether anything reads the reports of nodes. Until then they write none.
 pub fn is_wanted(node: &Node) -> bool {
-    node.has_probes() || matches!(node.json_record::<serde::de::IgnoredAny>(CONTINUITY, ANALYSIS), Ok(Some(_)))
+    node.has_probes() || matches!(node.json_record::<serde::de::IgnoredAny>(CONTINUITY, ANALYSIS_KEY), Ok(Some(_)))
 }
 
 /// Stores this node's listeners and the analysis of its configuration, unless the same were stored a short time ago.
@@ -166,7 +166,7 @@ pub fn analysis(node: &Node) -> Option<Bia> {
 pub(crate) fn limit_and_target_ms(node: &Node, tenant: &Tenant) -> Option<(u64, u64)> {
     let (applied, bia) = applied(node).ok()??;
     let target_ms = bia.strictest_rpo_ms(&[tenant], Disruption::RegionDestroyed)?;
-    Some((Analysis { bia, is_binding: applied.is_binding }.limit_ms(tenant), target_ms))
+    Some((AppliedAnalysis { bia, is_binding: applied.is_binding }.rpo_limit_ms(tenant), target_ms))
 }
 
 fn report_of(node: &Node, name: &str) -> ApiResult<Option<NodeReport>> {

@@ -17,8 +17,8 @@ use model::register::RegisterEntry;
 use model::{Table, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use store::retention::Wanted;
-use store::retention::search::{MATCHES_MAX, Search, terms};
+use store::retention::RecordingSelector;
+use store::retention::search::{MATCHES_MAX, PersonSearch, terms};
 use store::types::MatchReason;
 use tokio::time::Instant;
 
@@ -53,7 +53,7 @@ impl Subjects {
                 self.node.check_residency(tenant)?;
                 matches.searched_ms = self.node.world.clock.wall_ms();
                 let decided = (matches.seeds(), matches.removed.clone());
-                let search = Search::new(&self.node, tenant, matches.person.clone(), decided, u64::MAX);
+                let search = PersonSearch::new(&self.node, tenant, matches.person.clone(), decided, u64::MAX);
                 (matches, search)
             }
         };
@@ -123,9 +123,9 @@ impl Subjects {
             return Err(Problem::invalid("values", "a value needs at least 2 letters or digits"));
         }
         if !matches.person.has_values {
-            matches.person = terms::generate(&*self.node.world.entropy);
+            matches.person = terms::new_fingerprints(&*self.node.world.entropy);
         }
-        act.values.iter().for_each(|value| terms::add(&mut matches.person, value));
+        act.values.iter().for_each(|value| terms::add_value(&mut matches.person, value));
         Ok(())
     }
 
@@ -176,8 +176,11 @@ impl Subjects {
         for bucket in tenant.tables.iter().filter(|table| table.is_bucket()) {
             let names = act.records.get(&bucket.name).cloned();
             if names.is_some() || !act.subjects.is_empty() && self.may_read(who, bucket.id) {
-                let wanted =
-                    Wanted { names: names.unwrap_or_default(), subjects: act.subjects.clone(), ..Wanted::default() };
+                let wanted = RecordingSelector {
+                    names: names.unwrap_or_default(),
+                    subjects: act.subjects.clone(),
+                    ..RecordingSelector::default()
+                };
                 let found =
                     self.retention.find_recordings(who, (&tenant.name, &bucket.name), &wanted, MATCHES_MAX + 1).await?;
                 // Older clients send subjects, and with them names that records merely refer to.
@@ -215,7 +218,7 @@ impl Subjects {
         // A deleted record may still have versions and audit values, so its key is not refused.
         let named = act.records.iter().filter_map(|(name, keys)| Some((tenant.table(name)?.id, keys.clone())));
         let named = named.filter(|_| act.step == SubjectStep::Add).collect();
-        let absent = match iter_keys(&self.retention.absent(tenant, &named).await).count() {
+        let absent = match iter_keys(&self.retention.absent_keys(tenant, &named).await).count() {
             0 => String::new(),
             count => format!(" (no record has {count} of the added keys: check them)"),
         };
@@ -239,7 +242,10 @@ impl Subjects {
             let mut names = BTreeMap::new();
             let dropped = control.dropped_tables(tenant.id).any(|(other, _)| other.id == table.id);
             if table.is_bucket() && may_read && !dropped && !own.is_empty() {
-                let wanted = Wanted { versions: own.iter().map(|one| one.key.clone()).collect(), ..Wanted::default() };
+                let wanted = RecordingSelector {
+                    versions: own.iter().map(|one| one.key.clone()).collect(),
+                    ..RecordingSelector::default()
+                };
                 let found =
                     self.retention.find_recordings(who, (&tenant.name, &table.name), &wanted, MATCHES_MAX).await?;
                 names.extend(found.into_iter().map(|version| (version.id, version.name)));

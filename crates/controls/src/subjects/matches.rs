@@ -12,7 +12,7 @@ use model::{TableId, TenantId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use store::retention::search::{Found, Search, terms};
+use store::retention::search::{PersonSearch, PersonSearchResult, terms};
 use store::types::{MatchPlace, MatchReason};
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ pub(super) struct Running {
     /// The step, and the version of the request that it changes.
     pub step: (SubjectAct, u64),
     pub matches: Matches,
-    pub search: Search,
+    pub search: PersonSearch,
     pub paused: Instant,
 }
 
@@ -73,7 +73,7 @@ impl Matches {
     }
 
     pub fn id(&self, one: &Match) -> String {
-        format!("{:010x}", terms::name(&self.person, one.table, &one.key) >> 88)
+        format!("{:010x}", terms::name_hash(&self.person, one.table, &one.key) >> 88)
     }
 
     pub fn included(&self) -> KeysByTable {
@@ -129,7 +129,7 @@ impl Matches {
     }
 
     /// Replaces the result. Removed matches stay listed, so that they can be added again.
-    pub fn take(&mut self, Found { hits, remains, unsearched, .. }: Found) {
+    pub fn take(&mut self, PersonSearchResult { hits, remains, unsearched, .. }: PersonSearchResult) {
         self.found.retain(|one| contains_key(&self.removed, one.table, &one.key));
         self.found.iter_mut().for_each(|one| one.state = MatchState::Removed);
         for ((table, key), hit) in hits {

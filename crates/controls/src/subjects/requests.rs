@@ -29,8 +29,8 @@ use replica::raft::batch::SubmitError;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use store::retention::erasure::Order;
-use store::retention::{Located, Wanted};
+use store::retention::erasure::ErasurePlan;
+use store::retention::{LocatedVersion, RecordingSelector};
 use store::types::{Level, ReadOptions};
 
 const RESOURCE: &str = "subject-requests";
@@ -85,7 +85,7 @@ impl Subjects {
     pub async fn act(&self, who: &Requester, id: &str, act: SubjectAct) -> ApiResult<SubjectRequest> {
         // A node that lags would erase a match that was just removed, or lift a restriction that it does not have yet.
         if !act.dry_run {
-            self.retention.catch_up().await?;
+            self.retention.sync_control_plane().await?;
         }
         let tenant = self.tenant(who)?;
         let control = self.node.control();
@@ -252,15 +252,18 @@ impl Subjects {
         }
         let Matches { person, searched_ms, removed: spared, .. } = matches;
         let request = Some(id.to_owned());
-        let order = Order::of(
+        let order = ErasurePlan::from_keys(
             &control,
             tenant,
             keys,
             ErasureFollowUp { person, searched_ms, spared, request, ..ErasureFollowUp::default() },
         );
-        let erasure =
-            Box::pin(self.retention.carry_out(tenant, order, self.node.caller_draft(who, audit::Action::RecordErase)))
-                .await?;
+        let erasure = Box::pin(self.retention.start_erasure(
+            tenant,
+            order,
+            self.node.caller_draft(who, audit::Action::RecordErase),
+        ))
+        .await?;
         // `check_step` lets a step with one of these endings be repeated.
         let rest = match erasure.recordings {
             Some(found) if found.retained > 0 => format!(", but locks retain {} recordings", found.retained),
@@ -294,7 +297,7 @@ impl Subjects {
             }
             if tenant.bucket(&table).is_some() {
                 let place = (tenant.name.as_str(), table.as_str());
-                let wanted = Wanted { versions: keys, ..Wanted::default() };
+                let wanted = RecordingSelector { versions: keys, ..RecordingSelector::default() };
                 let found = self.retention.find_recordings(who, place, &wanted, usize::MAX).await?;
                 exported.insert(table, found.into_iter().map(recording_view).collect());
                 continue;
@@ -401,7 +404,7 @@ impl Subjects {
 }
 
 /// Returns the entry by which an export names a version. The person gets its bytes from the bucket.
-fn recording_view(Located { id, name, size, created_ms, .. }: Located) -> RecordView {
+fn recording_view(LocatedVersion { id, name, size, created_ms, .. }: LocatedVersion) -> RecordView {
     let fields = [("name".to_owned(), name.into()), ("bytes".to_owned(), size.into())].into();
     let etag = Etag::new(id.as_str()).expect("a hexadecimal id is a valid ETag");
     RecordView { key: id, etag, updated_ms: created_ms, fields, unconverted: Vec::new() }

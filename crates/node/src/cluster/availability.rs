@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::types::Health;
 use model::cluster::{Node as NodeConfig, Region};
 use model::topology::NodeState;
-use store::replication::links::link_state;
+use store::replication::links::link_state_name;
 
 impl Overview {
     /// Checks that the process works at all. `Err` becomes 503.
@@ -75,7 +75,8 @@ impl Overview {
         }
         metrics.link_state.reset();
         for ((group, region), link) in self.links.views.lock().iter() {
-            let labels = [group.get().to_string(), self.node.region_name(*region), link_state(link.state).to_owned()];
+            let labels =
+                [group.get().to_string(), self.node.region_name(*region), link_state_name(link.state).to_owned()];
             metrics.link_state.with_label_values(&labels.each_ref().map(String::as_str)).set(1);
         }
     }

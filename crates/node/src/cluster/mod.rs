@@ -25,13 +25,13 @@ use replica::Node;
 use siem::ingest::Ingestion;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use store::replication::links::Links;
+use store::replication::links::ReplicationLinks;
 use tokio::time::Instant;
 
 /// The handlers of requests about the cluster.
 pub struct Overview {
     pub(crate) node: Arc<Node>,
-    pub(crate) links: Arc<Links>,
+    pub(crate) links: Arc<ReplicationLinks>,
     pub(crate) ingestion: Arc<Ingestion>,
     pub(crate) recordings: Arc<::recordings::Recordings>,
     pub(crate) backups: Arc<Scheduler>,

@@ -10,7 +10,7 @@ use model::cluster::Region;
 use model::{NodeId, TenantId};
 use replication::inbox::LinkState;
 use std::collections::BTreeMap;
-use store::replication::links::link_state;
+use store::replication::links::link_state_name;
 
 impl Overview {
     /// Returns a link for each direction between two regions.
@@ -63,5 +63,5 @@ fn progress(peers: &BTreeMap<NodeId, Probe>, from: &Region, to: &Region) -> (&'s
         return ("unreachable", None);
     }
     let worst = links.iter().map(|link| link.state).find(|state| *state != LinkState::Live);
-    (link_state(worst.unwrap_or(LinkState::Live)), links.iter().map(|link| link.behind).sum())
+    (link_state_name(worst.unwrap_or(LinkState::Live)), links.iter().map(|link| link.behind).sum())
 }

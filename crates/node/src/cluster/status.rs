@@ -22,7 +22,7 @@ use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use replica::problems::internal_problem;
 use replication::inbox::LinkState;
 use std::collections::{BTreeMap, BTreeSet};
-use store::replication::links::{LinkView, link_state};
+use store::replication::links::{LinkView, link_state_name};
 
 /// A member of a group is reported as stuck if it lacks more entries than this.
 const BEHIND_MAX: u64 = 1_000;
@@ -140,7 +140,7 @@ impl Overview {
         LinkStatus {
             region: self.node.region_name(region),
             group: group.get().to_string(),
-            state: link_state(link.state).into(),
+            state: link_state_name(link.state).into(),
             behind: link.behind,
             lag_ms: None,
             exposed_ms: exposed.get(&(group, region)).copied().max(of_bytes).unwrap_or(0),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use store::replication::links::Links;
+use store::replication::links::ReplicationLinks;
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(600);
@@ -20,7 +20,7 @@ const DISK_INTERVAL: Duration = Duration::from_secs(60);
 const FREE_PERCENT_MIN: u64 = 10;
 
 /// Watches groups, nodes, regions and the disk until the node stops.
-pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
+pub(crate) async fn run(node: Arc<Node>, links: Arc<ReplicationLinks>, data: PathBuf) {
     let mut groups = vec![Leadership::of(&node, &node.control.group)];
     let mut nodes = Silence::<NodeId>::default();
     let mut regions = Silence::<RegionId>::default();
@@ -115,7 +115,7 @@ impl Leadership {
 }
 
 /// Returns the regions to which no link is connected, or `None` if this node leads no group with links.
-fn silent_regions(links: &Links) -> Option<BTreeSet<RegionId>> {
+fn silent_regions(links: &ReplicationLinks) -> Option<BTreeSet<RegionId>> {
     let links = links.views.lock();
     let mut connected: BTreeMap<RegionId, bool> = BTreeMap::new();
     for ((_, region), link) in links.iter() {

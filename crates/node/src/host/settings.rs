@@ -187,7 +187,7 @@ impl Follower {
         }
         // Another destination ends a backup that is being written.
         if !destination.as_ref().zip(backups.destination()).is_some_and(|(new, old)| new.is_same(&old)) {
-            *self.topics.retention.backups_kept_ms.lock() = destination.as_ref().map(|to| to.kept_ms());
+            *self.topics.retention.backup_retention_ms.lock() = destination.as_ref().map(|to| to.kept_ms());
             self.effective.send_modify(|effective| effective.backup = destination.as_ref().map(|to| to.config.clone()));
             backups.configure(destination.clone());
         }

@@ -8,7 +8,7 @@ use replica::Node;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use store::replication::links::Links;
+use store::replication::links::ReplicationLinks;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
 /// The interval at which the sizes of keyspaces and of the disk are checked.
@@ -135,10 +135,10 @@ pub(crate) async fn reclaim(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
 
 /// Waits until this node must stop, and returns the reason: a group has stopped because of a fault, or this region has
 /// lost changes that another region has from it.
-pub async fn fault(node: &Node, links: &Links) -> String {
+pub async fn fault(node: &Node, links: &ReplicationLinks) -> String {
     loop {
         let groups: Vec<_> = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]).collect();
-        if let Some(other) = links.forgotten.get() {
+        if let Some(other) = links.loss_detected_by.get() {
             let region = &node.region.name;
             return format!(
                 "region {other} has changes that region {region} wrote and has lost: its disks are new, or were put back \

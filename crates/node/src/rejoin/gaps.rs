@@ -11,7 +11,7 @@ use model::{TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
 use std::sync::Arc;
 use std::time::Duration;
-use store::residence::{Inspect, Report, State};
+use store::residence::{InspectTenant, ResidenceReport, ResidenceState};
 
 const PAUSE: Duration = Duration::from_millis(500);
 /// The time for which a node that starts its region waits for tables that are on their way.
@@ -93,8 +93,8 @@ async fn filled(
         return Vec::new();
     }
     let group = node.tenant_group_id(tenant);
-    let mut request = Inspect { tenant, wanted: VersionVector::new(), order: None };
-    let is_whole = |report: &Report| matches!(report.state, State::Unmoved | State::Serving);
+    let mut request = InspectTenant { tenant, wait_for: VersionVector::new(), step: None };
+    let is_whole = |report: &ResidenceReport| matches!(report.state, ResidenceState::Unmoved | ResidenceState::Serving);
     let mut changes = VersionVector::new();
     let mut sources = vec![here];
     let mut has_all = true;
@@ -102,24 +102,24 @@ async fn filled(
     {
         let report = node.call_region(region, group, &request).await;
         // A complete copy may have changes that were lost here, and is about to serve. A partial one takes no writes.
-        has_all &= report.as_ref().is_some_and(|report| report.state != State::Filled);
+        has_all &= report.as_ref().is_some_and(|report| report.state != ResidenceState::Filled);
         if let Some(report) = report.filter(is_whole) {
             changes.join(&report.applied);
             sources.push(region);
         }
     }
-    request.wanted = changes;
+    request.wait_for = changes;
     let own = node.call_holder(group, &request).await;
     // Backups from before the tenant moved here have its changes without their content, so only a new copy counts then.
     let needs_copy = control.topology.residences.get(&tenant).is_some_and(|residence| residence.added.contains(&here))
         && tables.iter().any(|table| control.gap(here, tenant, *table) == Some(TableGap::All));
-    let has_copy = |own: &Report| match owner.allows_region(here) {
-        true if needs_copy => own.state == State::Serving,
+    let has_copy = |own: &ResidenceReport| match owner.allows_region(here) {
+        true if needs_copy => own.state == ResidenceState::Serving,
         true => is_whole(own),
         // A region that was copying the tenant for a move restarts that copy.
-        false => matches!(own.state, State::Filled | State::Serving),
+        false => matches!(own.state, ResidenceState::Filled | ResidenceState::Serving),
     };
-    if !own.is_ok_and(|own| has_copy(&own) && own.applied.covers(&request.wanted)) {
+    if !own.is_ok_and(|own| has_copy(&own) && own.applied.covers(&request.wait_for)) {
         return Vec::new();
     }
     let has_locks = recordings::lifecycle::relock::repeat(node, tenant).await.is_ok();

@@ -15,7 +15,7 @@ use model::topology::RegionState;
 use model::{RegionId, TenantId};
 use replica::{ControlGroup, Node};
 use std::time::Duration;
-use store::replication::links::Links;
+use store::replication::links::ReplicationLinks;
 use tokio::time::Instant;
 
 /// A region that does not respond for this long is no longer waited for, if another one has sent everything it had.
@@ -126,7 +126,7 @@ fn sources(node: &Node) -> Vec<RegionId> {
 }
 
 /// Waits until a restored region has everything that the other regions had when they first connected.
-pub async fn catch_up(node: &Node, links: &Links) {
+pub async fn catch_up(node: &Node, links: &ReplicationLinks) {
     let began = Instant::now();
     let mut logged_at = Instant::now();
     loop {

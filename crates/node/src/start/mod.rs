@@ -199,7 +199,7 @@ impl Running {
         let node = &self.node;
         self.tasks.spawn(pull::run_all(Arc::clone(node), Arc::clone(&self.topics.links)));
         self.tasks.spawn(topology::run(Arc::clone(&self.topics.topology)));
-        self.tasks.spawn(lineage::compare_at_start(Arc::clone(node)));
+        self.tasks.spawn(lineage::verify_at_startup(Arc::clone(node)));
         let own = Arc::clone(&self.topics.overview);
         self.tasks
             .spawn(async move { own.node.data_groups.run_each(|group| replicas::run(Arc::clone(&own), group)).await });
@@ -252,11 +252,11 @@ impl Running {
                 topology::admitted(&self.node).await;
             }
             // `raise_fences` deletes erased records that the restored or copied data has brought back.
-            Recovery::Restored => erasure::task::raise_fences(&self.node).await,
+            Recovery::Restored => erasure::task::raise_fences_after_restore(&self.node).await,
             Recovery::CatchingUp => {
-                store::partitions::aligned(&self.node).await;
+                store::partitions::wait_until_placed(&self.node).await;
                 region::catch_up(&self.node, &self.topics.links).await;
-                erasure::task::raise_fences(&self.node).await;
+                erasure::task::raise_fences_after_restore(&self.node).await;
                 self.node.data_groups.keys().for_each(|group| self.gates.set(*group, Gate::Open));
             }
         }

@@ -93,9 +93,9 @@ async fn a_region_that_has_forgotten_its_own_changes_is_found_out() {
         (replica::rollback_check::Divergence::Region("r1".into()), None)
     );
     // The previous release sends no hashes, so the sequence numbers must reveal the loss too.
-    let knows = until("the loss is detected", async || machines.topics(2).links.forgotten.get().cloned()).await;
+    let knows = until("the loss is detected", async || machines.topics(2).links.loss_detected_by.get().cloned()).await;
     assert_eq!(knows, "r1");
-    assert!(machines.topics(1).links.forgotten.get().is_none());
+    assert!(machines.topics(1).links.loss_detected_by.get().is_none());
     machines.stop().await;
 }
 

@@ -8,7 +8,7 @@ use machine::control::table::TableChange;
 use model::limit::VALUE_BYTES_MAX;
 use model::{Defect, FieldKind, MergeRule};
 use serde_json::json;
-use store::types::{Change, KeyRange, Patch, ReadOptions, RecordPage};
+use store::types::{Patch, ReadOptions, RecordChange, RecordListOptions, RecordPage};
 
 impl Shop {
     async fn with_people(defect: Option<Defect>) -> Self {
@@ -22,8 +22,8 @@ impl Shop {
     /// Returns five of the people who are seven years old and live in Bern.
     async fn page(&self, after: Option<String>) -> ApiResult<RecordPage> {
         let filter = Some("city = Bern AND age = 7".into());
-        let range = KeyRange { filter, after, limit: 5, ..KeyRange::default() };
-        Ok(self.topics.records.query(&self.who, ACME, PEOPLE, &range, &ReadOptions::default()).await?.value)
+        let range = RecordListOptions { filter, after, limit: 5, ..RecordListOptions::default() };
+        Ok(self.topics.records.list_records(&self.who, ACME, PEOPLE, &range, &ReadOptions::default()).await?.value)
     }
 
     /// Follows `people` to the end, and returns the keys of each response.
@@ -44,8 +44,8 @@ fn is_refused<T>(response: &ApiResult<T>) -> bool {
     matches!(response, Err(Problem::Invalid { violations }) if violations[0].at == "page_token")
 }
 
-fn set(field: &str, text: String) -> Change {
-    Change::Patch(Patch { set: [(field.to_owned(), text.into())].into(), ..Patch::default() })
+fn set(field: &str, text: String) -> RecordChange {
+    RecordChange::Patch(Patch { set: [(field.to_owned(), text.into())].into(), ..Patch::default() })
 }
 
 #[tokio::test(start_paused = true)]
@@ -54,7 +54,7 @@ async fn a_list_keeps_its_index_when_a_better_one_is_added() {
         let shop = Shop::with_people(defect).await;
         let first = shop.page(None).await.unwrap();
         shop.change(vec![text_field("email"), TableChange::AddIndex(names(&["city", "age"]))]).await;
-        let rest = shop.page(first.more).await.unwrap();
+        let rest = shop.page(first.next).await.unwrap();
         let keys: Vec<String> = rest.records.into_iter().map(|record| record.key).collect();
         assert_eq!(keys == ["k5", "k6", "k7", "k8"], defect.is_none(), "{keys:?}");
     }
@@ -72,7 +72,7 @@ async fn a_list_ends_with_a_refusal_once_its_index_or_a_field_that_it_names_is_a
     ] {
         let first = shop.page(None).await.unwrap();
         shop.change(changes.clone()).await;
-        assert!(is_refused(&shop.page(first.more).await), "{changes:?}");
+        assert!(is_refused(&shop.page(first.next).await), "{changes:?}");
     }
 }
 
@@ -85,25 +85,26 @@ async fn no_place_is_applied_to_another_table_of_the_same_name() {
     let options = ReadOptions::default();
     let page = |after| PageBounds { after, limit: 1 };
     let at = RecordAt { tenant: ACME.into(), table: PEOPLE.into(), key: "k0".into() };
-    let range = |after| KeyRange { after, limit: 1, ..KeyRange::default() };
-    let list = async |after| shop.topics.records.query(who, ACME, PEOPLE, &range(after), &options).await;
-    let versions = async |after| shop.topics.records.versions(who, &at, &page(after), &options).await;
-    let same = async |after| shop.topics.records.duplicates(who, ACME, PEOPLE, &names(&["city"]), &page(after)).await;
+    let range = |after| RecordListOptions { after, limit: 1, ..RecordListOptions::default() };
+    let list = async |after| shop.topics.records.list_records(who, ACME, PEOPLE, &range(after), &options).await;
+    let versions = async |after| shop.topics.records.list_versions(who, &at, &page(after), &options).await;
+    let same =
+        async |after| shop.topics.records.get_duplicates(who, ACME, PEOPLE, &names(&["city"]), &page(after)).await;
     let listed = list(None).await.unwrap();
     let followed = shop.position().await;
     let older = versions(None).await.unwrap().value.next;
     let others = same(None).await.unwrap().next;
-    let indexed = shop.page(None).await.unwrap().more;
+    let indexed = shop.page(None).await.unwrap().next;
     assert!(older.is_some() && others.is_some() && indexed.is_some());
-    assert!(list(listed.value.more.clone()).await.is_ok() && same(others.clone()).await.is_ok());
+    assert!(list(listed.value.next.clone()).await.is_ok() && same(others.clone()).await.is_ok());
     assert_eq!(versions(older.clone()).await.unwrap().value.versions.len(), 1);
     shop.replace().await;
-    assert!(is_refused(&list(listed.value.more).await) && is_refused(&shop.page(indexed).await));
+    assert!(is_refused(&list(listed.value.next).await) && is_refused(&shop.page(indexed).await));
     assert!(is_refused(&versions(older).await) && is_refused(&same(others).await));
     for position in [listed.token, followed] {
         assert_eq!(shop.follow(Some(&position), 0).await, Err(Problem::ChangesGone));
         let as_session = ReadOptions { token: Some(position), ..ReadOptions::default() };
-        shop.topics.records.query(who, ACME, PEOPLE, &range(None), &as_session).await.unwrap();
+        shop.topics.records.list_records(who, ACME, PEOPLE, &range(None), &as_session).await.unwrap();
     }
 }
 

@@ -9,7 +9,7 @@ use machine::control::table::TableChange;
 use model::TableId;
 use serde_json::json;
 use std::time::Duration;
-use store::types::{Change, ReadOptions};
+use store::types::{ReadOptions, RecordChange};
 
 fn ann() -> RecordAt {
     RecordAt { tenant: ACME.into(), table: PEOPLE.into(), key: "ann".into() }
@@ -20,7 +20,7 @@ async fn a_retry_gets_its_result_although_the_request_is_invalid_by_now() {
     let shop = Shop::start(None).await;
     let write = async |key: &str| {
         let options = WriteOptions { idempotency_key: Some(key.into()), ..WriteOptions::default() };
-        let put = Change::Put([("age".to_owned(), json!(1))].into());
+        let put = RecordChange::Put([("age".to_owned(), json!(1))].into());
         shop.topics.records.write_record(&shop.who, &ann(), put, Precondition::Absent, &options).await
     };
     let first = write("one").await.unwrap();
@@ -38,7 +38,7 @@ async fn versions_of_an_erased_record_are_hidden_before_they_are_removed() {
     let names = async || {
         let page = PageBounds { after: None, limit: 10 };
         let options = ReadOptions::default();
-        let read = shop.topics.records.versions(&shop.who, &ann(), &page, &options).await.unwrap();
+        let read = shop.topics.records.list_versions(&shop.who, &ann(), &page, &options).await.unwrap();
         let records = read.value.versions.into_iter().filter_map(|version| version.record);
         records.map(|record| record.fields["name"].clone()).collect::<Vec<_>>()
     };

@@ -256,7 +256,7 @@ async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_
     assert!(pbx.get(0, "call").await.unwrap() == [&large[..], &b"end"[..]].concat());
     pbx.has_files(2).await;
 
-    assert!(pbx.nodes[0].topics.catalog.tables(who, ACME).await.unwrap().tables.is_empty());
+    assert!(pbx.nodes[0].topics.catalog.list_tables(who, ACME).await.unwrap().tables.is_empty());
     let as_table = pbx.node(0).authorize_table(who, Action::RecordRead, ACME, AUDIO).await;
     assert!(matches!(as_table, Err(api::Problem::NotFound { .. })));
 
@@ -421,11 +421,11 @@ async fn an_erasure_by_subject_reaches_all_regions_and_reports_what_a_lock_retai
     let by_subject = |subject: &str| NewErasure { subjects: vec![subject.to_owned()], ..NewErasure::default() };
 
     pbx.retain(RetentionChange::Hold(pbx.tenant, Some("file 7".into()))).await;
-    assert!(retention.erase(&admin, ACME, by_subject(PERSON)).await.is_err());
+    assert!(retention.request_erasure(&admin, ACME, by_subject(PERSON)).await.is_err());
     assert_eq!(pbx.versions(0).await.len(), 4, "a refused erasure hides nothing");
     pbx.retain(RetentionChange::Hold(pbx.tenant, None)).await;
 
-    let begun = retention.erase(&admin, ACME, by_subject(PERSON)).await.unwrap();
+    let begun = retention.request_erasure(&admin, ACME, by_subject(PERSON)).await.unwrap();
     let found = begun.recordings.clone().unwrap();
     assert_eq!((begun.records, found.erased, found.retained, found.more), (0, 1, 1, false));
     assert_eq!(found.retained_versions[0].id, kept.id.to_string());
@@ -434,7 +434,7 @@ async fn an_erasure_by_subject_reaches_all_regions_and_reports_what_a_lock_retai
 
     pbx.retain(RetentionChange::Period(RetentionKind::Changes, 1_000)).await;
     until("the erasure ends", async || pbx.node(0).control().erasures[&begun.id].ended_ms).await;
-    assert_eq!(retention.erasures(&admin).await.unwrap().erasures[0].recordings, Some(found));
+    assert_eq!(retention.list_erasures(&admin).await.unwrap().erasures[0].recordings, Some(found));
     for keyspace in [keys::DATA, keys::CHANGE, keys::AUDIT_LEAF, keys::AUDIT_DETAIL] {
         let control = pbx.node(2).control.machine.read_store();
         assert!(!contains(&*control, keyspace, PERSON) && !contains(&*control, keyspace, "-call"));
@@ -443,7 +443,7 @@ async fn an_erasure_by_subject_reaches_all_regions_and_reports_what_a_lock_retai
             assert!(!contains(&*space, keyspace, "erased-call"), "{at} {keyspace:?}");
         }
     }
-    let nothing = retention.erase(&admin, ACME, by_subject("nobody")).await.unwrap().recordings.unwrap();
+    let nothing = retention.request_erasure(&admin, ACME, by_subject("nobody")).await.unwrap().recordings.unwrap();
     assert_eq!((nothing.erased, nothing.retained), (0, 0));
     pbx.stop().await;
 }

@@ -14,8 +14,8 @@ use model::{NodeId, RegionId, TenantId};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::time::Duration;
-use store::records::recovery_point::ANALYSIS;
-use store::types::{Change, Durable, Operation};
+use store::records::recovery_point::ANALYSIS_KEY;
+use store::types::{Durable, RecordChange, TransactionOperation};
 use tokio::time::{Instant, sleep};
 
 const BIA: &str = include_str!("../../../../cluster/bia.toml");
@@ -81,9 +81,9 @@ impl Bolt {
     async fn apply(&self, text: &str) {
         let applied = json!({"text": text, "at_ms": 0, "by": "ada", "is_binding": true});
         let first = self.machines.node(1);
-        first.store_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft()).await.unwrap();
+        first.store_json(CONTINUITY, ANALYSIS_KEY.into(), WriteCondition::Always, &applied, draft()).await.unwrap();
         until("the analysis has replicated", async || {
-            let (_, known) = self.machines.node(2).json_record::<Value>(CONTINUITY, ANALYSIS).unwrap()?;
+            let (_, known) = self.machines.node(2).json_record::<Value>(CONTINUITY, ANALYSIS_KEY).unwrap()?;
             (known == applied).then_some(())
         })
         .await;
@@ -91,11 +91,11 @@ impl Bolt {
 
     async fn write(&self, at: u64, durability: Durability) -> ApiResult<Durable> {
         self.writes.set(self.writes.get() + 1);
-        let operation = Operation {
+        let operation = TransactionOperation {
             table: "people".into(),
             key: self.writes.get().to_string(),
             precondition: Precondition::Unstated,
-            change: Some(Change::Put([("name".to_owned(), json!("Ann"))].into())),
+            change: Some(RecordChange::Put([("name".to_owned(), json!("Ann"))].into())),
             written_ms: None,
         };
         let who = &self.sessions[at as usize - 1];

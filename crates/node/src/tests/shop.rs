@@ -14,7 +14,7 @@ use replica::Node;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-use store::types::{Change, ChangeList, Follow, Operation, Read, ReadOptions};
+use store::types::{ChangeList, FeedOptions, ReadOptions, ReadResponse, RecordChange, TransactionOperation};
 
 pub(super) const ACME: &str = "acme";
 pub(super) const PEOPLE: &str = "people";
@@ -109,10 +109,10 @@ impl Shop {
         &self,
         table: &str,
         keys: &[String],
-        change: Change,
+        change: RecordChange,
         token: Option<String>,
     ) -> ApiResult<String> {
-        let operation = |key: &String| Operation {
+        let operation = |key: &String| TransactionOperation {
             table: table.into(),
             key: key.clone(),
             precondition: Precondition::Unstated,
@@ -125,14 +125,16 @@ impl Shop {
     }
 
     pub(super) async fn put(&self, table: &str, key: &str, fields: Value) -> String {
-        self.write(table, &[key.into()], Change::Put(serde_json::from_value(fields).unwrap()), None).await.unwrap()
+        self.write(table, &[key.into()], RecordChange::Put(serde_json::from_value(fields).unwrap()), None)
+            .await
+            .unwrap()
     }
 
     /// Requests the changes of `people`.
-    pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> ApiResult<Read<ChangeList>> {
-        let follow = Follow { wait: Duration::from_secs(wait_s), limit: 100, ..Follow::default() };
+    pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> ApiResult<ReadResponse<ChangeList>> {
+        let follow = FeedOptions { wait: Duration::from_secs(wait_s), limit: 100, ..FeedOptions::default() };
         let options = ReadOptions { token: token.map(str::to_owned), ..ReadOptions::default() };
-        self.topics.records.changes(&self.who, ACME, PEOPLE, &follow, &options).await
+        self.topics.records.get_changes(&self.who, ACME, PEOPLE, &follow, &options).await
     }
 
     pub(super) async fn position(&self) -> String {

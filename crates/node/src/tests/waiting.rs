@@ -11,8 +11,8 @@ use machine::control::table::TableChange;
 use model::{FieldId, MergeRule, TableId, Value};
 use serde_json::json;
 use std::time::Duration;
-use store::records::export::Wanted;
-use store::types::{Change, KeyRange, ReadOptions};
+use store::records::export::ExportRequest;
+use store::types::{ReadOptions, RecordChange, RecordListOptions};
 
 impl Shop {
     /// Writes a field of `ann` directly, like another node whose schema may be newer than this one's.
@@ -32,7 +32,7 @@ impl Shop {
         let origin = self.node.region.origin();
         let mut vector = node.tenant_group(self.tenant).machine.vector(node.tenant_partition(self.tenant));
         vector.raise(origin, vector.get(origin) + 1);
-        Some(self.topics.records.sign(self.tenant, vector).unwrap())
+        Some(self.topics.records.sign_token(self.tenant, vector).unwrap())
     }
 }
 
@@ -93,12 +93,19 @@ async fn a_filter_is_refused_if_a_record_that_it_leaves_out_has_an_unknown_field
         let records = &shop.topics.records;
         let who = &shop.who;
         let filter = Some("name != \"new\" AND NOT name = null");
-        let range =
-            KeyRange { filter: filter.map(Into::into), order: Some("key".into()), limit: 9, ..KeyRange::default() };
+        let range = RecordListOptions {
+            filter: filter.map(Into::into),
+            order: Some("key".into()),
+            limit: 9,
+            ..RecordListOptions::default()
+        };
         for error in [
-            records.query(who, ACME, PEOPLE, &range, &options).await.err(),
-            records.count(who, ACME, PEOPLE, &KeyRange::default(), &options).await.err(),
-            records.export_page(who, (ACME, PEOPLE), &Wanted { filter, after: None, limit: 9 }, &options).await.err(),
+            records.list_records(who, ACME, PEOPLE, &range, &options).await.err(),
+            records.get_count(who, ACME, PEOPLE, &RecordListOptions::default(), &options).await.err(),
+            records
+                .export_page(who, (ACME, PEOPLE), &ExportRequest { filter, after: None, limit: 9 }, &options)
+                .await
+                .err(),
         ] {
             let told = error.map(|error| format!("{error:?}"));
             assert_eq!(
@@ -113,7 +120,7 @@ async fn a_filter_is_refused_if_a_record_that_it_leaves_out_has_an_unknown_field
 #[tokio::test(start_paused = true)]
 async fn an_export_does_not_omit_a_field_that_arrives_before_its_description() {
     let shop = Shop::start(None).await;
-    let wanted = Wanted { filter: None, after: None, limit: 9 };
+    let wanted = ExportRequest { filter: None, after: None, limit: 9 };
     let options = ReadOptions::default();
     let export = || shop.topics.records.export_page(&shop.who, (ACME, PEOPLE), &wanted, &options);
     shop.write_elsewhere(4).await;
@@ -154,7 +161,7 @@ async fn nothing_is_shown_or_written_after_a_wait_in_which_the_session_has_ended
             }
             shop.write_elsewhere(1).await;
         };
-        let put = Change::Put([("age".to_owned(), json!(1))].into());
+        let put = RecordChange::Put([("age".to_owned(), json!(1))].into());
         let (followed, read, written, ()) = tokio::join!(
             biased;
             shop.follow(Some(&position), 20),
@@ -175,7 +182,7 @@ async fn a_field_that_is_retired_during_a_wait_is_neither_shown_nor_written() {
     let at = ann();
     let keys = ["bob".to_owned()];
     let options = ReadOptions { token: shop.ahead(), ..Default::default() };
-    let put = Change::Put([("age".to_owned(), json!(1))].into());
+    let put = RecordChange::Put([("age".to_owned(), json!(1))].into());
     let (read, written, ()) = tokio::join!(
         biased;
         shop.topics.records.get_record(&shop.who, &at, &options),

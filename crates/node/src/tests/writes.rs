@@ -17,16 +17,16 @@ use model::{FieldId, FieldKind, MergeRule, NodeId, TableId};
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::time::Duration;
-use store::catalog::Check;
-use store::types::{Change, Patch, ReadOptions, TableCheck};
+use store::catalog::CheckMode;
+use store::types::{Patch, ReadOptions, RecordChange, TableCheck};
 use tokio::time::{Instant, sleep};
 
 fn at(key: &str) -> RecordAt {
     RecordAt { tenant: ACME.into(), table: PEOPLE.into(), key: key.into() }
 }
 
-fn patch(body: Value) -> Change {
-    Change::Patch(serde_json::from_value::<Patch>(body).unwrap())
+fn patch(body: Value) -> RecordChange {
+    RecordChange::Patch(serde_json::from_value::<Patch>(body).unwrap())
 }
 
 async fn administrator(shop: &Shop, login: &str, roles: &[Role]) -> Requester {
@@ -47,7 +47,7 @@ async fn a_generated_key_is_repeated_and_its_record_changes_only_while_it_matche
     let insert = async |request: &str| {
         let options =
             WriteOptions { idempotency_key: Some(request.into()), returns_record: true, ..WriteOptions::default() };
-        let change = Change::Insert([("age".to_owned(), json!(1))].into());
+        let change = RecordChange::Insert([("age".to_owned(), json!(1))].into());
         let written = records.write_record(&shop.who, &at(""), change, Precondition::Unstated, &options).await.unwrap();
         assert_eq!(written.record.map(|record| record.key), written.key);
         written.key.unwrap()
@@ -77,7 +77,7 @@ async fn a_change_lists_the_records_in_its_way_only_to_those_who_may_read_them()
     shop.put(PEOPLE, "c", json!({"name": "Zoe", "city": "Bern"})).await;
     let reader = administrator(&shop, "rea", &[Role::TenantAdmin, Role::Reader]).await;
     let blind = administrator(&shop, "bli", &[Role::TenantAdmin]).await;
-    let change = async |who: &Requester, body: &Value, check: Check| {
+    let change = async |who: &Requester, body: &Value, check: CheckMode| {
         let changes = serde_json::from_value(body.clone()).unwrap();
         shop.topics.catalog.change_table(who, ACME, PEOPLE, changes, check).await
     };
@@ -85,19 +85,21 @@ async fn a_change_lists_the_records_in_its_way_only_to_those_who_may_read_them()
     let adults = json!({"change_fields": [{"name": "age", "kind": "int", "minimum": 18, "required": true}]});
     let unique = json!({"add_unique_indexes": [["fold(name)"]]});
     for (body, keys) in [(&to_int, names(&["c"])), (&adults, names(&["a", "c"])), (&unique, names(&["b"]))] {
-        let found = change(&reader, body, Check::DryRun).await.unwrap().check.unwrap();
+        let found = change(&reader, body, CheckMode::DryRun).await.unwrap().check.unwrap();
         assert_eq!(found.obstacles.into_iter().map(|one| one.key).collect::<Vec<_>>(), keys);
-        let Err(Problem::Invalid { violations }) = change(&reader, body, Check::All).await else { panic!("{body}") };
+        let Err(Problem::Invalid { violations }) = change(&reader, body, CheckMode::All).await else {
+            panic!("{body}")
+        };
         assert_eq!(violations[1].at, format!("records/{}", keys[0]));
     }
-    let found = change(&blind, &adults, Check::DryRun).await.unwrap();
+    let found = change(&blind, &adults, CheckMode::DryRun).await.unwrap();
     let nothing = TableCheck { complete: true, unchecked: names(&["age"]), ..TableCheck::default() };
     assert_eq!((found.version, found.check), (1, Some(nothing)));
-    assert!(change(&reader, &adults, Check::Conversions).await.is_ok(), "older clients request no check");
-    assert!(change(&reader, &to_int, Check::Conversions).await.is_err());
-    shop.write(PEOPLE, &names(&["c"]), Change::Delete, None).await.unwrap();
-    assert!(change(&blind, &to_int, Check::Conversions).await.is_err());
-    change(&reader, &to_int, Check::Conversions).await.unwrap();
+    assert!(change(&reader, &adults, CheckMode::Conversions).await.is_ok(), "older clients request no check");
+    assert!(change(&reader, &to_int, CheckMode::Conversions).await.is_err());
+    shop.write(PEOPLE, &names(&["c"]), RecordChange::Delete, None).await.unwrap();
+    assert!(change(&blind, &to_int, CheckMode::Conversions).await.is_err());
+    change(&reader, &to_int, CheckMode::Conversions).await.unwrap();
     let read = shop.topics.records.get_record(&shop.who, &at("a"), &ReadOptions::default()).await.unwrap();
     assert_eq!(read.value.fields["city"], json!(3000));
 }
@@ -160,7 +162,7 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
     let admin = administrator(&shop, "tia", &[Role::TenantAdmin]).await;
     let seats = json!({"add_fields": [{"name": "seats", "kind": "int", "merge": "counter", "minimum": 0}]});
     let seats = serde_json::from_value(seats).unwrap();
-    shop.topics.catalog.change_table(&admin, ACME, PEOPLE, seats, Check::Conversions).await.unwrap();
+    shop.topics.catalog.change_table(&admin, ACME, PEOPLE, seats, CheckMode::Conversions).await.unwrap();
     shop.put(PEOPLE, "erased", json!({"seats": 9})).await;
     let changes = vec![RetentionChange::Period(RetentionKind::Changes, 1_000)];
     node.propose_control(&ControlCommand::ChangeRetention { changes, draft: draft() }).await.unwrap();
@@ -210,7 +212,7 @@ async fn the_totals_of_counters_go_with_their_table() {
     for key in ["deleted", "left"] {
         shop.put(PEOPLE, key, json!({"calls": 9})).await;
     }
-    shop.write(PEOPLE, &names(&["deleted"]), Change::Delete, None).await.unwrap();
+    shop.write(PEOPLE, &names(&["deleted"]), RecordChange::Delete, None).await.unwrap();
     let changes = [RetentionKind::Tombstones, RetentionKind::DroppedTables]
         .map(|kept| RetentionChange::Period(kept, 1_000))
         .into();

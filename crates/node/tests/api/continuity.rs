@@ -9,7 +9,7 @@ use machine::draft::AuditDraft;
 use model::{NodeId, RegionId};
 use serde_json::{Value, json};
 use std::time::Duration;
-use store::records::recovery_point::ANALYSIS;
+use store::records::recovery_point::ANALYSIS_KEY;
 use transport::{Link as _, LinkError, MemoryNetwork, Peer, Service};
 
 const BIA: &str = include_str!("../../../../cluster/bia.toml");
@@ -22,7 +22,7 @@ async fn apply(client: &Client, text: &str) -> crate::fixture::Answer {
 async fn apply_before_upgrade(client: &Client, text: &str) {
     let applied = json!({"text": text, "at_ms": 0, "by": "ada"});
     let draft = AuditDraft::new(audit::Action::BiaApply);
-    client.node.store_json(CONTINUITY, ANALYSIS.into(), WriteCondition::Always, &applied, draft).await.unwrap();
+    client.node.store_json(CONTINUITY, ANALYSIS_KEY.into(), WriteCondition::Always, &applied, draft).await.unwrap();
 }
 
 /// Publishes what a node on a real machine would.

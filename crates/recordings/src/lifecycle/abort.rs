@@ -15,7 +15,7 @@ use replica::call::{Call, CallRegistry};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use store::replication::home;
-use store::retention::Wanted;
+use store::retention::RecordingSelector;
 use transport::Peer;
 
 #[derive(Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
 }
 
 /// Tries to abort each selected upload, and returns their ids. Their rows show the outcome.
-pub(crate) async fn wanted(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Vec<String>> {
+pub(crate) async fn wanted(rows: &Rows<'_>, wanted: &RecordingSelector, draft: &AuditDraft) -> Result<Vec<String>> {
     let node = rows.node;
     let mut scan = rows.scan(Kind::Upload.with_prefix(""));
     let mut ids = Vec::new();
@@ -49,8 +49,11 @@ pub(crate) async fn wanted(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft)
         let matches =
             wanted.names.contains(&upload.name) || upload.metadata.subjects().any(|one| wanted.subjects.contains(one));
         if wanted.versions.contains(&key) || matches && !rows.restricts_upload(upload.id) {
-            let region =
-                if rows.tenant.allows_region(upload.region) { upload.region } else { home::of(node, &rows.tenant) };
+            let region = if rows.tenant.allows_region(upload.region) {
+                upload.region
+            } else {
+                home::home_region(node, &rows.tenant)
+            };
             let draft = AuditDraft { resource: Some(rows.resource(&key)), ..draft.clone() };
             let request = Abort { tenant: rows.tenant.id, bucket: rows.table, id: upload.id, draft };
             node.call_region(region, node.tenant_group_id(request.tenant), &request).await;

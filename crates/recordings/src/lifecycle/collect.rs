@@ -155,7 +155,7 @@ async fn round(rows: &Rows<'_>) -> Result<()> {
     if rows.node.control().retention.holds.contains_key(&rows.tenant.id) {
         return Ok(());
     }
-    let is_home = store::replication::home::of(rows.node, &rows.tenant) == rows.node.region.id;
+    let is_home = store::replication::home::home_region(rows.node, &rows.tenant) == rows.node.region.id;
     abort_old_uploads(rows, is_home).await?;
     if is_home {
         finish_leaving(rows).await?;

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use store::replication::home;
-use store::retention::{Wanted, Withdrawn};
+use store::retention::{RecordingSelector, WithdrawResult};
 use tokio::time::Instant;
 use transport::Peer;
 
@@ -52,7 +52,7 @@ pub(crate) enum Act {
     },
     /// Purges the replaced versions of these names.
     Collect(Vec<String>),
-    Withdraw(Wanted),
+    Withdraw(RecordingSelector),
     /// Looks for a version that its own lock protects from removal.
     FindLock,
     /// Like `FindLock`, for some pages after a key. It and the following exist since feature version 4.
@@ -66,7 +66,7 @@ pub(crate) enum Act {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Decision {
-    pub(crate) withdrawn: Withdrawn,
+    pub(crate) withdrawn: WithdrawResult,
     pub(crate) has_lock: bool,
     /// The key after which a command on all rows has to resume. It travels as [`HomeError::Unfinished`].
     #[serde(skip)]
@@ -112,7 +112,7 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
     let is_linked = node
         .known_topology
         .with(|topology| topology.is_replication_source(peer.region) && topology.is_replication_source(node.region.id));
-    if !is_allowed || !is_linked || home::of(&node, &rows.tenant) != node.region.id {
+    if !is_allowed || !is_linked || home::home_region(&node, &rows.tenant) != node.region.id {
         return None;
     }
     let decided = async {
@@ -134,7 +134,7 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
 /// Executes a command in the home region. `draft` names the actor, and gets the resource of each entry.
 pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Result<Decision> {
     let node = rows.node;
-    let region = home::of(rows.node, &rows.tenant);
+    let region = home::home_region(rows.node, &rows.tenant);
     let is_planted = matches!(act, Act::Purge { .. }) && node.home_group().machine.has_defect(defects::PURGED_ANYWHERE);
     if region == node.region.id || is_planted {
         return execute(rows, &act, &draft).await;

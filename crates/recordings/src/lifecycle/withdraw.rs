@@ -14,7 +14,7 @@ use machine::draft::AuditDraft;
 use model::VersionVector;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use store::retention::{Wanted, Withdrawn};
+use store::retention::{RecordingSelector, WithdrawResult};
 use tokio::time::Instant;
 
 /// The number of rows after which an erasure takes no further version. The control plane keeps their keys for ever.
@@ -26,7 +26,7 @@ const RETAINED_MAX: usize = 1_000;
 
 /// Returns the ids of the selected versions, the oldest of each name first, without delete markers. Those that are
 /// selected by their id need not exist.
-pub(crate) async fn matching(rows: &Rows<'_>, wanted: &Wanted) -> Result<Vec<Id>> {
+pub(crate) async fn matching(rows: &Rows<'_>, wanted: &RecordingSelector) -> Result<Vec<Id>> {
     let mut spans = Vec::new();
     for (kind, names) in [(Kind::Version, &wanted.names), (Kind::Subject, &wanted.subjects)] {
         // A zero byte ends a name in a sort key, and no stored name has one.
@@ -68,7 +68,11 @@ async fn originals(rows: &Rows<'_>, id: Id) -> Result<Vec<Id>> {
     Ok(found.filter(|one| one.name == copy.name && size(one) == size(&copy)).map(|one| one.id).collect())
 }
 
-pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Withdrawn> {
+pub(super) async fn withdraw(
+    rows: &Rows<'_>,
+    wanted: &RecordingSelector,
+    draft: &AuditDraft,
+) -> Result<WithdrawResult> {
     let until = Instant::now() + TIME_MAX;
     let mut ids = matching(rows, wanted).await?;
     // An earlier attempt may have hidden versions, which are then no longer sorted by their names.
@@ -80,10 +84,11 @@ pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraf
         }
     }
     let grounds = grounds(rows, false).await?;
-    let mut work = Withdrawal { rows, wanted, draft, grounds, decided: BTreeSet::new(), done: Withdrawn::default() };
+    let mut work =
+        Withdrawal { rows, wanted, draft, grounds, decided: BTreeSet::new(), done: WithdrawResult::default() };
     for id in ids {
         if work.done.keys.len() >= KEYS_MAX || !work.done.keys.is_empty() && Instant::now() >= until {
-            return Ok(Withdrawn { has_more: true, ..work.done });
+            return Ok(WithdrawResult { has_more: true, ..work.done });
         }
         work.take(id).await?;
     }
@@ -97,12 +102,12 @@ pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraf
 
 struct Withdrawal<'a> {
     rows: &'a Rows<'a>,
-    wanted: &'a Wanted,
+    wanted: &'a RecordingSelector,
     draft: &'a AuditDraft,
     grounds: Grounds,
     /// The versions that are hidden, retained or gone.
     decided: BTreeSet<Id>,
-    done: Withdrawn,
+    done: WithdrawResult,
 }
 
 impl Withdrawal<'_> {
@@ -181,7 +186,7 @@ impl Withdrawal<'_> {
 
 /// Adds the keys of the given versions and uploads that no longer exist. The audit log still has their names, and a
 /// restore may have brought back their parts and subjects.
-pub(crate) async fn leftovers(rows: &Rows<'_>, ids: &BTreeSet<String>, done: &mut Withdrawn) -> Result<()> {
+pub(crate) async fn leftovers(rows: &Rows<'_>, ids: &BTreeSet<String>, done: &mut WithdrawResult) -> Result<()> {
     for id in ids.iter().filter_map(|id| Id::parse(id)) {
         match rows.get(id).await?.map(|stored| stored.row) {
             None | Some(Row::Discarded(_)) => {

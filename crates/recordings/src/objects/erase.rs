@@ -18,10 +18,10 @@ use model::{TableId, Tenant};
 use std::sync::Arc;
 use std::time::Duration;
 use store::replication::fence;
-use store::retention::erasure::follow_up::covering;
-use store::retention::search::Described;
-use store::retention::search::terms::Degree;
-use store::retention::{Buckets, Located, Wanted, Withdrawn};
+use store::retention::erasure::follow_up::covering_searches;
+use store::retention::search::RecordingTexts;
+use store::retention::search::terms::MatchDegree;
+use store::retention::{LocatedVersion, RecordingBuckets, RecordingSelector, WithdrawResult};
 use tokio::time::Instant;
 
 /// The number of versions that a search reads at once.
@@ -33,14 +33,14 @@ const SEARCH_TIME: Duration = Duration::from_secs(3);
 const SEARCH_KEPT: Duration = Duration::from_secs(180);
 
 #[async_trait::async_trait]
-impl Buckets for Recordings {
+impl RecordingBuckets for Recordings {
     async fn withdraw(
         &self,
         tenant: &Arc<Tenant>,
         bucket: TableId,
-        mut wanted: Wanted,
+        mut wanted: RecordingSelector,
         draft: AuditDraft,
-    ) -> ApiResult<Withdrawn> {
+    ) -> ApiResult<WithdrawResult> {
         // This fence forbids nothing, but the home region has the others' earlier uploads once it is raised.
         let catch_up = || fence::raise(&self.node, tenant, Fence::Constraints(bucket, 0));
         let mut unreached = catch_up().await;
@@ -53,7 +53,8 @@ impl Buckets for Recordings {
             }
         }
         let ids = wanted.versions.clone();
-        let mut done = Withdrawn { unreached, ..home::decide(&rows(), Act::Withdraw(wanted), draft).await?.withdrawn };
+        let mut done =
+            WithdrawResult { unreached, ..home::decide(&rows(), Act::Withdraw(wanted), draft).await?.withdrawn };
         // An id without a row may be that of a locked version in a region that was not reached.
         if done.unreached.is_empty() {
             leftovers(&rows(), &ids, &mut done).await?;
@@ -101,9 +102,9 @@ impl Buckets for Recordings {
         &self,
         tenant: &Arc<Tenant>,
         bucket: TableId,
-        wanted: &Wanted,
+        wanted: &RecordingSelector,
         limit: usize,
-    ) -> ApiResult<Vec<Located>> {
+    ) -> ApiResult<Vec<LocatedVersion>> {
         let rows = Rows::new(&self.node, Arc::clone(tenant), bucket);
         let ids = matching(&rows, wanted).await?;
         let mut found = Vec::new();
@@ -115,7 +116,7 @@ impl Buckets for Recordings {
                 if found.len() == limit {
                     return Ok(found);
                 }
-                found.push(Located {
+                found.push(LocatedVersion {
                     id: version.id.to_string(),
                     name: version.name,
                     size,
@@ -127,7 +128,7 @@ impl Buckets for Recordings {
         Ok(found)
     }
 
-    fn describe(&self, row: &model::Record) -> Option<Described> {
+    fn describe(&self, row: &model::Record) -> Option<RecordingTexts> {
         Row::of_record(row).ok().as_ref().map(describe)
     }
 }
@@ -140,12 +141,14 @@ impl Rows<'_> {
         let lock = version.lock;
         let is_locked =
             lock.is_held || lock.retention.is_some_and(|one| one.until_ms > self.node.world.clock.wall_ms());
-        let is_of = |person| described.matches(person, self.table).any(|(_, degree)| degree == Degree::Whole);
+        let is_of =
+            |person| described.matching_parts(person, self.table).any(|(_, degree)| degree == MatchDegree::Exact);
         // A version that was removed from the request is spared under its own bucket, and keeps its id in any other.
         let mut buckets = control.all_tables(self.tenant.id).filter(|table| table.is_bucket());
         !is_locked
-            && buckets
-                .all(|one| covering(&control, self.tenant.id, one.id, &described.id, described.created_ms).any(is_of))
+            && buckets.all(|one| {
+                covering_searches(&control, self.tenant.id, one.id, &described.id, described.created_ms).any(is_of)
+            })
     }
 }
 
@@ -165,7 +168,7 @@ async fn keeper(rows: &Rows<'_>, version: &Version) -> ApiResult<Option<(&'stati
     })
 }
 
-fn describe(row: &Row) -> Described {
+fn describe(row: &Row) -> RecordingTexts {
     let (id, texts) = match row {
         Row::Version(one) | Row::Erasing(one, _) => {
             (one.id, Some((&one.name, one.content().map(|content| &content.metadata), one.created_ms)))
@@ -175,10 +178,10 @@ fn describe(row: &Row) -> Described {
         Row::Subject { version: id, .. } | Row::Discarded(id) => (*id, None),
     };
     let Some((name, metadata, created_ms)) = texts else {
-        return Described { id: id.to_string(), ..Described::default() };
+        return RecordingTexts { id: id.to_string(), ..RecordingTexts::default() };
     };
     let others = metadata.into_iter().flat_map(|all| all.headers.iter().chain(&all.user));
-    Described {
+    RecordingTexts {
         id: id.to_string(),
         name: Some(name.clone()),
         subjects: metadata.into_iter().flat_map(Metadata::subjects).map(str::to_owned).collect(),

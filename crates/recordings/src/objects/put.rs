@@ -111,7 +111,7 @@ impl Recordings {
 
     /// Checks that this region can decide a precondition. Two regions that did so could both create one name.
     pub fn check_precondition(&self, bucket: &Bucket, precondition: &Precondition) -> Result<()> {
-        let home = home::of(&self.node, &bucket.tenant);
+        let home = home::home_region(&self.node, &bucket.tenant);
         if *precondition == Precondition::Nothing || home == self.node.region.id {
             return Ok(());
         }

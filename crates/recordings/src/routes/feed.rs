@@ -12,7 +12,7 @@ use http::HeaderMap;
 use identity::Action;
 use serde::Deserialize;
 use std::sync::Arc;
-use store::records::routes::feed::{changes_response, wait_time};
+use store::records::routes::feed::{changes_response, parse_wait};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -54,7 +54,7 @@ async fn follow_bucket(
     Query(query): Query<FollowQuery>,
     headers: HeaderMap,
 ) -> ApiResult<Response> {
-    let bounds = (wait_time(query.wait)?, page_limit(query.limit)?);
+    let bounds = (parse_wait(query.wait)?, page_limit(query.limit)?);
     let token = consumer_token(&headers)?;
     let token = token.filter(|_| query.now != Some(true));
     let bucket = at.open(&topic.recordings, &who, Action::RecordRead).await?;

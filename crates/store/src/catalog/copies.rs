@@ -14,22 +14,22 @@ use replica::problems::internal_problem;
 
 impl Catalog {
     /// Starts to copy a table. [`super::copy_task`] copies the records.
-    async fn begin_copy(
+    async fn start_copy(
         &self,
-        who: &Requester,
+        requester: &Requester,
         (tenant, table): (&str, &str),
         request: NewCopy,
     ) -> ApiResult<TableCopy> {
-        let owner = self.node.authorize_tenant(who, tenant).await?;
+        let tenant_info = self.node.authorize_tenant(requester, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        let capability = self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
+        let capability = self.node.authorize(requester, Action::TableManage, tenant_info.id, &resource).await?;
         check_name(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
-        let from = owner.table(table).ok_or(Problem::not_found("table"))?.id;
-        let draft = self.node.caller_draft(who, audit::Action::TableCopy);
+        let from = tenant_info.table(table).ok_or(Problem::not_found("table"))?.id;
+        let draft = self.node.caller_draft(requester, audit::Action::TableCopy);
         let draft = with_resource_and_values(draft, resource, &serde_json::json!({"name": request.name}));
-        let command = ControlCommand::CopyTable { tenant: owner.id, from, name: request.name, draft };
+        let command = ControlCommand::CopyTable { tenant: tenant_info.id, from, name: request.name, draft };
         match self.node.submit_control(&command).await? {
-            ControlOutcome::Table(copy) => self.copy_view(&capability, &owner, &copy, from),
+            ControlOutcome::Table(copy) => self.copy_view(&capability, &tenant_info, &copy, from),
             ControlOutcome::Exists => Err(Problem::conflict("a table with this name already exists")),
             ControlOutcome::Missing => Err(Problem::not_found("table")),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -41,14 +41,14 @@ impl Catalog {
     pub(super) fn copy_view(
         &self,
         capability: &Capability,
-        owner: &Tenant,
+        tenant: &Tenant,
         copy: &Table,
         from: TableId,
     ) -> ApiResult<TableCopy> {
         let may_read = capability.check_table(Action::RecordRead, from).is_ok_and(|mask| mask.allows_all());
-        let copying = self.node.tenant_group(owner.id).machine.copy_progress(owner.id, from);
+        let copying = self.node.tenant_group(tenant.id).machine.copy_progress(tenant.id, from);
         let copying = copying.map_err(|error| internal_problem("a copy's progress cannot be read", &error))?;
-        let source = owner.tables.iter().find(|table| table.id == from);
+        let source = tenant.tables.iter().find(|table| table.id == from);
         Ok(TableCopy {
             name: copy.name.clone(),
             from: source.map(|table| table.name.clone()),
@@ -58,11 +58,11 @@ impl Catalog {
 
     pub async fn copy_table(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         table: &str,
         request: NewCopy,
     ) -> ApiResult<TableCopy> {
-        self.begin_copy(who, (tenant, table), request).await
+        self.start_copy(requester, (tenant, table), request).await
     }
 }

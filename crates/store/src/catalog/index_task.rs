@@ -24,21 +24,21 @@ enum IndexError {
     #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] SubmitError),
+    Propose(#[from] SubmitError),
 }
 
 /// Works on indexes until the node stops.
 pub async fn run(node: Arc<Node>) {
     let mut changes = node.control.machine.subscribe();
     // The control plane's version and the led partitions at the last round that left nothing to do.
-    let mut done = None;
+    let mut reconciled = None;
     loop {
-        let current = ((node.control().version, node.control().topology.epoch), led(&node));
-        if !current.1.is_empty() && done.as_ref() != Some(&current) {
-            match step_all(&node, &current.1).await {
-                Ok(Backlog::Nothing) => done = Some(current),
-                Ok(Backlog::Steps) => continue,
-                Ok(Backlog::Waiting) | Err(IndexError::Refused(SubmitError::Moved)) => {}
+        let current = ((node.control().version, node.control().topology.epoch), led_partitions(&node));
+        if !current.1.is_empty() && reconciled.as_ref() != Some(&current) {
+            match reconcile_all(&node, &current.1).await {
+                Ok(Backlog::Done) => reconciled = Some(current),
+                Ok(Backlog::MoreWork) => continue,
+                Ok(Backlog::RetryLater) | Err(IndexError::Propose(SubmitError::Moved)) => {}
                 Err(error) => tracing::warn!(%error, "indexes are not up to date; retrying"),
             }
         }
@@ -47,57 +47,57 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// The open partitions of the groups that this node leads, each with its group and generation.
-type Led = BTreeMap<PartitionId, (GroupId, u64)>;
+type LedPartitions = BTreeMap<PartitionId, (GroupId, u64)>;
 
-fn led(node: &Node) -> Led {
-    let mut led = Led::new();
+fn led_partitions(node: &Node) -> LedPartitions {
+    let mut partitions = LedPartitions::new();
     for (group, data) in node.data_groups.iter().filter(|(_, data)| data.group.is_leader()) {
         let owned =
             (0..node.partitioning.partitions).map(PartitionId::new).filter(|partition| data.machine.owns(*partition));
-        led.extend(owned.map(|partition| (partition, (*group, data.machine.generation(partition)))));
+        partitions.extend(owned.map(|partition| (partition, (*group, data.machine.generation(partition)))));
     }
-    led
+    partitions
 }
 
 /// The work left after a round, in rising order of urgency: none, a retry after a pause, or more steps at once.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Backlog {
-    Nothing,
-    Waiting,
-    Steps,
+    Done,
+    RetryLater,
+    MoreWork,
 }
 
 /// Takes a few steps for each table, so that a large one does not hold up the others.
-async fn step_all(node: &Node, led: &Led) -> Result<Backlog, IndexError> {
+async fn reconcile_all(node: &Node, partitions: &LedPartitions) -> Result<Backlog, IndexError> {
     let control = node.control();
-    let mut left = Backlog::Nothing;
+    let mut backlog = Backlog::Done;
     // A region that is being filled has its indexes before it serves.
-    let owners = control.tenants.values().filter(|owner| control.topology.replicates_to(owner, node.region.id));
-    for owner in owners.filter(|owner| !control.is_deleted(owner.id)) {
-        let Some((group, _)) = led.get(&node.tenant_partition(owner.id)) else { continue };
+    let owners = control.tenants.values().filter(|tenant| control.topology.replicates_to(tenant, node.region.id));
+    for tenant in owners.filter(|tenant| !control.is_deleted(tenant.id)) {
+        let Some((group, _)) = partitions.get(&node.tenant_partition(tenant.id)) else { continue };
         let data = &node.data_groups[group];
         // The records of a copy are complete before anything is derived from them.
-        for table in owner.tables.iter().chain(control.dropped_tables(owner.id).map(|(dropped, _)| dropped)) {
-            let mut details = control.details(owner.id, table.id).unwrap_or_default();
+        for table in tenant.tables.iter().chain(control.dropped_tables(tenant.id).map(|(dropped, _)| dropped)) {
+            let mut details = control.details(tenant.id, table.id).unwrap_or_default();
             let days = match node.home_group().machine.has_defect(crate::defects::HOLD_UNVERSIONED) {
-                true => control.details(owner.id, table.id).map_or(0, |details| details.history_days),
-                false => control.version_days(owner.id, table.id),
+                true => control.details(tenant.id, table.id).map_or(0, |details| details.history_days),
+                false => control.version_days(tenant.id, table.id),
             };
             if details.history_days != days {
                 Arc::make_mut(&mut details).history_days = days;
             }
             // A node that has lost leadership may regain it unnoticed, so the round must not count as done.
-            left = left.max(if data.group.is_leader() {
-                step(node, data, owner.id, table, &details).await?
+            backlog = backlog.max(if data.group.is_leader() {
+                reconcile_table(node, data, tenant.id, table, &details).await?
             } else {
-                Backlog::Waiting
+                Backlog::RetryLater
             });
         }
     }
-    Ok(left)
+    Ok(backlog)
 }
 
-async fn step(
+async fn reconcile_table(
     node: &Node,
     data: &DataGroup,
     tenant: TenantId,
@@ -105,22 +105,27 @@ async fn step(
     details: &TableDetails,
 ) -> Result<Backlog, IndexError> {
     for _ in 0..STEPS_MAX {
-        let command = match next(tenant, table.id, &data.machine.table_state(tenant, table.id)?, details) {
-            None => return Ok(Backlog::Nothing),
+        let command = match next_command(tenant, table.id, &data.machine.table_state(tenant, table.id)?, details) {
+            None => return Ok(Backlog::Done),
             // A definition carries the table's version, so that an older one is refused.
             Some(define @ IndexCommand::Define { .. }) => IndexCommand::Versioned(table.version, Box::new(define)),
             Some(command) => command,
         };
         // The command is refused if an earlier leader knew a later version of the table than this node does.
         if node.propose_and_apply(data.group.id(), &Command::Index(command)).await? != Outcome::Done {
-            return Ok(Backlog::Waiting);
+            return Ok(Backlog::RetryLater);
         }
     }
-    Ok(Backlog::Steps)
+    Ok(Backlog::MoreWork)
 }
 
 /// Returns the next command that brings the region's state (`derived`) closer to the definition (`details`).
-fn next(tenant: TenantId, table: TableId, derived: &TableState, details: &TableDetails) -> Option<IndexCommand> {
+fn next_command(
+    tenant: TenantId,
+    table: TableId,
+    derived: &TableState,
+    details: &TableDetails,
+) -> Option<IndexCommand> {
     // A leader with an older definition may have dropped an index that is wanted. Its entries are outdated, so `Build`
     // removes them first, and the index is then defined again.
     let is_wanted = |state: &IndexState| details.indexes.iter().any(|index| index.id == state.index.id);
@@ -150,7 +155,7 @@ mod tests {
     use model::{FieldId, Index};
 
     #[test]
-    fn an_index_that_was_dropped_by_mistake_is_built_anew() {
+    fn wrongly_dropped_index_is_rebuilt() {
         let tenant = TenantId::new(1);
         let table = TableId::new(2);
         let index = Index { id: 1, fields: vec![FieldId::new(1).into()], unique: false };
@@ -159,7 +164,7 @@ mod tests {
             let state = IndexState { index: index.clone(), phase };
             TableState { indexes: vec![state], ..TableState::default() }
         };
-        let next = |derived| next(tenant, table, &derived, &details);
+        let next = |derived| next_command(tenant, table, &derived, &details);
         let build = Some(IndexCommand::Build { tenant, table });
         assert_eq!(next(derived(IndexPhase::Dropped)), build, "outdated entries are removed first");
         assert!(matches!(next(TableState::default()), Some(IndexCommand::Define { .. })));

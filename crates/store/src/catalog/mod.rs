@@ -12,26 +12,26 @@ pub mod table_view;
 mod tables;
 pub(crate) mod tenants;
 
-pub use check::Check;
+pub use check::CheckMode;
 
-use crate::patterns::Patterns;
+use crate::patterns::PatternCache;
 use replica::Node;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// Maximum number of table checks that run on a node at the same time. Further ones wait.
-const CHECKS_AT_ONCE: usize = 2;
+const CONCURRENT_CHECKS_MAX: usize = 2;
 
 /// The handlers of requests for tenants and tables.
 pub struct Catalog {
     node: Arc<Node>,
-    patterns: Patterns,
+    patterns: PatternCache,
     /// The permits to check the records of a table against a change.
-    checks: Arc<Semaphore>,
+    check_permits: Arc<Semaphore>,
 }
 
 impl Catalog {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, patterns: Default::default(), checks: Arc::new(Semaphore::new(CHECKS_AT_ONCE)) }
+        Self { node, patterns: Default::default(), check_permits: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)) }
     }
 }

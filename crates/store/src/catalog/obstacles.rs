@@ -3,7 +3,7 @@
 //!
 //! It does no I/O and knows no permissions: the caller passes only constraints and records that the session may see.
 
-use crate::patterns::Patterns;
+use crate::patterns::PatternCache;
 use crate::types::TableCheck;
 use api::types::Obstacle;
 use machine::control::table::TableDetails;
@@ -23,106 +23,112 @@ const UNIQUE_ENTRY_BYTES: usize = 80;
 
 /// The definition of a table before or after a change.
 #[derive(Clone)]
-pub(super) struct Schema {
+pub(super) struct TableDefinition {
     pub table: Table,
     pub details: TableDetails,
 }
 
 /// A condition that a record must meet after a change, and need not meet before it.
-pub(super) enum Test {
+pub(super) enum NewConstraint {
     /// The text in this field can be read as the field's new type.
-    Parses(Field),
+    Conversion(Field),
     /// The value satisfies these rules, of which `references` is ignored.
-    Keeps(FieldId, FieldRule),
+    Rule(FieldId, FieldRule),
     /// The value is a key of this table.
-    Refers(FieldId, TableId),
+    Reference(FieldId, TableId),
     /// No earlier record has the same values.
     Unique(Index),
     /// The expiry time in this field is not before the given time, in Unix milliseconds.
-    Lasts(FieldId, i64),
+    NotExpired(FieldId, i64),
 }
 
-impl Test {
+impl NewConstraint {
     /// Returns the constraints that a change adds.
-    pub fn all(before: &Schema, after: &Schema, now_ms: u64) -> Vec<Self> {
-        let mut tests = Vec::new();
+    pub fn from_change(before: &TableDefinition, after: &TableDefinition, now_ms: u64) -> Vec<Self> {
+        let mut constraints = Vec::new();
         let no_rule = FieldRule::default();
         for field in &after.table.fields {
             let old = before.table.field_by_id(field.id);
             if old.is_some_and(|old| old.kind.parses_as(field.kind)) {
-                tests.push(Self::Parses(field.clone()));
+                constraints.push(Self::Conversion(field.clone()));
             }
             let Some(rule) = after.details.rules.get(&field.id) else { continue };
-            let had = before.details.rules.get(&field.id).filter(|_| old.is_some_and(|old| old.kind == field.kind));
-            let mut added = tighter(had.unwrap_or(&no_rule), rule);
+            let old_rule =
+                before.details.rules.get(&field.id).filter(|_| old.is_some_and(|old| old.kind == field.kind));
+            let mut added = tightened_rules(old_rule.unwrap_or(&no_rule), rule);
             // No record has a value in a new field.
             if old.is_none() {
                 added = FieldRule { required: added.required, ..FieldRule::default() };
             }
-            tests.extend(added.references.take().map(|table| Self::Refers(field.id, table)));
+            constraints.extend(added.references.take().map(|table| Self::Reference(field.id, table)));
             if added != no_rule {
-                tests.push(Self::Keeps(field.id, added));
+                constraints.push(Self::Rule(field.id, added));
             }
         }
         let is_old = |id: &FieldId| before.table.field_by_id(*id).is_some();
         let was_unique = |index: &Index| before.details.indexes.iter().any(|old| old.id == index.id && old.unique);
         let unique = after.details.indexes.iter().filter(|index| index.unique && !was_unique(index));
-        tests.extend(unique.cloned().map(Self::Unique).filter(|test| test.fields().iter().all(is_old)));
+        constraints
+            .extend(unique.cloned().map(Self::Unique).filter(|constraint| constraint.fields().iter().all(is_old)));
         let expires_at = after.details.expires_at.filter(|id| is_old(id) && before.details.expires_at != Some(*id));
-        tests.extend(expires_at.map(|id| Self::Lasts(id, now_ms.cast_signed())));
-        tests
+        constraints.extend(expires_at.map(|id| Self::NotExpired(id, now_ms.cast_signed())));
+        constraints
     }
 
     pub fn fields(&self) -> Vec<FieldId> {
         match self {
-            Self::Parses(Field { id, .. }) | Self::Keeps(id, _) | Self::Refers(id, _) | Self::Lasts(id, _) => vec![*id],
+            Self::Conversion(Field { id, .. })
+            | Self::Rule(id, _)
+            | Self::Reference(id, _)
+            | Self::NotExpired(id, _) => vec![*id],
             Self::Unique(index) => index.fields.iter().map(|column| column.field).collect(),
         }
     }
 
     /// Returns the names that its fields have in a table.
-    pub fn names(&self, table: &Table) -> Vec<String> {
+    pub fn field_names(&self, table: &Table) -> Vec<String> {
         self.fields().into_iter().filter_map(|id| table.field_by_id(id)).map(|field| field.name.clone()).collect()
     }
 }
 
 /// Returns the parts of `new` that refuse a value which the same part of `old` accepts.
-fn tighter(old: &FieldRule, new: &FieldRule) -> FieldRule {
-    let accepts = |rule: FieldRule, limit: &Option<Value>| limit.as_ref().is_some_and(|one| rule.check(one).is_ok());
-    let is_lower = accepts(FieldRule { minimum: new.minimum.clone(), ..FieldRule::default() }, &old.minimum);
-    let is_higher = accepts(FieldRule { maximum: new.maximum.clone(), ..FieldRule::default() }, &old.maximum);
-    let has_all = !old.allowed.is_empty() && old.allowed.iter().all(|value| new.allowed.contains(value));
+fn tightened_rules(old: &FieldRule, new: &FieldRule) -> FieldRule {
+    let accepts =
+        |rule: FieldRule, limit: &Option<Value>| limit.as_ref().is_some_and(|bound| rule.check(bound).is_ok());
+    let is_minimum_relaxed = accepts(FieldRule { minimum: new.minimum.clone(), ..FieldRule::default() }, &old.minimum);
+    let is_maximum_relaxed = accepts(FieldRule { maximum: new.maximum.clone(), ..FieldRule::default() }, &old.maximum);
+    let allows_old_values = !old.allowed.is_empty() && old.allowed.iter().all(|value| new.allowed.contains(value));
     FieldRule {
         required: new.required && !old.required,
-        minimum: new.minimum.clone().filter(|_| !is_lower),
-        maximum: new.maximum.clone().filter(|_| !is_higher),
-        min_length: new.min_length.filter(|least| old.min_length.is_none_or(|old| *least > old)),
-        max_length: new.max_length.filter(|most| old.max_length.is_none_or(|old| *most < old)),
+        minimum: new.minimum.clone().filter(|_| !is_minimum_relaxed),
+        maximum: new.maximum.clone().filter(|_| !is_maximum_relaxed),
+        min_length: new.min_length.filter(|minimum| old.min_length.is_none_or(|old| *minimum > old)),
+        max_length: new.max_length.filter(|maximum| old.max_length.is_none_or(|old| *maximum < old)),
         pattern: new.pattern.clone().filter(|_| new.pattern != old.pattern),
-        allowed: if has_all { Vec::new() } else { new.allowed.clone() },
+        allowed: if allows_old_values { Vec::new() } else { new.allowed.clone() },
         default: None,
         references: new.references.filter(|_| new.references != old.references),
     }
 }
 
 /// The reason why a record violates a constraint; for a unique index, also the key of the record with the same values.
-type Fault = (String, Option<String>);
+type ConstraintFailure = (String, Option<String>);
 
 /// Checks records against constraints. Records must be passed in the order of their keys.
-pub(super) struct Survey {
+pub(super) struct RecordChecker {
     /// The fields whose type or merge rule had already changed before this change.
     evolved: FieldHistories,
-    after: Schema,
-    tests: Vec<Test>,
-    patterns: Patterns,
+    after: TableDefinition,
+    constraints: Vec<NewConstraint>,
+    patterns: PatternCache,
     unique: UniqueValues,
-    pub found: TableCheck,
+    pub result: TableCheck,
 }
 
-impl Survey {
-    pub fn new(before: Schema, after: Schema, tests: Vec<Test>) -> Self {
-        let (patterns, unique, found) = Default::default();
-        Self { evolved: before.details.evolved, after, tests, patterns, unique, found }
+impl RecordChecker {
+    pub fn new(before: TableDefinition, after: TableDefinition, constraints: Vec<NewConstraint>) -> Self {
+        let (patterns, unique, result) = Default::default();
+        Self { evolved: before.details.evolved, after, constraints, patterns, unique, result }
     }
 
     /// Returns whether its memory is used up, so that no further record may be added.
@@ -131,7 +137,7 @@ impl Survey {
     }
 
     /// Checks a stored record. `exists` returns whether a table has a record with a key.
-    pub fn add(
+    pub fn check_record(
         &mut self,
         key: &str,
         stored: &Record,
@@ -140,41 +146,43 @@ impl Survey {
         let record = resolve_record(stored, &self.after.details.evolved);
         let mut first = None;
         // Continues after a failure, because later records are compared with the unique values of this one.
-        for test in &self.tests {
-            let fault: Option<Fault> = match test {
-                Test::Parses(field) => {
+        for constraint in &self.constraints {
+            let failure: Option<ConstraintFailure> = match constraint {
+                NewConstraint::Conversion(field) => {
                     let is_lost = field_value(&record, field.id) == Value::Null
                         && field_value(&resolve_record(stored, &self.evolved), field.id) != Value::Null;
                     is_lost.then(|| (format!("the text cannot be read as {}", field.kind.name()), None))
                 }
-                Test::Keeps(id, rule) => {
+                NewConstraint::Rule(id, rule) => {
                     check_rule(&self.patterns, rule, &field_value(&record, *id)).err().map(|reason| (reason, None))
                 }
-                Test::Refers(id, table) => match field_value(&record, *id) {
+                NewConstraint::Reference(id, table) => match field_value(&record, *id) {
                     Value::Text(to) if !exists(*table, &to)? => Some(("it refers to no record".to_owned(), None)),
                     _ => None,
                 },
-                Test::Unique(index) => {
-                    let other = self.unique.add(index, key, &record);
+                NewConstraint::Unique(index) => {
+                    let other = self.unique.insert(index, key, &record);
                     other.map(|other| ("another record has the same values".to_owned(), Some(other)))
                 }
-                Test::Lasts(id, now_ms) => matches!(field_value(&record, *id), Value::Time(ms) if ms < *now_ms)
-                    .then(|| ("the time has passed, so the record would be deleted at once".to_owned(), None)),
+                NewConstraint::NotExpired(id, now_ms) => {
+                    matches!(field_value(&record, *id), Value::Time(expiry_ms) if expiry_ms < *now_ms)
+                        .then(|| ("the time has passed, so the record would be deleted at once".to_owned(), None))
+                }
             };
-            first = first.or(fault.map(|fault| (test, fault)));
+            first = first.or(failure.map(|failure| (constraint, failure)));
         }
-        self.found.checked += 1;
-        let Some((test, (reason, same_as))) = first else { return Ok(()) };
-        self.found.count += 1;
-        if self.found.obstacles.len() < OBSTACLES_MAX {
-            let fields = test.names(&self.after.table);
-            self.found.obstacles.push(Obstacle { key: key.to_owned(), fields, reason, same_as });
+        self.result.checked += 1;
+        let Some((constraint, (reason, same_as))) = first else { return Ok(()) };
+        self.result.count += 1;
+        if self.result.obstacles.len() < OBSTACLES_MAX {
+            let fields = constraint.field_names(&self.after.table);
+            self.result.obstacles.push(Obstacle { key: key.to_owned(), fields, reason, same_as });
         }
         Ok(())
     }
 }
 
-fn check_rule(patterns: &Patterns, rule: &FieldRule, value: &Value) -> Result<(), String> {
+fn check_rule(patterns: &PatternCache, rule: &FieldRule, value: &Value) -> Result<(), String> {
     rule.check(value)?;
     match (&rule.pattern, value) {
         (Some(pattern), Value::Text(text)) if !patterns.matches(pattern, text)? => {
@@ -187,29 +195,29 @@ fn check_rule(patterns: &Patterns, rule: &FieldRule, value: &Value) -> Result<()
 /// The first key for each hash of the values of a unique index.
 #[derive(Default)]
 struct UniqueValues {
-    firsts: BTreeMap<[u8; 16], String>,
+    first_keys: BTreeMap<[u8; 16], String>,
     size_bytes: usize,
 }
 
 impl UniqueValues {
     /// Returns the key of an earlier record with the same values. Null is never a duplicate.
-    fn add(&mut self, index: &Index, key: &str, record: &Record) -> Option<String> {
+    fn insert(&mut self, index: &Index, key: &str, record: &Record) -> Option<String> {
         let mut bytes = index.id.to_be_bytes().to_vec();
         for value in index.values(record) {
             // An index key has only a prefix of a long value, so the full bytes are hashed too.
-            let whole: &[u8] = match &value {
+            let raw: &[u8] = match &value {
                 Value::Null => return None,
                 Value::Text(text) => text.as_bytes(),
-                Value::Bytes(whole) => whole,
+                Value::Bytes(raw) => raw,
                 _ => &[],
             };
             append_value(&mut bytes, &value);
-            bytes.extend((whole.len() as u64).to_be_bytes());
-            bytes.extend_from_slice(whole);
+            bytes.extend((raw.len() as u64).to_be_bytes());
+            bytes.extend_from_slice(raw);
         }
         let mut hash = [0; 16];
         hash.copy_from_slice(&blake3::hash(&bytes).as_bytes()[..16]);
-        match self.firsts.entry(hash) {
+        match self.first_keys.entry(hash) {
             Entry::Occupied(first) => Some(first.get().clone()),
             Entry::Vacant(vacant) => {
                 self.size_bytes += UNIQUE_ENTRY_BYTES + key.len();
@@ -225,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_parts_of_a_rule_that_become_tighter_are_tested() {
+    fn only_tightened_rules_are_checked() {
         let rule = |minimum: i64, maximum: i64, allowed: &[i64]| FieldRule {
             required: true,
             minimum: Some(Value::Int(minimum)),
@@ -234,9 +242,9 @@ mod tests {
             ..FieldRule::default()
         };
         let old = rule(1, 9, &[1, 2]);
-        assert_eq!(tighter(&old, &old), FieldRule::default());
-        assert_eq!(tighter(&old, &rule(0, 10, &[1, 2, 3])), FieldRule::default());
-        assert_eq!(tighter(&old, &rule(2, 8, &[2])), FieldRule { required: false, ..rule(2, 8, &[2]) });
-        assert_eq!(tighter(&FieldRule::default(), &old), old);
+        assert_eq!(tightened_rules(&old, &old), FieldRule::default());
+        assert_eq!(tightened_rules(&old, &rule(0, 10, &[1, 2, 3])), FieldRule::default());
+        assert_eq!(tightened_rules(&old, &rule(2, 8, &[2])), FieldRule { required: false, ..rule(2, 8, &[2]) });
+        assert_eq!(tightened_rules(&FieldRule::default(), &old), old);
     }
 }

@@ -14,7 +14,7 @@ use std::io;
 use std::ops::Bound;
 
 /// The maximum size of one scan, in bytes.
-const ROWS_BYTES: usize = 1 << 20;
+const SCAN_BYTES_MAX: usize = 1 << 20;
 
 /// Deletes the records in a range of storage keys. Returns whether there were any.
 pub async fn delete_all<E: From<io::Error> + From<SubmitError>>(
@@ -23,12 +23,12 @@ pub async fn delete_all<E: From<io::Error> + From<SubmitError>>(
     rows: (Vec<u8>, Vec<u8>),
     draft: &AuditDraft,
 ) -> Result<bool, E> {
-    TenantIn::new(node, node.tenant_group(tenant), tenant).delete_all(rows, draft).await
+    TenantReplica::new(node, node.tenant_group(tenant), tenant).delete_all(rows, draft).await
 }
 
 /// A tenant's data in one replica of a group. Work in several steps uses it to detect that the tenant or the replica
 /// has moved in the meantime.
-pub(super) struct TenantIn<'a> {
+pub(super) struct TenantReplica<'a> {
     node: &'a Node,
     data: &'a DataGroup,
     tenant: TenantId,
@@ -36,7 +36,7 @@ pub(super) struct TenantIn<'a> {
     version: (u64, u64),
 }
 
-impl<'a> TenantIn<'a> {
+impl<'a> TenantReplica<'a> {
     pub(super) fn new(node: &'a Node, data: &'a DataGroup, tenant: TenantId) -> Self {
         let version = (data.machine.generation(node.tenant_partition(tenant)), data.group.deletion_count());
         Self { node, data, tenant, version }
@@ -44,10 +44,10 @@ impl<'a> TenantIn<'a> {
 
     /// Fails if the partition or the replica has moved since [`Self::new`]. Earlier reads may then have seen an empty
     /// state.
-    pub(super) fn confirm(&self) -> Result<(), SubmitError> {
+    pub(super) fn ensure_not_moved(&self) -> Result<(), SubmitError> {
         let Self { node, data, tenant, version } = *self;
-        let is_here = node.holds(data.group.id()) && data.machine.is_open_in_store(node.tenant_partition(tenant));
-        if is_here && Self::new(node, data, tenant).version == version { Ok(()) } else { Err(SubmitError::Moved) }
+        let is_held = node.holds(data.group.id()) && data.machine.is_open_in_store(node.tenant_partition(tenant));
+        if is_held && Self::new(node, data, tenant).version == version { Ok(()) } else { Err(SubmitError::Moved) }
     }
 
     pub(super) async fn delete_all<E: From<io::Error> + From<SubmitError>>(
@@ -56,15 +56,21 @@ impl<'a> TenantIn<'a> {
         draft: &AuditDraft,
     ) -> Result<bool, E> {
         let Self { node, data, tenant, .. } = *self;
-        let space = data.machine.read_store();
+        let state_store = data.machine.read_store();
         let mut from = Bound::Included(from);
         let mut has_any = false;
         loop {
             let start = from.as_ref().map(Vec::as_slice);
             let end = Bound::Excluded(to.as_slice());
-            let rows =
-                space.scan_bounded(keys::DATA, start, end, false, limit::TRANSACTION_OPERATIONS_MAX, ROWS_BYTES)?;
-            self.confirm()?;
+            let rows = state_store.scan_bounded(
+                keys::DATA,
+                start,
+                end,
+                false,
+                limit::TRANSACTION_OPERATIONS_MAX,
+                SCAN_BYTES_MAX,
+            )?;
+            self.ensure_not_moved()?;
             let Some((last, _)) = rows.last() else { return Ok(has_any) };
             from = Bound::Excluded(last.clone());
             let mut existing: BTreeMap<TableId, Vec<String>> = BTreeMap::new();
@@ -78,8 +84,8 @@ impl<'a> TenantIn<'a> {
             for (table, keys) in existing {
                 has_any = true;
                 let before = Hlc::from_bits(u64::MAX);
-                let all = ExpiredRecords { tenant, table, schema_version: 1, keys, before, draft: draft.clone() };
-                node.propose_and_apply(data.group.id(), &Command::Purge(PurgeCommand::Records(all))).await?;
+                let expired = ExpiredRecords { tenant, table, schema_version: 1, keys, before, draft: draft.clone() };
+                node.propose_and_apply(data.group.id(), &Command::Purge(PurgeCommand::Records(expired))).await?;
             }
             tokio::task::yield_now().await;
         }

@@ -1,6 +1,6 @@
 //! The routes for tenants and tables.
 
-use super::{Catalog, Check};
+use super::{Catalog, CheckMode};
 use crate::types::{
     NewCopy, NewTable, NewTenant, TableChanges, TableCopy, TableList, TableView, TenantChanges, TenantList, TenantView,
 };
@@ -34,17 +34,17 @@ pub fn router() -> OpenApiRouter<Arc<Catalog>> {
     responses((status = 201, body = TenantView)))]
 async fn create_tenant(
     topic: State<Catalog>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewTenant>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.create_tenant(&who, request.value).await?)
+    json(StatusCode::CREATED, &topic.create_tenant(&requester, request.value).await?)
 }
 
 /// List the tenants that the session may see
 #[utoipa::path(get, path = "/v1/tenants", tag = "tenants", responses((status = 200, body = TenantList)))]
-async fn tenants(topic: State<Catalog>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.tenants(&who).await?)
+async fn tenants(topic: State<Catalog>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_tenants(&requester).await?)
 }
 
 /// Get a tenant
@@ -52,11 +52,11 @@ async fn tenants(topic: State<Catalog>, who: Requester, _: NoQuery) -> ApiResult
     responses((status = 200, body = TenantView)))]
 async fn tenant(
     topic: State<Catalog>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.tenant(&who, &tenant).await?)
+    json(StatusCode::OK, &topic.get_tenant(&requester, &tenant).await?)
 }
 
 /// Change a tenant
@@ -64,7 +64,7 @@ async fn tenant(
     params(TenantDoc, IfMatchHeaderDoc), responses((status = 200, body = TenantView)))]
 async fn change_tenant(
     topic: State<Catalog>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
     conditions: ConditionalHeaders,
@@ -73,7 +73,7 @@ async fn change_tenant(
     if request.value == TenantChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_tenant(&who, &tenant, request.value, &conditions).await?)
+    json(StatusCode::OK, &topic.change_tenant(&requester, &tenant, request.value, &conditions).await?)
 }
 
 /// Create a table
@@ -81,13 +81,13 @@ async fn change_tenant(
     responses((status = 201, body = TableView)))]
 async fn create_table(
     topic: State<Catalog>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<NewTable>,
 ) -> ApiResult<Response> {
     model::value::check_integers(&request.bytes).map_err(|error| Problem::invalid("body", error.to_string()))?;
-    json(StatusCode::CREATED, &topic.create_table(&who, &tenant, request.value).await?)
+    json(StatusCode::CREATED, &topic.create_table(&requester, &tenant, request.value).await?)
 }
 
 /// List the tables of a tenant
@@ -95,18 +95,18 @@ async fn create_table(
     responses((status = 200, body = TableList)))]
 async fn tables(
     topic: State<Catalog>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.tables(&who, &tenant).await?)
+    json(StatusCode::OK, &topic.list_tables(&requester, &tenant).await?)
 }
 
 /// Get a table
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", params(TenantDoc, TableDoc),
     responses((status = 200, body = TableView)))]
-async fn table(topic: State<Catalog>, who: Requester, at: TablePath, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.table(&who, &at.tenant, &at.table).await?)
+async fn table(topic: State<Catalog>, requester: Requester, path: TablePath, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.get_table(&requester, &path.tenant, &path.table).await?)
 }
 
 /// The parameters of a change of a table.
@@ -131,8 +131,8 @@ struct ChangeTableQuery {
         that break its new constraints. Repeat the request to learn when they do not.")))]
 async fn change_table(
     topic: State<Catalog>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    path: TablePath,
     Query(query): Query<ChangeTableQuery>,
     conditions: ConditionalHeaders,
     request: Json<TableChanges>,
@@ -141,14 +141,14 @@ async fn change_table(
     if request.value == TableChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    let check = match (query.dry_run, query.check) {
-        (Some(true), _) => Check::DryRun,
-        (_, Some(true)) => Check::All,
-        (_, Some(false)) => Check::Nothing,
-        (_, None) => Check::Conversions,
+    let mode = match (query.dry_run, query.check) {
+        (Some(true), _) => CheckMode::DryRun,
+        (_, Some(true)) => CheckMode::All,
+        (_, Some(false)) => CheckMode::Skip,
+        (_, None) => CheckMode::Conversions,
     };
-    let changed = topic.alter_table(&who, (&at.tenant, &at.table), request.value, check, &conditions).await?;
-    json(if changed.pending_regions.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED }, &changed)
+    let view = topic.alter_table(&requester, (&path.tenant, &path.table), request.value, mode, &conditions).await?;
+    json(if view.pending_regions.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED }, &view)
 }
 
 /// Drop a table
@@ -156,8 +156,8 @@ async fn change_table(
 /// Its records are hidden, and can be restored with it. Another table can have its name.
 #[utoipa::path(delete, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", params(TenantDoc, TableDoc),
     responses((status = 204)))]
-async fn drop_table(topic: State<Catalog>, who: Requester, at: TablePath, _: NoQuery) -> ApiResult<Response> {
-    topic.drop_table(&who, &at.tenant, &at.table).await?;
+async fn drop_table(topic: State<Catalog>, requester: Requester, path: TablePath, _: NoQuery) -> ApiResult<Response> {
+    topic.drop_table(&requester, &path.tenant, &path.table).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
@@ -178,11 +178,11 @@ struct RestoreQuery {
     params(TenantDoc, TableDoc, RestoreQuery), responses((status = 200, body = TableView)))]
 async fn restore_table(
     topic: State<Catalog>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    path: TablePath,
     Query(query): Query<RestoreQuery>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.restore_table(&who, &at.tenant, &at.table, query.dropped_ms).await?)
+    json(StatusCode::OK, &topic.restore_table(&requester, &path.tenant, &path.table, query.dropped_ms).await?)
 }
 
 /// Copy a table
@@ -193,11 +193,11 @@ async fn restore_table(
     params(TenantDoc, TableDoc), responses((status = 202, body = TableCopy)))]
 async fn copy_table(
     topic: State<Catalog>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    path: TablePath,
     _: NoQuery,
     request: Json<NewCopy>,
 ) -> ApiResult<Response> {
-    let begun = topic.copy_table(&who, &at.tenant, &at.table, request.value).await?;
-    json(StatusCode::ACCEPTED, &begun)
+    let copy = topic.copy_table(&requester, &path.tenant, &path.table, request.value).await?;
+    json(StatusCode::ACCEPTED, &copy)
 }

@@ -19,19 +19,19 @@ pub fn describe_table(
     };
     let field = |field: &Field| {
         let rule = details.rules.get(&field.id).cloned().unwrap_or_default();
-        let json = |value: &Value| value.to_json();
+        let to_json = |value: &Value| value.to_json();
         FieldSpec {
             name: field.name.clone(),
             kind: field.kind,
             merge: field.merge,
             required: rule.required,
-            minimum: rule.minimum.as_ref().map(json),
-            maximum: rule.maximum.as_ref().map(json),
+            minimum: rule.minimum.as_ref().map(to_json),
+            maximum: rule.maximum.as_ref().map(to_json),
             min_length: rule.min_length,
             max_length: rule.max_length,
             pattern: rule.pattern,
-            allowed: rule.allowed.iter().map(json).collect(),
-            default: rule.default.as_ref().map(json),
+            allowed: rule.allowed.iter().map(to_json).collect(),
+            default: rule.default.as_ref().map(to_json),
             references: rule.references.and_then(table_name),
         }
     };
@@ -64,11 +64,12 @@ pub(super) fn etag(table: &Table) -> String {
 }
 
 fn index_views(table: &Table, indexes: &[Index], is_ready: impl Fn(&Index) -> bool) -> Vec<IndexView> {
-    let name = |column: &Column| table.field_by_id(column.field).map(|field| column.with_name(&field.name).to_string());
+    let column_name =
+        |column: &Column| table.field_by_id(column.field).map(|field| column.with_name(&field.name).to_string());
     let mut views = Vec::new();
     let mut partial = Vec::new();
     for index in indexes {
-        let fields: Vec<String> = index.fields.iter().map_while(name).collect();
+        let fields: Vec<String> = index.fields.iter().map_while(column_name).collect();
         let ready: bool = is_ready(index);
         if fields.len() == index.fields.len() {
             views.push(IndexView { fields, ready, unique: index.unique });
@@ -77,7 +78,7 @@ fn index_views(table: &Table, indexes: &[Index], is_ready: impl Fn(&Index) -> bo
         }
     }
     for view in partial {
-        if views.iter().all(|known| known.fields != view.fields) {
+        if views.iter().all(|existing| existing.fields != view.fields) {
             views.push(view);
         }
     }

@@ -2,7 +2,7 @@
 //! All writes of a `strong` table are made in the tenant's home region, so its constraints hold across regions.
 
 use super::Catalog;
-use super::check::Check;
+use super::check::CheckMode;
 use crate::replication::fence;
 use crate::types::{DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView};
 use api::ApiResult;
@@ -27,17 +27,17 @@ use replica::problems::internal_problem;
 const HISTORY_DAYS_MAX: u16 = 3650;
 
 impl Catalog {
-    pub async fn create_table(&self, who: &Requester, tenant: &str, request: NewTable) -> ApiResult<TableView> {
-        let owner = self.node.authorize_tenant(who, tenant).await?;
+    pub async fn create_table(&self, requester: &Requester, tenant: &str, request: NewTable) -> ApiResult<TableView> {
+        let tenant_info = self.node.authorize_tenant(requester, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{}", request.name);
-        self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
+        self.node.authorize(requester, Action::TableManage, tenant_info.id, &resource).await?;
         if !(1..=FIELDS_MAX).contains(&request.fields.len()) {
             return Err(Problem::invalid("fields", format!("1 to {FIELDS_MAX}, not {}", request.fields.len())));
         }
         let sizes = [("indexes", request.indexes.len()), ("unique_indexes", request.unique_indexes.len())];
         check_lengths(sizes.map(|(name, count)| (name, count, INDEXES_MAX)))?;
         request.expires_at.as_deref().map_or(Ok(()), check_expiry_field)?;
-        let draft = self.node.caller_draft(who, audit::Action::TableCreate);
+        let draft = self.node.caller_draft(requester, audit::Action::TableCreate);
         let values = serde_json::json!({"fields": request.fields});
         let is_plain = |spec: &FieldSpec| {
             let plain =
@@ -76,12 +76,12 @@ impl Catalog {
                 is_restored: true,
             };
             let draft = change_draft(draft, resource, &changes);
-            let changes = self.table_changes(&owner, changes)?;
-            ControlCommand::CreateRestoredTable { tenant: owner.id, name, changes, source, draft }
+            let changes = self.parse_table_changes(&tenant_info, changes)?;
+            ControlCommand::CreateRestoredTable { tenant: tenant_info.id, name, changes, source, draft }
         } else if has_plain_fields && fields_only {
             let fields = changes.add_fields.into_iter().map(|field| (field.name, field.kind, field.merge)).collect();
             ControlCommand::CreateTable {
-                tenant: owner.id,
+                tenant: tenant_info.id,
                 name,
                 fields,
                 draft: with_resource_and_values(draft, resource, &values),
@@ -89,30 +89,30 @@ impl Catalog {
         } else {
             let draft = change_draft(draft, resource, &changes);
             ControlCommand::CreateTableFromChanges {
-                tenant: owner.id,
+                tenant: tenant_info.id,
                 name,
-                changes: self.table_changes(&owner, changes)?,
+                changes: self.parse_table_changes(&tenant_info, changes)?,
                 draft,
             }
         };
         match self.node.execute_control(&command, "table").await? {
-            ControlOutcome::Table(table) => self.table_view(owner.id, &table),
+            ControlOutcome::Table(table) => self.table_view(tenant_info.id, &table),
             other => Err(internal_problem("a table command had an unexpected result", &format!("{other:?}"))),
         }
     }
 
     pub(super) async fn alter_table(
         &self,
-        who: &Requester,
+        requester: &Requester,
         (tenant, table): (&str, &str),
         changes: TableChanges,
-        check: Check,
+        mode: CheckMode,
         conditions: &ConditionalHeaders,
     ) -> ApiResult<TableView> {
         self.node.confirm_control_if_conditional(conditions).await?;
-        let owner = self.node.authorize_tenant(who, tenant).await?;
+        let tenant_info = self.node.authorize_tenant(requester, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        let capability = self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
+        let capability = self.node.authorize(requester, Action::TableManage, tenant_info.id, &resource).await?;
         check_lengths([
             ("add_fields", changes.add_fields.len(), FIELDS_MAX),
             ("change_fields", changes.change_fields.len(), FIELDS_MAX),
@@ -121,16 +121,16 @@ impl Catalog {
             ("add_unique_indexes", changes.add_unique_indexes.len(), INDEXES_MAX),
             ("drop_indexes", changes.drop_indexes.len(), INDEXES_MAX),
         ])?;
-        let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
+        let Some(existing) = tenant_info.table(table) else { return Err(Problem::not_found("table")) };
         conditions.require(Some(&super::table_view::etag(existing)))?;
-        let draft = change_draft(self.node.caller_draft(who, audit::Action::TableUpdate), resource, &changes);
+        let draft = change_draft(self.node.caller_draft(requester, audit::Action::TableUpdate), resource, &changes);
         if let Some(other) = &changes.swap_with {
-            if check == Check::DryRun {
+            if mode == CheckMode::DryRun {
                 return Err(Problem::invalid("dry_run", "a swap has no dry run"));
             }
-            return self.swap_tables(&capability, &owner, existing, other, &changes, draft).await;
+            return self.swap_tables(&capability, &tenant_info, existing, other, &changes, draft).await;
         }
-        if let Some(requests) = self.node.control().restricting_requests(owner.id, existing.id)
+        if let Some(requests) = self.node.control().restricting_requests(tenant_info.id, existing.id)
             && !changes.retire_fields.is_empty()
         {
             return Err(Problem::conflict(format!("a restriction of {requests} keeps all fields of this table")));
@@ -146,23 +146,25 @@ impl Catalog {
         // Planted bug: responds without raising the fence.
         let has_constraints =
             has_constraints && !self.node.home_group().machine.has_defect(machine::defects::UNIQUE_EARLY);
-        self.refuse_redefinition(&owner, existing, &changes)?;
+        self.reject_field_redefinition(&tenant_info, existing, &changes)?;
         let id = existing.id;
         let version = existing.version;
-        let changes = self.table_changes(&owner, changes)?;
-        let checked = self.check_change(who, &owner, existing, &changes, check).await?;
-        if check == Check::DryRun {
-            self.node.audit_view(who, &format!("tenants/{tenant}/tables/{table}")).await?;
-            return Ok(TableView { check: checked, ..self.table_view(owner.id, existing)? });
+        let changes = self.parse_table_changes(&tenant_info, changes)?;
+        let check_result = self.check_change(requester, &tenant_info, existing, &changes, mode).await?;
+        if mode == CheckMode::DryRun {
+            self.node.audit_view(requester, &format!("tenants/{tenant}/tables/{table}")).await?;
+            return Ok(TableView { check: check_result, ..self.table_view(tenant_info.id, existing)? });
         }
-        let command = ControlCommand::ChangeTable { tenant: owner.id, table: id, version, changes, draft };
+        let command = ControlCommand::ChangeTable { tenant: tenant_info.id, table: id, version, changes, draft };
         match self.node.submit_control(&command).await? {
             ControlOutcome::Table(table) if has_constraints => {
-                let pending = fence::raise(&self.node, &owner, Fence::Constraints(table.id, table.version)).await;
+                let pending = fence::raise(&self.node, &tenant_info, Fence::Constraints(table.id, table.version)).await;
                 let pending_regions = pending.into_iter().map(|region| self.node.region_name(region)).collect();
-                Ok(TableView { pending_regions, check: checked, ..self.table_view(owner.id, &table)? })
+                Ok(TableView { pending_regions, check: check_result, ..self.table_view(tenant_info.id, &table)? })
             }
-            ControlOutcome::Table(table) => Ok(TableView { check: checked, ..self.table_view(owner.id, &table)? }),
+            ControlOutcome::Table(table) => {
+                Ok(TableView { check: check_result, ..self.table_view(tenant_info.id, &table)? })
+            }
             ControlOutcome::Exists => Err(Problem::conflict("the table was changed concurrently: retry")),
             ControlOutcome::Missing => Err(Problem::not_found("table")),
             ControlOutcome::Invalid(reason) => Err(Problem::invalid("body", reason)),
@@ -171,14 +173,14 @@ impl Catalog {
     }
 
     /// Drops a table. It can be restored until retention destroys it.
-    pub async fn drop_table(&self, who: &Requester, tenant: &str, table: &str) -> ApiResult<()> {
-        let owner = self.node.authorize_tenant(who, tenant).await?;
+    pub async fn drop_table(&self, requester: &Requester, tenant: &str, table: &str) -> ApiResult<()> {
+        let tenant_info = self.node.authorize_tenant(requester, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
-        let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
-        let draft = self.node.caller_draft(who, audit::Action::TableDelete);
+        self.node.authorize(requester, Action::TableManage, tenant_info.id, &resource).await?;
+        let Some(existing) = tenant_info.table(table) else { return Err(Problem::not_found("table")) };
+        let draft = self.node.caller_draft(requester, audit::Action::TableDelete);
         let draft = AuditDraft { resource: Some(resource), ..draft };
-        let command = ControlCommand::DropTable { tenant: owner.id, table: existing.id, draft };
+        let command = ControlCommand::DropTable { tenant: tenant_info.id, table: existing.id, draft };
         match self.node.submit_control(&command).await? {
             ControlOutcome::Table(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
@@ -188,59 +190,60 @@ impl Catalog {
 
     pub async fn restore_table(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         table: &str,
         dropped_ms: Option<u64>,
     ) -> ApiResult<TableView> {
-        let owner = self.node.authorize_tenant(who, tenant).await?;
+        let tenant_info = self.node.authorize_tenant(requester, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
-        self.node.authorize(who, Action::TableManage, owner.id, &resource).await?;
-        let draft = self.node.caller_draft(who, audit::Action::TableRestore);
+        self.node.authorize(requester, Action::TableManage, tenant_info.id, &resource).await?;
+        let draft = self.node.caller_draft(requester, audit::Action::TableRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
-        let tenant = owner.id;
+        let tenant = tenant_info.id;
         let name = table.to_owned();
         let command = match dropped_ms {
             None => ControlCommand::RestoreTable { tenant, name, draft },
             Some(dropped_ms) => ControlCommand::RestoreDropped { tenant, name, dropped_ms, draft },
         };
         match self.node.submit_control(&command).await? {
-            ControlOutcome::Table(table) => self.table_view(owner.id, &table),
+            ControlOutcome::Table(table) => self.table_view(tenant_info.id, &table),
             ControlOutcome::Exists => Err(Problem::conflict("another table has taken this name")),
             _ => Err(Problem::not_found("table")),
         }
     }
 
     /// Refuses to add a field that exists with another type, or whose rules the new ones would replace.
-    fn refuse_redefinition(&self, owner: &Tenant, table: &Table, changes: &TableChanges) -> ApiResult<()> {
-        let details = self.node.control().details(owner.id, table.id).unwrap_or_default();
-        let stays = |name: &String| !changes.retire_fields.contains(name) && !changes.rename_fields.contains_key(name);
-        for spec in changes.add_fields.iter().filter(|spec| stays(&spec.name)) {
+    fn reject_field_redefinition(&self, tenant: &Tenant, table: &Table, changes: &TableChanges) -> ApiResult<()> {
+        let details = self.node.control().details(tenant.id, table.id).unwrap_or_default();
+        let is_retained =
+            |name: &String| !changes.retire_fields.contains(name) && !changes.rename_fields.contains_key(name);
+        for spec in changes.add_fields.iter().filter(|spec| is_retained(&spec.name)) {
             let Some(field) = table.field(&spec.name) else { continue };
-            let stated = |rule: &FieldRule| *rule != FieldRule::default();
-            let old = details.rules.get(&field.id).filter(|rule| stated(rule));
-            let rules = old.zip(self.parse_rule(owner, spec).ok().filter(stated));
+            let is_set = |rule: &FieldRule| *rule != FieldRule::default();
+            let old = details.rules.get(&field.id).filter(|rule| is_set(rule));
+            let rules = old.zip(self.parse_rule(tenant, spec).ok().filter(is_set));
             if (field.kind, field.merge) != (spec.kind, spec.merge) || rules.is_some_and(|(old, new)| *old != new) {
-                let why = "this field exists with another definition: change_fields (--change-field) replaces that";
-                return Err(Problem::invalid(format!("add_fields.{}", spec.name), why));
+                let reason = "this field exists with another definition: change_fields (--change-field) replaces that";
+                return Err(Problem::invalid(format!("add_fields.{}", spec.name), reason));
             }
         }
         Ok(())
     }
 
     /// Converts requested changes to commands in dependency order: an index may use a new field, for example.
-    fn table_changes(&self, owner: &Tenant, changes: TableChanges) -> ApiResult<Vec<TableChange>> {
+    fn parse_table_changes(&self, tenant: &Tenant, changes: TableChanges) -> ApiResult<Vec<TableChange>> {
         if changes.history_days.is_some_and(|days| days > HISTORY_DAYS_MAX) {
             return Err(Problem::invalid("history_days", format!("at most {HISTORY_DAYS_MAX}")));
         }
         changes.expires_at.as_deref().filter(|name| !name.is_empty()).map_or(Ok(()), check_expiry_field)?;
         let mut violations = Vec::new();
-        let mut rules = |specs: &[FieldSpec], member: &str, keeps_empty: bool| {
-            let mut found = Vec::new();
+        let mut parse_rules = |specs: &[FieldSpec], member: &str, include_empty: bool| {
+            let mut set_rules = Vec::new();
             for spec in specs {
-                match self.parse_rule(owner, spec) {
-                    Ok(rule) if keeps_empty || rule != FieldRule::default() => {
-                        found.push(TableChange::SetRule(spec.name.clone(), rule));
+                match self.parse_rule(tenant, spec) {
+                    Ok(rule) if include_empty || rule != FieldRule::default() => {
+                        set_rules.push(TableChange::SetRule(spec.name.clone(), rule));
                     }
                     Ok(_) => {}
                     Err((part, message)) => {
@@ -248,11 +251,13 @@ impl Catalog {
                     }
                 }
             }
-            found
+            set_rules
         };
         // A changed field gets its rule even if that is empty (`true`), which clears the previous one.
-        let rule_changes =
-            [rules(&changes.add_fields, "add_fields", false), rules(&changes.change_fields, "change_fields", true)];
+        let rule_changes = [
+            parse_rules(&changes.add_fields, "add_fields", false),
+            parse_rules(&changes.change_fields, "change_fields", true),
+        ];
         if !violations.is_empty() {
             return Err(Problem::Invalid { violations });
         }
@@ -267,44 +272,51 @@ impl Catalog {
         let indexed = changes.add_indexes.into_iter().map(TableChange::AddIndex);
         let unique = changes.add_unique_indexes.into_iter().map(TableChange::AddUniqueIndex);
         let history = changes.history_days.map(TableChange::SetHistory);
-        let last = history.into_iter().chain(changes.combine_reads.map(TableChange::SetCombineReads));
-        let last = last.chain(changes.expires_at.into_iter().flat_map(expiry_changes));
-        let first = dropped.chain(strong).chain(retired).chain([renamed]).chain(added).chain(changed);
-        Ok(first.chain(rule_changes.into_iter().flatten()).chain(indexed).chain(unique).chain(last).collect())
+        let setting_changes = history.into_iter().chain(changes.combine_reads.map(TableChange::SetCombineReads));
+        let setting_changes = setting_changes.chain(changes.expires_at.into_iter().flat_map(expiry_changes));
+        let field_changes = dropped.chain(strong).chain(retired).chain([renamed]).chain(added).chain(changed);
+        Ok(field_changes
+            .chain(rule_changes.into_iter().flatten())
+            .chain(indexed)
+            .chain(unique)
+            .chain(setting_changes)
+            .collect())
     }
 
     /// Parses the rules of a field. The error names the invalid member and the reason.
-    fn parse_rule(&self, owner: &Tenant, spec: &FieldSpec) -> Result<FieldRule, (&'static str, String)> {
-        let value = |part: &'static str, json: &serde_json::Value| {
+    fn parse_rule(&self, tenant: &Tenant, spec: &FieldSpec) -> Result<FieldRule, (&'static str, String)> {
+        let parse_value = |part: &'static str, json: &serde_json::Value| {
             let parse = if part == "default" { Value::from_json_exact } else { Value::from_json };
             parse(spec.kind, json).map_err(|error| (part, error.to_string()))
         };
-        let optional = |part, json: &Option<serde_json::Value>| json.as_ref().map(|json| value(part, json)).transpose();
+        let parse_optional =
+            |part, json: &Option<serde_json::Value>| json.as_ref().map(|json| parse_value(part, json)).transpose();
         if let Some(pattern) = &spec.pattern {
-            crate::patterns::compile(pattern).map_err(|why| ("pattern", why))?;
+            crate::patterns::compile(pattern).map_err(|reason| ("pattern", reason))?;
             let text = spec.default.as_ref().and_then(serde_json::Value::as_str);
-            let fits = self.patterns.matches(pattern, text.unwrap_or_default()).map_err(|why| ("pattern", why))?;
-            if text.is_some() && !fits {
+            let is_match =
+                self.patterns.matches(pattern, text.unwrap_or_default()).map_err(|reason| ("pattern", reason))?;
+            if text.is_some() && !is_match {
                 return Err(("default", "it does not match the pattern".into()));
             }
         }
         let table = |name: &String| {
-            let found = owner.table_or_bucket(name).map(|table| table.id);
-            found.ok_or_else(|| ("references", format!("there is no table '{name}'")))
+            let table_id = tenant.table_or_bucket(name).map(|table| table.id);
+            table_id.ok_or_else(|| ("references", format!("there is no table '{name}'")))
         };
         let rule = FieldRule {
             required: spec.required,
-            minimum: optional("minimum", &spec.minimum)?,
-            maximum: optional("maximum", &spec.maximum)?,
+            minimum: parse_optional("minimum", &spec.minimum)?,
+            maximum: parse_optional("maximum", &spec.maximum)?,
             min_length: spec.min_length,
             max_length: spec.max_length,
             pattern: spec.pattern.clone(),
-            allowed: spec.allowed.iter().map(|json| value("enum", json)).collect::<Result<_, _>>()?,
-            default: optional("default", &spec.default)?,
+            allowed: spec.allowed.iter().map(|json| parse_value("enum", json)).collect::<Result<_, _>>()?,
+            default: parse_optional("default", &spec.default)?,
             references: spec.references.as_ref().map(table).transpose()?,
         };
         let field = Field { id: FieldId::new(0), name: spec.name.clone(), kind: spec.kind, merge: spec.merge };
-        rule.check_field(&field).map_err(|why| ("rules", why))?;
+        rule.check_field(&field).map_err(|reason| ("rules", reason))?;
         Ok(rule)
     }
 
@@ -320,58 +332,64 @@ impl Catalog {
     /// Changes a table. The API has checked only the shape of the JSON.
     pub async fn change_table(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         table: &str,
         changes: TableChanges,
-        check: Check,
+        mode: CheckMode,
     ) -> ApiResult<TableView> {
-        self.alter_table(who, (tenant, table), changes, check, &ConditionalHeaders::default()).await
+        self.alter_table(requester, (tenant, table), changes, mode, &ConditionalHeaders::default()).await
     }
 
     /// Lists the tables of a tenant, by name, with only the fields that the session may see. Buckets are listed only
     /// once they are dropped.
-    pub async fn tables(&self, who: &Requester, tenant: &str) -> ApiResult<TableList> {
-        let owner = self.node.authorize_tenant(who, tenant).await?;
-        let capability = self.node.capability(&who.session);
+    pub async fn list_tables(&self, requester: &Requester, tenant: &str) -> ApiResult<TableList> {
+        let tenant_info = self.node.authorize_tenant(requester, tenant).await?;
+        let capability = self.node.capability(&requester.session);
         let readable = |table: &Table| {
             capability
                 .check_table(Action::TableRead, table.id)
                 .ok()
-                .map(|mask| self.visible_view(&capability, &owner, &mask.apply_to_table(table)))
+                .map(|mask| self.visible_view(&capability, &tenant_info, &mask.apply_to_table(table)))
         };
-        let mut tables: Vec<TableView> =
-            owner.tables.iter().filter(|table| !table.is_bucket()).filter_map(readable).collect::<ApiResult<_>>()?;
-        tables.sort_by(|one, other| one.name.cmp(&other.name));
-        self.node.audit_view(who, &format!("tenants/{tenant}/tables")).await?;
-        let may_restore = capability.check_tenant(Action::TableManage, owner.id).is_ok();
+        let mut tables: Vec<TableView> = tenant_info
+            .tables
+            .iter()
+            .filter(|table| !table.is_bucket())
+            .filter_map(readable)
+            .collect::<ApiResult<_>>()?;
+        tables.sort_by(|a, b| a.name.cmp(&b.name));
+        self.node.audit_view(requester, &format!("tenants/{tenant}/tables")).await?;
+        let may_restore = capability.check_tenant(Action::TableManage, tenant_info.id).is_ok();
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
-        let is_restorable = |table| may_restore && control.is_restorable(DiscardedData::Table(owner.id, table), now_ms);
-        let dropped = control.dropped_tables(owner.id).filter(|(table, _)| is_restorable(table.id));
+        let is_restorable =
+            |table| may_restore && control.is_restorable(DiscardedData::Table(tenant_info.id, table), now_ms);
+        let dropped = control.dropped_tables(tenant_info.id).filter(|(table, _)| is_restorable(table.id));
         let dropped = dropped.map(|(table, dropped_ms)| DroppedTable {
             name: table.name.clone(),
             dropped_ms,
             bucket: table.is_bucket(),
         });
-        let copies = control.running_copies(owner.id).filter(|_| may_restore);
-        let copying =
-            copies.map(|(copy, from)| self.copy_view(&capability, &owner, copy, from)).collect::<ApiResult<_>>()?;
+        let copies = control.running_copies(tenant_info.id).filter(|_| may_restore);
+        let copying = copies
+            .map(|(copy, from)| self.copy_view(&capability, &tenant_info, copy, from))
+            .collect::<ApiResult<_>>()?;
         Ok(TableList { tables, dropped: dropped.collect(), copying })
     }
 
-    pub async fn table(&self, who: &Requester, tenant: &str, table: &str) -> ApiResult<TableView> {
-        let target = self.node.authorize_table(who, Action::TableRead, tenant, table).await?;
-        self.node.audit_view(who, &format!("tenants/{tenant}/tables/{table}")).await?;
-        self.visible_view(&self.node.capability(&who.session), &target.tenant, &target.table)
+    pub async fn get_table(&self, requester: &Requester, tenant: &str, table: &str) -> ApiResult<TableView> {
+        let target = self.node.authorize_table(requester, Action::TableRead, tenant, table).await?;
+        self.node.audit_view(requester, &format!("tenants/{tenant}/tables/{table}")).await?;
+        self.visible_view(&self.node.capability(&requester.session), &target.tenant, &target.table)
     }
 
     /// Returns the view of a masked table, without its links to tables that the session may not see.
-    fn visible_view(&self, capability: &Capability, owner: &Tenant, table: &Table) -> ApiResult<TableView> {
-        let mut view = self.table_view(owner.id, table)?;
+    fn visible_view(&self, capability: &Capability, tenant: &Tenant, table: &Table) -> ApiResult<TableView> {
+        let mut view = self.table_view(tenant.id, table)?;
         let is_hidden = |table: TableId| capability.check_table(Action::TableRead, table).is_err();
         for field in &mut view.fields {
-            field.references.take_if(|name| owner.table_or_bucket(name).is_none_or(|table| is_hidden(table.id)));
+            field.references.take_if(|name| tenant.table_or_bucket(name).is_none_or(|table| is_hidden(table.id)));
         }
         for source in [&mut view.copied_from, &mut view.restored_from] {
             source.take_if(|source| is_hidden(TableId::new(source.table)));
@@ -394,8 +412,8 @@ fn expiry_changes(field: String) -> Vec<TableChange> {
 
 /// Refuses lists that are too long. Each is given as its name, its length and its limit.
 fn check_lengths<const COUNT: usize>(lists: [(&str, usize, usize); COUNT]) -> ApiResult<()> {
-    match lists.into_iter().find(|(_, count, most)| count > most) {
-        Some((name, _, most)) => Err(Problem::invalid(name, format!("at most {most}"))),
+    match lists.into_iter().find(|(_, count, limit)| count > limit) {
+        Some((name, _, limit)) => Err(Problem::invalid(name, format!("at most {limit}"))),
         None => Ok(()),
     }
 }

@@ -20,26 +20,26 @@ use std::sync::Arc;
 /// The highest continuity class, for tenants that can wait longest.
 const CONTINUITY_CLASS_MAX: u8 = 3;
 /// The allowed quotas of requests per second.
-const REQUESTS: RangeInclusive<u32> = 1..=1_000_000;
+const REQUEST_QUOTA_RANGE: RangeInclusive<u32> = 1..=1_000_000;
 /// The allowed quotas of bytes per second.
-const BYTES: RangeInclusive<u64> = 1_000..=1_000_000_000_000;
+const BYTE_QUOTA_RANGE: RangeInclusive<u64> = 1_000..=1_000_000_000_000;
 
 impl Catalog {
-    pub async fn create_tenant(&self, who: &Requester, request: NewTenant) -> ApiResult<TenantView> {
+    pub async fn create_tenant(&self, requester: &Requester, request: NewTenant) -> ApiResult<TenantView> {
         let resource = format!("tenants/{}", request.name);
-        self.node.authorize(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        self.node.authorize(requester, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let allowed_regions = if request.allowed_regions.is_empty() {
             self.node.serving_regions()
         } else {
             let region = |name: &String| self.node.cluster().region_by_name(name).map(|region| region.id);
-            let found: Option<Vec<_>> = request.allowed_regions.iter().map(region).collect();
-            let known =
+            let region_ids: Option<Vec<_>> = request.allowed_regions.iter().map(region).collect();
+            let region_names =
                 || self.node.cluster().regions.iter().map(|region| region.name.as_str()).collect::<Vec<_>>().join(", ");
-            let found =
-                found.ok_or_else(|| Problem::invalid("allowed_regions", format!("the cluster has {}", known())))?;
+            let region_ids = region_ids
+                .ok_or_else(|| Problem::invalid("allowed_regions", format!("the cluster has {}", region_names())))?;
             // Removes duplicates but keeps the order, because the first region is the home region.
-            let mut named = BTreeSet::new();
-            found.into_iter().filter(|region| named.insert(*region)).collect()
+            let mut seen = BTreeSet::new();
+            region_ids.into_iter().filter(|region| seen.insert(*region)).collect()
         };
         if request.continuity_class > CONTINUITY_CLASS_MAX {
             return Err(Problem::invalid("continuity_class", format!("0 to {CONTINUITY_CLASS_MAX}")));
@@ -55,7 +55,7 @@ impl Catalog {
         }
         let values = serde_json::json!({"name": request.name, "allowed_regions": request.allowed_regions, "continuity_class": request.continuity_class});
         let draft =
-            with_resource_and_values(self.node.caller_draft(who, audit::Action::TenantCreate), resource, &values);
+            with_resource_and_values(self.node.caller_draft(requester, audit::Action::TenantCreate), resource, &values);
         let command = ControlCommand::CreateTenant {
             name: request.name,
             allowed_regions,
@@ -69,66 +69,71 @@ impl Catalog {
     }
 
     /// Lists the tenants that the session may see, by name.
-    pub async fn tenants(&self, who: &Requester) -> ApiResult<TenantList> {
-        let capability = self.node.capability(&who.session);
+    pub async fn list_tenants(&self, requester: &Requester) -> ApiResult<TenantList> {
+        let capability = self.node.capability(&requester.session);
         let control = self.node.control();
         let is_visible = |tenant: &&Arc<Tenant>| {
             !control.is_deleted(tenant.id) && capability.check_tenant(Action::TenantRead, tenant.id).is_ok()
         };
         let mut tenants: Vec<_> =
             control.tenants.values().filter(is_visible).map(|tenant| tenant_view(&self.node, tenant)).collect();
-        tenants.sort_by(|one, other| one.name.cmp(&other.name));
-        self.node.audit_view(who, "tenants").await?;
+        tenants.sort_by(|a, b| a.name.cmp(&b.name));
+        self.node.audit_view(requester, "tenants").await?;
         Ok(TenantList { tenants })
     }
 
-    pub async fn tenant(&self, who: &Requester, name: &str) -> ApiResult<TenantView> {
-        let found = self.node.control().tenant(name).cloned();
-        let capability = self.node.capability(&who.session);
-        match found.filter(|tenant| capability.check_tenant(Action::TenantRead, tenant.id).is_ok()) {
+    pub async fn get_tenant(&self, requester: &Requester, name: &str) -> ApiResult<TenantView> {
+        let existing = self.node.control().tenant(name).cloned();
+        let capability = self.node.capability(&requester.session);
+        match existing.filter(|tenant| capability.check_tenant(Action::TenantRead, tenant.id).is_ok()) {
             Some(tenant) => {
-                self.node.audit_view(who, &format!("tenants/{}", tenant.name)).await?;
+                self.node.audit_view(requester, &format!("tenants/{}", tenant.name)).await?;
                 Ok(tenant_view(&self.node, &tenant))
             }
             None => {
                 let resource =
                     format!("tenants/{}", name.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
-                Err(self.node.deny(who, resource, "no such tenant", Problem::not_found("tenant")).await)
+                Err(self.node.deny(requester, resource, "no such tenant", Problem::not_found("tenant")).await)
             }
         }
     }
 
     pub async fn change_tenant(
         &self,
-        who: &Requester,
+        requester: &Requester,
         name: &str,
         changes: TenantChanges,
         conditions: &ConditionalHeaders,
     ) -> ApiResult<TenantView> {
         let resource = format!("tenants/{name}");
-        self.node.authorize(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
-        let found = self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).cloned();
-        let tenant = found.ok_or(Problem::not_found("tenant"))?;
+        self.node.authorize(requester, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
+        let existing = self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).cloned();
+        let tenant = existing.ok_or(Problem::not_found("tenant"))?;
         let expected = self.node.expect_tag(conditions, TaggedObject::Quota(tenant.id)).await?;
-        let Some(wanted) = changes.quota else { return Ok(tenant_view(&self.node, &tenant)) };
-        let within = |name: &str, is_within: bool, least: u64, most: u64| match is_within {
+        let Some(requested) = changes.quota else { return Ok(tenant_view(&self.node, &tenant)) };
+        let check_range = |name: &str, is_within: bool, minimum: u64, maximum: u64| match is_within {
             true => Ok(()),
-            false => Err(Problem::invalid(format!("quota.{name}"), format!("{least} to {most}, or none"))),
+            false => Err(Problem::invalid(format!("quota.{name}"), format!("{minimum} to {maximum}, or none"))),
         };
-        let QuotaView { requests_per_second, bytes_per_second, stored_bytes } = wanted;
-        let is_within = requests_per_second.is_none_or(|requests| REQUESTS.contains(&requests));
-        within("requests_per_second", is_within, u64::from(*REQUESTS.start()), u64::from(*REQUESTS.end()))?;
-        let is_within = bytes_per_second.is_none_or(|bytes| BYTES.contains(&bytes));
-        within("bytes_per_second", is_within, *BYTES.start(), *BYTES.end())?;
-        let draft = self.node.caller_draft(who, audit::Action::TenantUpdate);
+        let QuotaView { requests_per_second, bytes_per_second, stored_bytes } = requested;
+        let is_within = requests_per_second.is_none_or(|requests| REQUEST_QUOTA_RANGE.contains(&requests));
+        check_range(
+            "requests_per_second",
+            is_within,
+            u64::from(*REQUEST_QUOTA_RANGE.start()),
+            u64::from(*REQUEST_QUOTA_RANGE.end()),
+        )?;
+        let is_within = bytes_per_second.is_none_or(|bytes| BYTE_QUOTA_RANGE.contains(&bytes));
+        check_range("bytes_per_second", is_within, *BYTE_QUOTA_RANGE.start(), *BYTE_QUOTA_RANGE.end())?;
+        let draft = self.node.caller_draft(requester, audit::Action::TenantUpdate);
         let draft = with_resource_and_values(draft, resource, &serde_json::json!(changes));
         let quota = Quota { requests_per_second, bytes_per_second, stored_bytes };
-        let refusal = draft.clone();
+        let refusal_draft = draft.clone();
         let command = match stored_bytes {
             None => ControlCommand::SetQuota { tenant: tenant.id, quota, draft },
             Some(stored_bytes) => ControlCommand::SetStorageQuota { tenant: tenant.id, quota, stored_bytes, draft },
         };
-        match self.node.execute_control_if_match(expected, (command, refusal), "quota").await? {
+        match self.node.execute_control_if_match(expected, (command, refusal_draft), "quota").await? {
             ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
             other => Err(internal_problem("a quota command had an unexpected result", &format!("{other:?}"))),
         }

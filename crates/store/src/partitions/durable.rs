@@ -16,42 +16,47 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Asks a node that has a partition for the regions in which a change is durable.
 #[derive(Serialize, Deserialize)]
-struct DurableIn(PartitionId, Stamp);
+struct GetDurableRegions(PartitionId, Stamp);
 
-impl Call for DurableIn {
+impl Call for GetDurableRegions {
     const NAME: &'static str = "partitions.durable_in";
     type Response = BTreeSet<RegionId>;
 }
 
 pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, |node, _: Peer, DurableIn(partition, stamp)| async move {
-        Some(durable_in(&node, partition, stamp))
+    calls.register(node, |node, _: Peer, GetDurableRegions(partition, stamp)| async move {
+        Some(durable_regions(&node, partition, stamp))
     });
 }
 
 /// Returns the regions that are known to have a change. On a node without the partition, there are none.
-fn durable_in(node: &Node, partition: PartitionId, stamp: Stamp) -> BTreeSet<RegionId> {
+fn durable_regions(node: &Node, partition: PartitionId, stamp: Stamp) -> BTreeSet<RegionId> {
     let machine = &node.data_groups[&node.partition_group_id(partition)].machine;
-    let has = |vector: &VersionVector| vector.get(stamp.origin) >= stamp.sequence;
-    let others = machine.region_progress().into_iter().filter(|(_, all)| all.get(&partition).is_some_and(has));
-    others.map(|(region, _)| region).chain(has(&machine.vector(partition)).then_some(node.region.id)).collect()
+    let has_change = |vector: &VersionVector| vector.get(stamp.origin) >= stamp.sequence;
+    let confirmed =
+        machine.region_progress().into_iter().filter(|(_, vectors)| vectors.get(&partition).is_some_and(has_change));
+    confirmed
+        .map(|(region, _)| region)
+        .chain(has_change(&machine.vector(partition)).then_some(node.region.id))
+        .collect()
 }
 
 /// Waits until a change is durable in `count` of `regions`. Returns `false` if the deadline passes first.
-pub(crate) async fn is_durable(
+pub(crate) async fn wait_durable(
     node: &Node,
     (partition, stamp): (PartitionId, Stamp),
     (regions, count): (BTreeSet<RegionId>, usize),
     deadline: Instant,
 ) -> bool {
-    let waiting = async {
+    let poll = async {
         loop {
-            let found = node.call_holder(node.partition_group_id(partition), &DurableIn(partition, stamp)).await;
-            if found.is_ok_and(|found| found.intersection(&regions).count() >= count) {
+            let durable =
+                node.call_holder(node.partition_group_id(partition), &GetDurableRegions(partition, stamp)).await;
+            if durable.is_ok_and(|durable| durable.intersection(&regions).count() >= count) {
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    timeout_at(deadline, waiting).await.is_ok()
+    timeout_at(deadline, poll).await.is_ok()
 }

@@ -6,7 +6,7 @@
 //!
 //! Invariant: the target opens a partition only after the source has sealed it and the last backlog has been imported.
 
-use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
+use super::propose::{MoveError, RETRY_INTERVAL, commit, commit_expecting, complete_move, next_change};
 use futures::future::select_all;
 use machine::data::DataMachine;
 use machine::partitions::{ExportRange, ImportedHashes};
@@ -25,9 +25,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use transport::Peer;
 
 /// Maximum number of consecutive batches in which the backlog does not shrink. The partition is then sealed anyway.
-const CATCH_UP_BATCHES: usize = 16;
+const STALLED_BATCHES_MAX: usize = 16;
 /// The number of times that a follower asks for the leadership. It then leaves the move to the leader.
-const LEAD_REQUESTS_MAX: usize = 40;
+const LEADERSHIP_REQUESTS_MAX: usize = 40;
 
 /// Asks a node that holds a group whether its voters are those of the layout.
 #[derive(Serialize, Deserialize)]
@@ -58,9 +58,9 @@ impl Call for IsExporting {
 
 /// Asks a group's leader to transfer the leadership to the sender.
 #[derive(Serialize, Deserialize)]
-struct HandBack(GroupId);
+struct RequestLeadership(GroupId);
 
-impl Call for HandBack {
+impl Call for RequestLeadership {
     const NAME: &'static str = "partitions.hand_back";
     type Response = ();
 }
@@ -69,7 +69,7 @@ pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
     calls.register(node, |node, _: Peer, IsExporting(group)| async move {
         Some(node.data_groups.get(&group)?.machine.current_export().is_some())
     });
-    calls.register(node, |node, peer: Peer, HandBack(group)| async move {
+    calls.register(node, |node, peer: Peer, RequestLeadership(group)| async move {
         let data = node
             .data_groups
             .get(&group)
@@ -88,34 +88,35 @@ pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
 }
 
 fn is_placed(node: &Node, data: &DataGroup) -> bool {
-    let wanted: BTreeSet<NodeId> = node.topology().voters(node.region.id, data.group.id()).iter().copied().collect();
+    let wanted_voters: BTreeSet<NodeId> =
+        node.topology().voters(node.region.id, data.group.id()).iter().copied().collect();
     let members = data.group.members();
-    members.is_settled && members.voters == wanted
+    members.is_settled && members.voters == wanted_voters
 }
 
 /// Runs until the node stops.
 pub(super) async fn run(node: &Node) {
-    let mut sole_terms = BTreeMap::new();
+    let mut exclusive_terms = BTreeMap::new();
     loop {
         let changes: Vec<_> = node.data_groups.values().map(|data| Box::pin(next_change(node, data))).collect();
-        let mut is_left = false;
+        let mut needs_retry = false;
         for data in node.data_groups.values() {
             for partition in 0..node.partitioning.partitions {
-                let Err(error) = relocate(node, data, PartitionId::new(partition), &mut sole_terms).await else {
+                let Err(error) = try_move(node, data, PartitionId::new(partition), &mut exclusive_terms).await else {
                     continue;
                 };
-                is_left = true;
+                needs_retry = true;
                 match error {
-                    MoveError::Later(reason) => tracing::debug!(reason, partition, "a partition is moved later"),
+                    MoveError::Deferred(reason) => tracing::debug!(reason, partition, "a partition is moved later"),
                     _ => tracing::warn!(%error, partition, "a partition could not be moved; retrying"),
                 }
             }
         }
-        if is_left {
-            tokio::time::sleep(RETRY_PAUSE).await;
+        if needs_retry {
+            tokio::time::sleep(RETRY_INTERVAL).await;
         } else {
-            let added = std::pin::pin!(node.data_groups.wait_for_more_than(changes.len()));
-            futures::future::select(select_all(changes), added).await;
+            let group_added = std::pin::pin!(node.data_groups.wait_for_more_than(changes.len()));
+            futures::future::select(select_all(changes), group_added).await;
         }
     }
 }
@@ -134,151 +135,157 @@ fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<
 
 /// Fails while another node exports a partition of the group. Only a leader starts an export, so a negative result is
 /// valid for the rest of the term, and is cached in `exclusive_terms`.
-async fn require_sole(node: &Node, data: &DataGroup, sole_terms: &mut BTreeMap<GroupId, u64>) -> Result<(), MoveError> {
+async fn require_no_other_exporter(
+    node: &Node,
+    data: &DataGroup,
+    exclusive_terms: &mut BTreeMap<GroupId, u64>,
+) -> Result<(), MoveError> {
     let request = IsExporting(data.group.id());
     let term = data.group.watch_leadership().borrow().term;
-    if sole_terms.get(&request.0) != Some(&term) {
+    if exclusive_terms.get(&request.0) != Some(&term) {
         for voter in data.group.members().voters {
             if node.call(voter, &request).await.unwrap_or(false) {
-                return Err(MoveError::Later("a former leader is still copying"));
+                return Err(MoveError::Deferred("a former leader is still copying"));
             }
         }
-        sole_terms.insert(request.0, term);
+        exclusive_terms.insert(request.0, term);
     }
     Ok(())
 }
 
 /// Makes one attempt to move a partition, if it has to move. After a failure, `recover` decides a sealed one.
-async fn relocate(
+async fn try_move(
     node: &Node,
     data: &DataGroup,
     partition: PartitionId,
-    sole_terms: &mut BTreeMap<GroupId, u64>,
+    exclusive_terms: &mut BTreeMap<GroupId, u64>,
 ) -> Result<(), MoveError> {
-    let wanted = || data.group.is_leader().then(|| destination(node, data, partition)).flatten();
-    let Some(to) = wanted() else { return Ok(()) };
-    require_sole(node, data, sole_terms).await?;
+    let current_destination = || data.group.is_leader().then(|| destination(node, data, partition)).flatten();
+    let Some(to) = current_destination() else { return Ok(()) };
+    require_no_other_exporter(node, data, exclusive_terms).await?;
     // Rows that moved now would be copied again with the replicas. A single voter does not wait: if its region has
     // started over, the other nodes may rejoin only once the partitions are in place.
     let should_wait = !data.machine.vector(partition).is_empty() && data.group.members().voters.len() > 1;
     if should_wait && !(is_placed(node, data) && node.call_holder(to, &IsPlaced(to)).await.unwrap_or(false)) {
-        return Err(MoveError::Later("replicas move first"));
+        return Err(MoveError::Deferred("replicas move first"));
     }
     if node.confirmed_now_ms().await.is_none() {
-        return Err(MoveError::Later("the control group has not confirmed the topology"));
+        return Err(MoveError::Deferred("the control group has not confirmed the topology"));
     }
     let epoch = node.topology().epoch;
     let generation = data.machine.generation(partition);
     // The topology or the leader may have changed during the waits above.
-    if wanted() != Some(to) {
+    if current_destination() != Some(to) {
         return Ok(());
     }
-    let begin = MoveCommand::Resume { partition, from: data.group.id(), generation, epoch };
-    match commit(node, to, begin).await? {
+    let start = MoveCommand::Resume { partition, from: data.group.id(), generation, epoch };
+    match commit(node, to, start).await? {
         MoveOutcome::Started(attempt) => {
-            Mover { node, data, attempt, target_served: AtomicU64::new(0) }.run(attempt.number > 1).await
+            PartitionMover { node, data, attempt, target_audit_size: AtomicU64::new(0) }.run(attempt.number > 1).await
         }
-        MoveOutcome::Refused => Err(MoveError::Later("the target has not ended its last move of the partition")),
-        other => Err(MoveError::Unexpected(other)),
+        MoveOutcome::Refused => Err(MoveError::Deferred("the target has not ended its last move of the partition")),
+        other => Err(MoveError::UnexpectedOutcome(other)),
     }
 }
 
 /// Tracks the size of the backlog. The mover delays the seal for as long as the backlog shrinks.
-struct CatchUp {
-    least_bytes: usize,
-    batches_since: usize,
+struct BacklogTracker {
+    smallest_bytes: usize,
+    stalled_batches: usize,
 }
 
-impl CatchUp {
+impl BacklogTracker {
     fn new() -> Self {
-        Self { least_bytes: usize::MAX, batches_since: 0 }
+        Self { smallest_bytes: usize::MAX, stalled_batches: 0 }
     }
 
-    fn goes_on(&mut self, backlog_bytes: usize) -> bool {
-        if backlog_bytes < self.least_bytes {
-            *self = Self { least_bytes: backlog_bytes, batches_since: 0 };
+    fn should_continue(&mut self, backlog_bytes: usize) -> bool {
+        if backlog_bytes < self.smallest_bytes {
+            *self = Self { smallest_bytes: backlog_bytes, stalled_batches: 0 };
         }
-        self.batches_since += 1;
-        self.batches_since <= CATCH_UP_BATCHES
+        self.stalled_batches += 1;
+        self.stalled_batches <= STALLED_BATCHES_MAX
     }
 }
 
 /// Carries out one attempt. However it ends, dropping it ends the export, and `recover` then decides a sealed
 /// partition.
-struct Mover<'a> {
+struct PartitionMover<'a> {
     node: &'a Node,
     data: &'a DataGroup,
     attempt: MoveAttempt,
     /// The size of the target's audit log, as it last reported.
-    target_served: AtomicU64,
+    target_audit_size: AtomicU64,
 }
 
-impl Drop for Mover<'_> {
+impl Drop for PartitionMover<'_> {
     fn drop(&mut self) {
         self.data.machine.end_export(self.attempt);
     }
 }
 
-impl Mover<'_> {
-    async fn run(self, resumes: bool) -> Result<(), MoveError> {
+impl PartitionMover<'_> {
+    async fn run(self, is_resumed: bool) -> Result<(), MoveError> {
         let node = self.node;
         let machine = &self.data.machine;
         let attempt = self.attempt;
-        let mut export = self.read(move |machine| machine.start_export(attempt)).await?;
-        if resumes {
+        let mut export = self.read_state(move |machine| machine.start_export(attempt)).await?;
+        if is_resumed {
             export.resume();
         }
         // A small partition fits into the first batch, and never pauses.
-        export = self.send(export).await?.0;
+        export = self.send_batch(export).await?.0;
         if !export.is_scanned() {
             tracing::info!(partition = attempt.partition.get(), attempt = attempt.number, "copying a partition");
         }
         while !export.is_scanned() {
-            self.check_wanted()?;
+            self.ensure_still_wanted()?;
             // Catching up costs no more than the writes that caused it, and with pauses it might never end.
             (export, _) = match machine.backlog_bytes(&export)? {
-                Some(_) => self.send(export).await?,
-                None => run_throttled(|| self.served(), self.send(export)).await?,
+                Some(_) => self.send_batch(export).await?,
+                None => run_throttled(|| self.activity_counter(), self.send_batch(export)).await?,
             };
         }
-        for requests in 0.. {
+        for request_count in 0.. {
             // Only a leader delays writes, so a follower's backlog can be of any size, and must not wait for the seal.
-            let has_led = self.data.group.is_leader();
-            let mut catch_up = CatchUp::new();
-            while machine.backlog_bytes(&export)?.is_some_and(|size_bytes| catch_up.goes_on(size_bytes)) {
-                self.check_wanted()?;
-                export = self.send(export).await?.0;
+            let was_leader = self.data.group.is_leader();
+            let mut tracker = BacklogTracker::new();
+            while machine.backlog_bytes(&export)?.is_some_and(|size_bytes| tracker.should_continue(size_bytes)) {
+                self.ensure_still_wanted()?;
+                export = self.send_batch(export).await?.0;
             }
-            self.check_wanted()?;
+            self.ensure_still_wanted()?;
             match self.data.group.leader() {
-                _ if has_led && self.data.group.is_leader() => break,
-                _ if requests == LEAD_REQUESTS_MAX => {
-                    return Err(MoveError::Later("another node keeps the leadership"));
+                _ if was_leader && self.data.group.is_leader() => break,
+                _ if request_count == LEADERSHIP_REQUESTS_MAX => {
+                    return Err(MoveError::Deferred("another node keeps the leadership"));
                 }
                 // A transfer to a node that lags would stop the group's writes.
-                Some(leader) if self.is_caught_up().await => _ = node.call(leader, &HandBack(attempt.from)).await,
+                Some(leader) if self.is_caught_up().await => {
+                    _ = node.call(leader, &RequestLeadership(attempt.from)).await
+                }
                 _ => {}
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         // The partition's clients wait from here until it is routed, so only the last backlog is sent, and unthrottled.
-        expect(node, attempt.from, MoveCommand::Seal(attempt), MoveOutcome::Done).await?;
+        commit_expecting(node, attempt.from, MoveCommand::Seal(attempt), MoveOutcome::Done).await?;
         let mut has_sent = true;
         while has_sent {
-            (export, has_sent) = self.send(export).await?;
+            (export, has_sent) = self.send_batch(export).await?;
         }
-        let open = self.read(move |machine| machine.close_export(&export)).await?;
-        expect(node, attempt.to, open, MoveOutcome::Opened).await?;
-        complete(node, attempt).await
+        let open = self.read_state(move |machine| machine.close_export(&export)).await?;
+        commit_expecting(node, attempt.to, open, MoveOutcome::Opened).await?;
+        complete_move(node, attempt).await
     }
 
     async fn is_caught_up(&self) -> bool {
         let group = &self.data.group;
         let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
-        matches!(tokio::time::timeout(RETRY_PAUSE, applied).await, Ok(Some(_)))
+        matches!(tokio::time::timeout(RETRY_INTERVAL, applied).await, Ok(Some(_)))
     }
 
-    fn check_wanted(&self) -> Result<(), MoveError> {
+    fn ensure_still_wanted(&self) -> Result<(), MoveError> {
         let node = self.node;
         let data = self.data;
         let may_lead = || {
@@ -288,35 +295,36 @@ impl Mover<'_> {
         };
         let is_wanted = destination(node, data, self.attempt.partition) == Some(self.attempt.to)
             && (data.group.is_leader() || may_lead());
-        if is_wanted { Ok(()) } else { Err(MoveError::Later("the leader or the topology has changed")) }
+        if is_wanted { Ok(()) } else { Err(MoveError::Deferred("the leader or the topology has changed")) }
     }
 
     /// Returns a number that rises while either group serves clients.
-    fn served(&self) -> u64 {
-        self.data.machine.audit_head().0 + self.target_served.load(Relaxed)
+    fn activity_counter(&self) -> u64 {
+        self.data.machine.audit_head().0 + self.target_audit_size.load(Relaxed)
     }
 
     /// Sends the next batch, and returns whether there was one.
-    async fn send(&self, mut export: PartitionExport) -> Result<(PartitionExport, bool), MoveError> {
+    async fn send_batch(&self, mut export: PartitionExport) -> Result<(PartitionExport, bool), MoveError> {
         let (pieces, export) = match export.next_range_to_compare() {
             Some(span) => {
                 let imported = self.node.call_holder(self.attempt.to, &ListImported(self.attempt, span)).await;
-                let imported = imported.map_err(|_| MoveError::Later("the target has not listed its rows"))?;
-                self.read(move |machine| Ok((machine.next_differing_chunks(&mut export, imported)?, export))).await?
+                let imported = imported.map_err(|_| MoveError::Deferred("the target has not listed its rows"))?;
+                self.read_state(move |machine| Ok((machine.next_differing_chunks(&mut export, imported)?, export)))
+                    .await?
             }
-            None => self.read(move |machine| Ok((machine.next_chunks(&mut export)?, export))).await?,
+            None => self.read_state(move |machine| Ok((machine.next_chunks(&mut export)?, export))).await?,
         };
         let has_sent = !pieces.is_empty();
         for piece in pieces {
             match commit(self.node, self.attempt.to, piece).await? {
-                MoveOutcome::Imported(served) => self.target_served.store(served, Relaxed),
-                other => return Err(MoveError::Unexpected(other)),
+                MoveOutcome::Imported(audit_size) => self.target_audit_size.store(audit_size, Relaxed),
+                other => return Err(MoveError::UnexpectedOutcome(other)),
             }
         }
         Ok((export, has_sent))
     }
 
-    async fn read<T, F>(&self, read: F) -> Result<T, MoveError>
+    async fn read_state<T, F>(&self, read: F) -> Result<T, MoveError>
     where
         T: Send + 'static,
         F: FnOnce(&DataMachine) -> io::Result<T> + Send + 'static,
@@ -330,15 +338,15 @@ impl Mover<'_> {
 mod tests {
     use super::*;
 
-    fn batches(backlogs: impl Iterator<Item = usize>) -> usize {
-        let mut catch_up = CatchUp::new();
-        backlogs.take_while(|size_bytes| catch_up.goes_on(*size_bytes)).count()
+    fn count_batches(backlogs: impl Iterator<Item = usize>) -> usize {
+        let mut tracker = BacklogTracker::new();
+        backlogs.take_while(|size_bytes| tracker.should_continue(*size_bytes)).count()
     }
 
     #[test]
-    fn the_seal_waits_for_a_backlog_only_while_it_shrinks() {
-        assert_eq!(batches((0..1000).map(|sent| 1000 - sent + sent / 10 * 8)), 1000, "writes come in bursts");
-        assert_eq!(batches(1..1000), CATCH_UP_BATCHES);
-        assert_eq!(batches((0..1000).map(|sent| 5 + sent % 2)), CATCH_UP_BATCHES);
+    fn seal_waits_only_while_backlog_shrinks() {
+        assert_eq!(count_batches((0..1000).map(|sent| 1000 - sent + sent / 10 * 8)), 1000, "writes come in bursts");
+        assert_eq!(count_batches(1..1000), STALLED_BATCHES_MAX);
+        assert_eq!(count_batches((0..1000).map(|sent| 5 + sent % 2)), STALLED_BATCHES_MAX);
     }
 }

@@ -11,60 +11,64 @@ use std::io;
 use std::time::Duration;
 
 /// The pause before failed work is tried again.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of times that a command is proposed. After that, the attempt to move fails.
-const TRIES: usize = 4;
-const TRY_PAUSE: Duration = Duration::from_millis(50);
+const PROPOSE_ATTEMPTS_MAX: usize = 4;
+const PROPOSE_BACKOFF: Duration = Duration::from_millis(50);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MoveError {
     #[error("the partition cannot be read: {0}")]
     Read(#[from] io::Error),
     #[error(transparent)]
-    Failed(#[from] SubmitError),
+    Propose(#[from] SubmitError),
     #[error("unexpected outcome of a move command: {0:?}")]
-    Unexpected(MoveOutcome),
+    UnexpectedOutcome(MoveOutcome),
     #[error("{0}")]
-    Later(&'static str),
+    Deferred(&'static str),
 }
 
 /// Commits a command. Retries after an unknown outcome, which is safe for every move command.
 pub(super) async fn commit(node: &Node, group: GroupId, command: MoveCommand) -> Result<MoveOutcome, MoveError> {
     // No later step reads the target's state on this node, and the seal must not wait for it.
-    let is_awaited = !matches!(command, MoveCommand::Import { .. } | MoveCommand::Open(..));
+    let should_await_apply = !matches!(command, MoveCommand::Import { .. } | MoveCommand::Open(..));
     let command = Command::Move(command);
-    let mut tries = 1;
+    let mut attempts = 1;
     loop {
-        let outcome = match is_awaited {
+        let outcome = match should_await_apply {
             true => node.propose_and_apply(group, &command).await,
             false => node.propose(group, &command).await,
         };
         match outcome {
             Ok(Outcome::Move(outcome)) => return Ok(outcome),
-            Ok(_) => return Err(MoveError::Unexpected(MoveOutcome::Refused)),
-            Err(SubmitError::OutcomeUnknown | SubmitError::NoLeader | SubmitError::Busy) if tries < TRIES => tries += 1,
-            Err(failed) => return Err(failed.into()),
+            Ok(_) => return Err(MoveError::UnexpectedOutcome(MoveOutcome::Refused)),
+            Err(SubmitError::OutcomeUnknown | SubmitError::NoLeader | SubmitError::Busy)
+                if attempts < PROPOSE_ATTEMPTS_MAX =>
+            {
+                attempts += 1
+            }
+            Err(error) => return Err(error.into()),
         }
-        tokio::time::sleep(TRY_PAUSE).await;
+        tokio::time::sleep(PROPOSE_BACKOFF).await;
     }
 }
 
 /// Commits a command that must have a certain outcome.
-pub(super) async fn expect(
+pub(super) async fn commit_expecting(
     node: &Node,
     group: GroupId,
     command: MoveCommand,
     expected: MoveOutcome,
 ) -> Result<(), MoveError> {
     let outcome = commit(node, group, command).await?;
-    if outcome == expected { Ok(()) } else { Err(MoveError::Unexpected(outcome)) }
+    if outcome == expected { Ok(()) } else { Err(MoveError::UnexpectedOutcome(outcome)) }
 }
 
 /// Ends a move whose target has opened: requests go there, then the source deletes its rows.
-pub(super) async fn complete(node: &Node, attempt: MoveAttempt) -> Result<(), MoveError> {
+pub(super) async fn complete_move(node: &Node, attempt: MoveAttempt) -> Result<(), MoveError> {
     let route = MoveCommand::Route { partition: attempt.partition, group: attempt.to, generation: attempt.generation };
-    expect(node, node.home_group_id(), route, MoveOutcome::Done).await?;
-    expect(node, attempt.from, MoveCommand::Release(attempt), MoveOutcome::Done).await?;
+    commit_expecting(node, node.home_group_id(), route, MoveOutcome::Done).await?;
+    commit_expecting(node, attempt.from, MoveCommand::Release(attempt), MoveOutcome::Done).await?;
     tracing::info!(
         partition = attempt.partition.get(),
         from = attempt.from.get(),

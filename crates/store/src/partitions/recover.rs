@@ -3,7 +3,7 @@
 //! Invariant: the source unseals a partition only after the target has committed the abort of that attempt, so the two
 //! never both open it.
 
-use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
+use super::propose::{MoveError, RETRY_INTERVAL, commit, commit_expecting, complete_move, next_change};
 use crate::defects;
 use machine::partitions::{MoveAttempt, MoveCommand, MoveOutcome, OwnershipStage};
 use model::PartitionId;
@@ -16,17 +16,17 @@ pub(super) async fn run(node: &Node, data: &DataGroup) {
         let mut has_failed = false;
         for partition in 0..node.partitioning.partitions {
             if data.group.is_leader()
-                && let Err(error) = recover(node, data, PartitionId::new(partition)).await
+                && let Err(error) = recover_partition(node, data, PartitionId::new(partition)).await
             {
                 tracing::warn!(%error, partition, "the move of a partition is unfinished; retrying");
                 has_failed = true;
             }
         }
-        if has_failed { tokio::time::sleep(RETRY_PAUSE).await } else { change.await }
+        if has_failed { tokio::time::sleep(RETRY_INTERVAL).await } else { change.await }
     }
 }
 
-async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
+async fn recover_partition(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
     let group = data.group.id();
     let ownership = data.machine.ownership(partition);
     match ownership.stage {
@@ -34,14 +34,14 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
         OwnershipStage::Sealed(attempt)
             if data.machine.current_export() != Some(attempt) && !data.machine.has_defect(defects::SEAL_ABANDONED) =>
         {
-            resolve(node, attempt).await
+            resolve_sealed_move(node, attempt).await
         }
         // The mover has stopped before it recorded the route, or a restore has left the route in doubt.
         OwnershipStage::Open
             if node.home_group().machine.full_route(partition).is_superseded_by(group, ownership.generation) =>
         {
             let route = MoveCommand::Route { partition, group, generation: ownership.generation };
-            expect(node, node.home_group_id(), route, MoveOutcome::Done).await
+            commit_expecting(node, node.home_group_id(), route, MoveOutcome::Done).await
         }
         OwnershipStage::Importing(import) => {
             let topology = node.topology();
@@ -56,12 +56,12 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
 }
 
 /// Lets the target decide a sealed move, and follows its decision.
-async fn resolve(node: &Node, attempt: MoveAttempt) -> Result<(), MoveError> {
+async fn resolve_sealed_move(node: &Node, attempt: MoveAttempt) -> Result<(), MoveError> {
     // A read is not enough: an `Open` may still be in flight. The target's log orders the abort relative to it.
     match commit(node, attempt.to, MoveCommand::Abort(attempt)).await? {
-        MoveOutcome::Opened => complete(node, attempt).await,
+        MoveOutcome::Opened => complete_move(node, attempt).await,
         // It is refused if another leader was faster.
         MoveOutcome::Aborted => commit(node, attempt.from, MoveCommand::Unseal(attempt)).await.map(drop),
-        other => Err(MoveError::Unexpected(other)),
+        other => Err(MoveError::UnexpectedOutcome(other)),
     }
 }

@@ -2,9 +2,9 @@
 
 use super::{Records, etag, filter};
 use crate::defects;
-use crate::patterns::Patterns;
-use crate::retention::erasure::task::delete_at_once;
-use crate::types::{Change, Patch};
+use crate::patterns::PatternCache;
+use crate::retention::erasure::task::raise_fence_everywhere;
+use crate::types::{Patch, RecordChange};
 use api::ApiResult;
 use api::problem::{Problem, UnavailableReason, Violation};
 use api::types::{Fields, Precondition, Requester};
@@ -23,26 +23,26 @@ use std::sync::Arc;
 const FILTER_BYTES_MAX: usize = 4096;
 
 /// A record that must exist because a field names it.
-pub(super) struct Reference {
+pub(super) struct RecordReference {
     pub table: TableId,
     pub key: String,
     /// The path of the field in the request body, for error messages.
-    pub at: String,
+    pub path: String,
     /// The ids of the fields that the session may see in that table; `None` for all.
-    pub seen: Option<BTreeSet<FieldId>>,
+    pub visible_fields: Option<BTreeSet<FieldId>>,
 }
 
-pub(super) struct Converted {
+pub(super) struct ConvertedChange {
     pub operation: RecordOperation,
-    pub references: Vec<Reference>,
+    pub references: Vec<RecordReference>,
     /// Whether the write takes effect in the tenant's home region.
     pub is_strong: bool,
     pub table: TableConstraints,
 }
 
-impl Converted {
+impl ConvertedChange {
     /// Sets the record's write time, so that a restored or imported record keeps its original age.
-    pub(super) fn set_written(&mut self, written_ms: u64) {
+    pub(super) fn set_written_ms(&mut self, written_ms: u64) {
         if let OperationChange::Put(set)
         | OperationChange::Patch { set, .. }
         | OperationChange::CreateOrPatch { set, .. } = &mut self.operation.change
@@ -53,56 +53,56 @@ impl Converted {
 }
 
 /// Parses one change, and collects its violations.
-struct Parser<'a> {
+struct ChangeParser<'a> {
     target: &'a AuthorizedTable,
-    patterns: &'a Patterns,
+    patterns: &'a PatternCache,
     /// The path of the change in the request body with a trailing dot, or empty.
-    at: String,
+    path: String,
     violations: Vec<Violation>,
-    references: Vec<Reference>,
+    references: Vec<RecordReference>,
 }
 
 type Assignments = Vec<(FieldId, MergeRule, Value)>;
 
 impl Records {
     /// Converts a requested change; `None` only checks the precondition. The error lists all violations.
-    pub(super) async fn convert(
+    pub(super) async fn convert_request(
         &self,
-        who: &Requester,
+        requester: &Requester,
         target: &AuthorizedTable,
         key: &str,
-        change: Option<&Change>,
+        change: Option<&RecordChange>,
         precondition: &Precondition,
-        at: &str,
-    ) -> ApiResult<Converted> {
-        if target.restricted.contains(key) && !self.restores(who, target, change, precondition) {
-            self.refuse_restricted(who, target, key).await?;
+        path: &str,
+    ) -> ApiResult<ConvertedChange> {
+        if target.restricted.contains(key) && !self.is_restore_write(requester, target, change, precondition) {
+            self.reject_if_restricted(requester, target, key).await?;
         }
-        if matches!(change, Some(Change::Put(_) | Change::Patch(_))) {
+        if matches!(change, Some(RecordChange::Put(_) | RecordChange::Patch(_))) {
             for (id, erasure) in target.control.pending_erasures(target.tenant.id, target.table.id, key) {
                 // A region that applies the erasure later would delete the new record too.
-                if let Some(region) = Box::pin(delete_at_once(&self.node, id, &erasure)).await.first() {
+                if let Some(region) = Box::pin(raise_fence_everywhere(&self.node, id, &erasure)).await.first() {
                     let detail =
                         format!("this key is being erased, and {region} has yet to do so: nothing was written");
                     return Err(Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER));
                 }
             }
         }
-        let patch = if let Some(Change::Patch(patch)) = change { Some(patch) } else { None };
-        let is_insert = matches!(change, Some(Change::Insert(_)));
+        let patch = if let Some(RecordChange::Patch(patch)) = change { Some(patch) } else { None };
+        let is_insert = matches!(change, Some(RecordChange::Insert(_)));
         let creates = patch.is_some_and(|patch| patch.create);
-        let (base, text) = precondition.split();
-        let text = text.or(patch.and_then(|patch| patch.condition.as_deref()));
+        let (base, filter_text) = precondition.split();
+        let filter_text = filter_text.or(patch.and_then(|patch| patch.condition.as_deref()));
         if is_insert {
-            let mut converted = self.convert_change(&who.session, target, "", change, base, at)?;
+            let mut converted = self.convert_change(&requester.session, target, "", change, base, path)?;
             converted.operation.condition = WriteCondition::NewKey;
             return Ok(converted);
         }
-        let needs_record = text.is_some() && !creates && *base == Precondition::Unstated;
+        let needs_record = filter_text.is_some() && !creates && *base == Precondition::Unstated;
         let base = if needs_record { &Precondition::Exists } else { base };
-        let mut converted = self.convert_change(&who.session, target, key, change, base, at)?;
-        let filter = match text {
-            Some(text) => Some(Box::pin(self.convert_filter(who, target, text, at)).await?),
+        let mut converted = self.convert_change(&requester.session, target, key, change, base, path)?;
+        let filter = match filter_text {
+            Some(filter_text) => Some(Box::pin(self.convert_filter(requester, target, filter_text, path)).await?),
             None => None,
         };
         let filter = filter.filter(|_| !self.node.home_group().machine.has_defect(defects::CONDITION_IGNORED));
@@ -117,46 +117,46 @@ impl Records {
     }
 
     /// Returns whether a change fills a table for a restore, which must bring restricted records back too.
-    fn restores(
+    fn is_restore_write(
         &self,
-        who: &Requester,
+        requester: &Requester,
         target: &AuthorizedTable,
-        change: Option<&Change>,
+        change: Option<&RecordChange>,
         precondition: &Precondition,
     ) -> bool {
         let control = self.node.control();
         let tenant = target.tenant.id;
         let table = target.table.id;
         let has_filter = matches!(precondition, Precondition::If(..))
-            || matches!(change, Some(Change::Patch(patch)) if patch.condition.is_some());
+            || matches!(change, Some(RecordChange::Patch(patch)) if patch.condition.is_some());
         control.is_staged(tenant, table)
-            && matches!(change, Some(Change::Put(_) | Change::Patch(_)))
+            && matches!(change, Some(RecordChange::Put(_) | RecordChange::Patch(_)))
             && !has_filter
             && control.restricting_requests(tenant, table).is_none()
-            && self.node.capability(&who.session).check_tenant(Action::TableManage, tenant).is_ok()
+            && self.node.capability(&requester.session).check_tenant(Action::TableManage, tenant).is_ok()
     }
 
     /// Returns the filter of `if` with the names of its fields. The response reveals them, so they must be readable.
     async fn convert_filter(
         &self,
-        who: &Requester,
+        requester: &Requester,
         target: &AuthorizedTable,
         text: &str,
-        at: &str,
+        path: &str,
     ) -> ApiResult<(Filter, Vec<String>)> {
-        let at = if at.is_empty() { "if".to_owned() } else { format!("{at}.if") };
+        let path = if path.is_empty() { "if".to_owned() } else { format!("{path}.if") };
         if text.trim().is_empty() || text.len() > FILTER_BYTES_MAX {
-            return Err(Problem::invalid(at, format!("a filter has 1 to {FILTER_BYTES_MAX} bytes")));
+            return Err(Problem::invalid(path, format!("a filter has 1 to {FILTER_BYTES_MAX} bytes")));
         }
         let readable =
-            self.node.authorize_table(who, Action::RecordRead, &target.tenant.name, &target.table.name).await?;
+            self.node.authorize_table(requester, Action::RecordRead, &target.tenant.name, &target.table.name).await?;
         if (readable.table.id, readable.table.version) != (target.table.id, target.table.version) {
             return Err(Problem::conflict("the table was changed concurrently: retry"));
         }
-        let filter = filter::resolve(&readable, text, &at)?;
+        let filter = filter::resolve(&readable, text, &path)?;
         let ids = filter.fields();
-        let named = readable.table.fields.iter().filter(|field| ids.contains(&field.id));
-        let names = named.map(|field| field.name.clone()).collect();
+        let fields = readable.table.fields.iter().filter(|field| ids.contains(&field.id));
+        let names = fields.map(|field| field.name.clone()).collect();
         Ok((filter, names))
     }
 
@@ -166,46 +166,48 @@ impl Records {
         session: &Session,
         target: &AuthorizedTable,
         key: &str,
-        change: Option<&Change>,
+        change: Option<&RecordChange>,
         precondition: &Precondition,
-        at: &str,
-    ) -> ApiResult<Converted> {
-        let is_put = matches!(change, Some(Change::Put(_)));
-        let at = if at.is_empty() { String::new() } else { format!("{at}.") };
+        path: &str,
+    ) -> ApiResult<ConvertedChange> {
+        let is_put = matches!(change, Some(RecordChange::Put(_)));
+        let path = if path.is_empty() { String::new() } else { format!("{path}.") };
         let violations = Vec::new();
         let references = Vec::new();
-        let mut parser = Parser { target, patterns: &self.patterns, at, violations, references };
+        let mut parser = ChangeParser { target, patterns: &self.patterns, path, violations, references };
         let change = match change {
             None => OperationChange::Check,
-            Some(Change::Delete) => OperationChange::Delete,
-            Some(Change::Put(fields) | Change::Insert(fields)) => OperationChange::Put(parser.parse_put(fields)),
-            Some(Change::Patch(patch)) => parser.parse_patch(patch),
+            Some(RecordChange::Delete) => OperationChange::Delete,
+            Some(RecordChange::Put(fields) | RecordChange::Insert(fields)) => {
+                OperationChange::Put(parser.parse_put(fields))
+            }
+            Some(RecordChange::Patch(patch)) => parser.parse_patch(patch),
         };
-        let Parser { mut violations, mut references, .. } = parser;
+        let ChangeParser { mut violations, mut references, .. } = parser;
         // References to buckets are not checked, because a phone call ends before its recording is uploaded.
         references.retain(|reference| !self.node.control().is_bucket(target.tenant.id, reference.table));
         let capability = self.node.capability(session);
         for reference in &mut references {
             match capability.check_table(Action::RecordRead, reference.table) {
-                Ok(mask) => reference.seen = self.visible_in(target, reference.table, mask),
+                Ok(mask) => reference.visible_fields = self.visible_field_ids(target, reference.table, mask),
                 Err(_) => {
                     let message = "the session may not read the table that this refers to".into();
-                    violations.push(Violation { at: reference.at.clone(), message });
+                    violations.push(Violation { at: reference.path.clone(), message });
                 }
             }
         }
         if !violations.is_empty() {
             return Err(Problem::Invalid { violations });
         }
-        let condition = condition_of(precondition, is_put);
+        let condition = to_condition(precondition, is_put);
         let resource = target.record_resource(key);
-        let seen = target.visible_fields();
+        let visible_fields = target.visible_fields();
         let mut names = target.field_names();
         let table = target.table.id;
-        let mut known = self.known_table(target);
-        for (field, default) in hidden_needs(target, &capability) {
-            known.requires_hidden |= default.is_none();
-            known.hidden_defaults.extend(default.map(|value| (field.id, field.merge, value.clone())));
+        let mut constraints = self.known_table(target);
+        for (field, default) in hidden_required_fields(target, &capability) {
+            constraints.requires_hidden |= default.is_none();
+            constraints.hidden_defaults.extend(default.map(|value| (field.id, field.merge, value.clone())));
             let slot = target.evolved_fields().get(&field.id).map_or(field.id, |evolved| evolved.current_slot().id);
             names.insert(slot, field.name.clone());
         }
@@ -213,21 +215,26 @@ impl Records {
             table,
             key: key.to_owned(),
             condition,
-            visible_fields: seen,
+            visible_fields,
             change,
             resource,
             field_names: names,
         };
         let is_strong = target.details.as_ref().is_some_and(|details| details.is_strong);
-        Ok(Converted { operation, references, is_strong, table: known })
+        Ok(ConvertedChange { operation, references, is_strong, table: constraints })
     }
 
     /// Returns the ids of the fields that `mask` allows in another table of the target's tenant, or `None` for all.
-    fn visible_in(&self, target: &AuthorizedTable, table: TableId, mask: FieldMask) -> Option<BTreeSet<FieldId>> {
-        let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.allows_all())?;
+    fn visible_field_ids(
+        &self,
+        target: &AuthorizedTable,
+        table: TableId,
+        mask: FieldMask,
+    ) -> Option<BTreeSet<FieldId>> {
+        let definition = target.tenant.tables.iter().find(|candidate| candidate.id == table && !mask.allows_all())?;
         let tenant = Arc::clone(&target.tenant);
         let details = self.node.control().details(target.tenant.id, table);
-        let table = mask.apply_to_table(found).into_owned();
+        let table = mask.apply_to_table(definition).into_owned();
         visible_ids(&AuthorizedTable {
             tenant,
             table,
@@ -244,26 +251,33 @@ impl Records {
         let tenant = target.tenant.id;
         let table = target.table.id;
         let control = self.node.control();
-        let fields = target.tenant.tables.iter().filter(|known| known.id == table).flat_map(|known| &known.fields);
+        let fields = target
+            .tenant
+            .tables
+            .iter()
+            .filter(|candidate| candidate.id == table)
+            .flat_map(|candidate| &candidate.fields);
         let floors = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_stock(field.merge)));
         let indexes = target.details.iter().flat_map(|details| &details.indexes);
-        let kept_ms = control.retention_ms(tenant, table).filter(|_| !control.retention.holds.contains_key(&tenant));
+        let retention_ms =
+            control.retention_ms(tenant, table).filter(|_| !control.retention.holds.contains_key(&tenant));
         // The clock of the home region may be ahead of this one.
-        let before =
-            |kept_ms: u64| Hlc::new((self.node.world.clock.wall_ms() + SKEW_MS_MAX).saturating_sub(kept_ms), 0);
+        let cutoff = |retention_ms: u64| {
+            Hlc::new((self.node.world.clock.wall_ms() + SKEW_MS_MAX).saturating_sub(retention_ms), 0)
+        };
         TableConstraints {
             version: target.table.version,
             stock_fields: floors.map(|field| field.id).collect(),
             unique_indexes: indexes.filter(|index| index.unique).map(|index| index.id).collect(),
             evolved: target.evolved_fields().clone(),
-            expires_before: kept_ms.map(before).unwrap_or_default(),
+            expires_before: retention_ms.map(cutoff).unwrap_or_default(),
             ..TableConstraints::default()
         }
     }
 }
 
 /// Converts the part of a precondition that is about the record's existence and version.
-fn condition_of(precondition: &Precondition, is_put: bool) -> WriteCondition {
+fn to_condition(precondition: &Precondition, is_put: bool) -> WriteCondition {
     let stamps = |tags: &[api::types::Etag]| tags.iter().filter_map(etag::parse).collect();
     match precondition {
         Precondition::Unstated if is_put => WriteCondition::NoBlindOverwrite,
@@ -272,13 +286,16 @@ fn condition_of(precondition: &Precondition, is_put: bool) -> WriteCondition {
         Precondition::Absent => WriteCondition::Absent,
         Precondition::Matches(tags) => WriteCondition::AtVersion(stamps(tags)),
         Precondition::Differs(tags) | Precondition::ExistsOtherwise(tags) => WriteCondition::NotAtVersion(stamps(tags)),
-        Precondition::If(base, _) => condition_of(base, is_put),
+        Precondition::If(base, _) => to_condition(base, is_put),
     }
 }
 
 /// Returns the fields in which a new record needs a value that the session may not write, each with its default. A
 /// field of a unique index gets none: conflicts would tell whether another record has that value.
-fn hidden_needs<'a>(target: &'a AuthorizedTable, capability: &Capability) -> Vec<(&'a Field, Option<&'a Value>)> {
+fn hidden_required_fields<'a>(
+    target: &'a AuthorizedTable,
+    capability: &Capability,
+) -> Vec<(&'a Field, Option<&'a Value>)> {
     let Some(details) = target.details.as_deref().filter(|details| !details.rules.is_empty()) else {
         return Vec::new();
     };
@@ -294,45 +311,47 @@ fn hidden_needs<'a>(target: &'a AuthorizedTable, capability: &Capability) -> Vec
     hidden.collect()
 }
 
-impl Parser<'_> {
+impl ChangeParser<'_> {
     fn reject(&mut self, member: &str, name: &str, message: impl Into<String>) {
-        self.violations.push(Violation { at: format!("{}{member}.{name}", self.at), message: message.into() });
+        self.violations.push(Violation { at: format!("{}{member}.{name}", self.path), message: message.into() });
     }
 
     /// Parses all fields of a record. Omitted fields get their default, if they have one.
     fn parse_put(&mut self, fields: &Fields) -> Assignments {
-        let mut sets = self.parse_values(fields, "fields");
+        let mut assignments = self.parse_values(fields, "fields");
         let target = self.target;
         for field in target.table.fields.iter().filter(|field| !fields.contains_key(&field.name)) {
             match target.rule(field.id) {
-                Some(FieldRule { default: Some(value), .. }) => sets.push((field.id, field.merge, value.clone())),
+                Some(FieldRule { default: Some(value), .. }) => {
+                    assignments.push((field.id, field.merge, value.clone()))
+                }
                 Some(FieldRule { required: true, .. }) => self.reject("fields", &field.name, "a value is required"),
                 _ => {}
             }
         }
-        sets
+        assignments
     }
 
     fn parse_values(&mut self, fields: &Fields, member: &str) -> Assignments {
-        let mut sets = Vec::with_capacity(fields.len());
+        let mut assignments = Vec::with_capacity(fields.len());
         if fields.is_empty() {
             let message = "at least one field is needed".into();
-            self.violations.push(Violation { at: format!("{}{member}", self.at), message });
+            self.violations.push(Violation { at: format!("{}{member}", self.path), message });
         }
         let target = self.target;
         for (name, json) in fields {
             let Some(field) = target.table.field(name) else {
-                let known: Vec<&str> = target.table.fields.iter().map(|field| field.name.as_str()).collect();
-                self.reject(member, name, format!("no such field; the table has {}", known.join(", ")));
+                let field_names: Vec<&str> = target.table.fields.iter().map(|field| field.name.as_str()).collect();
+                self.reject(member, name, format!("no such field; the table has {}", field_names.join(", ")));
                 continue;
             };
             let value = Value::from_json_exact(field.kind, json).map_err(|error| error.to_string());
             match value.and_then(|value| self.check_rules(field, value, member)) {
-                Ok(value) => sets.push((field.id, field.merge, value)),
+                Ok(value) => assignments.push((field.id, field.merge, value)),
                 Err(message) => self.reject(member, name, message),
             }
         }
-        sets
+        assignments
     }
 
     fn check_rules(&mut self, field: &Field, value: Value, member: &str) -> Result<Value, String> {
@@ -345,8 +364,8 @@ impl Parser<'_> {
             return Err(format!("it does not match {pattern}"));
         }
         if let Some(table) = rule.references {
-            let at = format!("{}{member}.{}", self.at, field.name);
-            self.references.push(Reference { table, key: text.clone(), at, seen: None });
+            let path = format!("{}{member}.{}", self.path, field.name);
+            self.references.push(RecordReference { table, key: text.clone(), path, visible_fields: None });
         }
         Ok(value)
     }
@@ -354,9 +373,9 @@ impl Parser<'_> {
     fn parse_patch(&mut self, patch: &Patch) -> OperationChange {
         let set = if patch.set.is_empty() { Vec::new() } else { self.parse_values(&patch.set, "set") };
         let mut increment = Vec::with_capacity(patch.increment.len());
-        for (name, by) in &patch.increment {
+        for (name, delta) in &patch.increment {
             match self.target.table.field(name) {
-                Some(field) if field.merge == MergeRule::Counter => increment.push((field.id, *by)),
+                Some(field) if field.merge == MergeRule::Counter => increment.push((field.id, *delta)),
                 Some(_) => self.reject("increment", name, "only fields with merge 'counter' can be incremented"),
                 None => self.reject("increment", name, "no such field"),
             }
@@ -364,10 +383,10 @@ impl Parser<'_> {
                 self.reject("set", name, "set and incremented at once");
             }
         }
-        let is_bare = patch.set.is_empty() && patch.increment.is_empty();
-        if is_bare && !patch.create {
+        let is_empty = patch.set.is_empty() && patch.increment.is_empty();
+        if is_empty && !patch.create {
             let message = "nothing to change: give 'set' or 'increment'".into();
-            self.violations.push(Violation { at: self.at.trim_end_matches('.').to_owned(), message });
+            self.violations.push(Violation { at: self.path.trim_end_matches('.').to_owned(), message });
         }
         if !patch.create {
             return OperationChange::Patch { set, increment };
@@ -381,7 +400,7 @@ impl Parser<'_> {
                 _ => {}
             }
         }
-        if is_bare && defaults.is_empty() {
+        if is_empty && defaults.is_empty() {
             // A record exists only if it has a field.
             let field = self.target.table.fields.iter().min_by_key(|field| field.merge != MergeRule::Lww);
             defaults.extend(field.map(|field| (field.id, field.merge, Value::Null)));

@@ -2,7 +2,7 @@
 //! skipped, and do not count towards the page size.
 
 use super::Records;
-use super::cursor::{Basis, bind, invalid_token, unbind};
+use super::cursor::{CursorScope, decode_cursor, encode_cursor, invalid_token};
 use crate::types::{ConflictList, ValueForm};
 use api::ApiResult;
 use api::types::{ConflictView, PageBounds, Requester};
@@ -16,44 +16,44 @@ use replica::release::{DisclosedRecords, ReleaseGate};
 use replication::{Conflict, ConflictSide};
 
 /// The number of stored conflicts that are read at once.
-const CONFLICTS_AT_ONCE: usize = 500;
+const CONFLICT_BATCH_SIZE: usize = 500;
 /// Maximum number of batches that are read for one page. At the limit, the page may be short.
 const READS_MAX: usize = 10;
 
 impl Records {
     /// Lists concurrent overwrites with the values that lost, newest first. `page.after` is the previous `next`.
-    pub async fn conflicts(
+    pub async fn list_conflicts(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         page: &PageBounds,
         values: ValueForm,
     ) -> ApiResult<ConflictList> {
-        let gate = ReleaseGate::open(&self.node, who);
-        let tenant = self.node.authorize_tenant(who, tenant).await?;
-        let bases = [Basis::region(&self.node)];
-        let after = page.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
+        let gate = ReleaseGate::open(&self.node, requester);
+        let tenant = self.node.authorize_tenant(requester, tenant).await?;
+        let bases = [CursorScope::for_region(&self.node)];
+        let after = page.after.as_deref().map(|cursor| decode_cursor(&bases, cursor)).transpose()?;
         let after = after.map(hex::decode).transpose().map_err(|_| invalid_token())?;
-        let capability = self.node.capability(&who.session);
-        let view = |conflict: &Conflict| self.conflict_view(&tenant, &capability, conflict, values);
-        let (mut conflicts, last) = self.conflict_page(&tenant, after, page.limit, view)?;
-        let next = last.map(|id| bind(&bases, &hex::encode(id)));
+        let capability = self.node.capability(&requester.session);
+        let to_view = |conflict: &Conflict| self.conflict_view(&tenant, &capability, conflict, values);
+        let (mut conflicts, last) = self.conflict_page(&tenant, after, page.limit, to_view)?;
+        let next = last.map(|id| encode_cursor(&bases, &hex::encode(id)));
         let resource = Some(format!("tenants/{}/conflicts", tenant.name));
         let fields = conflicts.iter().map(|conflict| format!("{}/{}", conflict.table, conflict.key)).collect();
         self.node
             .write_audit(
                 tenant.id,
-                AuditDraft { resource, fields, ..self.node.caller_draft(who, audit::Action::RecordView) },
+                AuditDraft { resource, fields, ..self.node.caller_draft(requester, audit::Action::RecordView) },
             )
             .await?;
-        let mut shown = DisclosedRecords::default();
+        let mut disclosed = DisclosedRecords::default();
         for ConflictView { table, key, field, lost_ms, .. } in &conflicts {
-            shown.add((tenant.name.as_str(), table.as_str(), key.as_str()), &lost_ms.to_string(), field);
+            disclosed.add((tenant.name.as_str(), table.as_str(), key.as_str()), &lost_ms.to_string(), field);
         }
-        let fields = conflicts.iter().filter_map(|one| Some((one.table.clone(), one.field.clone()?))).collect();
-        shown.spend_budgets(&gate).await?;
-        self.node.export(who, &tenant, fields, &mut conflicts).await?;
-        shown.release(&gate, "conflicts").await?;
+        let fields = conflicts.iter().filter_map(|item| Some((item.table.clone(), item.field.clone()?))).collect();
+        disclosed.spend_budgets(&gate).await?;
+        self.node.export(requester, &tenant, fields, &mut conflicts).await?;
+        disclosed.release(&gate, "conflicts").await?;
         Ok(ConflictList { conflicts, next })
     }
 
@@ -63,28 +63,29 @@ impl Records {
         tenant: &Tenant,
         mut after: Option<Vec<u8>>,
         limit: usize,
-        view: impl Fn(&Conflict) -> Option<ConflictView>,
+        to_view: impl Fn(&Conflict) -> Option<ConflictView>,
     ) -> ApiResult<(Vec<ConflictView>, Option<Vec<u8>>)> {
-        let mut found = Vec::new();
+        let mut views = Vec::new();
         let mut size_bytes = 0;
         for _ in 0..READS_MAX {
             let rows =
-                self.node.tenant_group(tenant.id).machine.conflicts(tenant.id, after.as_deref(), CONFLICTS_AT_ONCE);
-            let (rows, more) = rows.map_err(|error| internal_problem("the conflict list cannot be read", &error))?;
+                self.node.tenant_group(tenant.id).machine.conflicts(tenant.id, after.as_deref(), CONFLICT_BATCH_SIZE);
+            let (rows, has_more) =
+                rows.map_err(|error| internal_problem("the conflict list cannot be read", &error))?;
             for (id, conflict) in rows {
                 after = Some(id);
-                let Some(visible) = view(&conflict) else { continue };
-                found.push(visible);
+                let Some(visible) = to_view(&conflict) else { continue };
+                views.push(visible);
                 size_bytes += encode(&conflict).len();
-                if found.len() >= limit || size_bytes >= PAGE_BYTES {
-                    return Ok((found, after));
+                if views.len() >= limit || size_bytes >= PAGE_BYTES {
+                    return Ok((views, after));
                 }
             }
-            if !more {
-                return Ok((found, None));
+            if !has_more {
+                return Ok((views, None));
             }
         }
-        Ok((found, after))
+        Ok((views, after))
     }
 
     /// Returns the view of a conflict, or `None` if the session may not read its field, the field or its table is gone,
@@ -98,21 +99,22 @@ impl Records {
     ) -> Option<ConflictView> {
         let table = tenant.tables.iter().find(|table| table.id == conflict.table && !table.is_bucket())?;
         let mask = capability.check_table(Action::RecordRead, table.id).ok()?;
-        let field = table.field_by_id(self.field_of(tenant, conflict)).filter(|field| mask.allows(field.id))?;
-        let erased = self.node.control().erased_until(self.node.region.id, tenant.id, table.id, &conflict.key);
+        let field =
+            table.field_by_id(self.conflict_field_id(tenant, conflict)).filter(|field| mask.allows(field.id))?;
+        let erased_until = self.node.control().erased_until(self.node.region.id, tenant.id, table.id, &conflict.key);
         let is_restricted = self.node.control().restrictions(tenant.id, table.id).contains(&conflict.key);
-        if is_restricted || erased.is_some_and(|until| conflict.loser.stamp.hlc <= until) {
+        if is_restricted || erased_until.is_some_and(|cutoff| conflict.loser.stamp.hlc <= cutoff) {
             return None;
         }
-        let json =
-            |side: &ConflictSide| side.value.as_ref().map_or(serde_json::Value::Null, |value| values.write(value));
+        let to_json =
+            |side: &ConflictSide| side.value.as_ref().map_or(serde_json::Value::Null, |value| values.encode(value));
         let region = |stamp: Stamp| self.node.region_name(stamp.origin.region);
         Some(ConflictView {
             table: table.name.clone(),
             key: conflict.key.clone(),
             field: Some(field.name.clone()),
-            lost: json(&conflict.loser),
-            won: json(&conflict.winner),
+            lost: to_json(&conflict.loser),
+            won: to_json(&conflict.winner),
             lost_region: region(conflict.loser.stamp),
             won_region: region(conflict.winner.stamp),
             lost_ms: conflict.loser.stamp.hlc.wall_ms(),
@@ -121,7 +123,7 @@ impl Records {
     }
 
     /// Returns the field of a conflict. If the merge rule was changed, records have its values under other ids too.
-    fn field_of(&self, tenant: &Tenant, conflict: &Conflict) -> FieldId {
+    fn conflict_field_id(&self, tenant: &Tenant, conflict: &Conflict) -> FieldId {
         let details = self.node.control().details(tenant.id, conflict.table).unwrap_or_default();
         let has_slot = |field: &model::FieldHistory| field.slots.iter().any(|slot| slot.id == conflict.field);
         details.evolved.iter().find(|(_, field)| has_slot(field)).map_or(conflict.field, |(id, _)| *id)

@@ -3,7 +3,7 @@
 use api::types::Etag;
 use model::{Hlc, Origin, RegionId, Stamp};
 
-pub(crate) fn of(stamp: Stamp) -> Etag {
+pub(crate) fn from_stamp(stamp: Stamp) -> Etag {
     let Stamp { hlc, origin, sequence } = stamp;
     Etag::new(format!("{:x}-{}.{}-{sequence}", hlc.bits(), origin.region.get(), origin.incarnation))
         .expect("hex digits, dots and dashes are valid in an ETag")
@@ -26,13 +26,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_tag_is_its_version(hlc: u64, region: u16, incarnation: u16, sequence: u64) {
+        fn etag_round_trips_stamp(hlc: u64, region: u16, incarnation: u16, sequence: u64) {
             let stamp = Stamp {
                 hlc: Hlc::from_bits(hlc),
                 origin: Origin::new(RegionId::new(region), incarnation),
                 sequence,
             };
-            prop_assert_eq!(parse(&of(stamp)), Some(stamp));
+            prop_assert_eq!(parse(&from_stamp(stamp)), Some(stamp));
         }
 
         #[test]

@@ -2,7 +2,7 @@
 
 mod syntax;
 
-pub(super) use syntax::Expression;
+pub(super) use syntax::FilterExpression;
 
 use api::ApiResult;
 use api::problem::{Problem, Violation};
@@ -13,24 +13,24 @@ use model::index::CompareOp;
 use model::{Field, FieldKind, Table, Value};
 use replica::auth::authorize::AuthorizedTable;
 use replica::control::UPGRADE_REQUIRED;
-use syntax::Comparison;
+use syntax::FieldComparison;
 
 /// The number of words in one `words(FIELD):"…"`. More are refused.
 const WORDS_MAX: usize = 16;
 
 /// Parses a filter on the fields that the session may see. `path` is its location in the request, for errors.
-pub(crate) fn resolve(target: &AuthorizedTable, text: &str, at: &str) -> ApiResult<Filter> {
-    convert(target, &parse(text, at)?, at)
+pub(crate) fn resolve(target: &AuthorizedTable, text: &str, path: &str) -> ApiResult<Filter> {
+    convert(target, &parse(text, path)?, path)
 }
 
-pub(super) fn parse<'a>(text: &'a str, at: &str) -> ApiResult<Expression<'a>> {
-    syntax::parse(text).map_err(|message| Problem::invalid(at, message))
+pub(super) fn parse<'a>(text: &'a str, path: &str) -> ApiResult<FilterExpression<'a>> {
+    syntax::parse(text).map_err(|message| Problem::invalid(path, message))
 }
 
 /// Converts a parsed filter. The error lists all violations.
-pub(super) fn convert(target: &AuthorizedTable, expression: &Expression<'_>, at: &str) -> ApiResult<Filter> {
+pub(super) fn convert(target: &AuthorizedTable, expression: &FilterExpression<'_>, path: &str) -> ApiResult<Filter> {
     let mut violations = Vec::new();
-    let filter = converted(&target.table, expression, at, &mut violations);
+    let filter = convert_expression(&target.table, expression, path, &mut violations);
     violations.dedup();
     if filter.uses_key() && target.control.feature_version < since::KEY_FILTERS {
         return Err(Problem::conflict(UPGRADE_REQUIRED));
@@ -38,17 +38,22 @@ pub(super) fn convert(target: &AuthorizedTable, expression: &Expression<'_>, at:
     if violations.is_empty() { Ok(filter) } else { Err(Problem::Invalid { violations }) }
 }
 
-fn converted(table: &Table, expression: &Expression<'_>, at: &str, violations: &mut Vec<Violation>) -> Filter {
+fn convert_expression(
+    table: &Table,
+    expression: &FilterExpression<'_>,
+    path: &str,
+    violations: &mut Vec<Violation>,
+) -> Filter {
     match expression {
-        Expression::All(parts) => {
-            Filter::All(parts.iter().map(|part| converted(table, part, at, violations)).collect())
+        FilterExpression::All(parts) => {
+            Filter::All(parts.iter().map(|part| convert_expression(table, part, path, violations)).collect())
         }
-        Expression::Any(parts) => {
-            Filter::Any(parts.iter().map(|part| converted(table, part, at, violations)).collect())
+        FilterExpression::Any(parts) => {
+            Filter::Any(parts.iter().map(|part| convert_expression(table, part, path, violations)).collect())
         }
-        Expression::Not(part) => Filter::Not(Box::new(converted(table, part, at, violations))),
-        Expression::Comparison(one) => comparison(table, one).unwrap_or_else(|message| {
-            violations.push(Violation { at: format!("{at}.{}", one.field), message });
+        FilterExpression::Not(part) => Filter::Not(Box::new(convert_expression(table, part, path, violations))),
+        FilterExpression::Comparison(comparison) => convert_comparison(table, comparison).unwrap_or_else(|message| {
+            violations.push(Violation { at: format!("{path}.{}", comparison.field), message });
             Filter::EVERYTHING
         }),
     }
@@ -59,23 +64,23 @@ pub(super) fn is_key(name: &str) -> bool {
     matches!(name, "key" | "_key")
 }
 
-fn comparison(table: &Table, one: &Comparison<'_>) -> Result<Filter, String> {
-    let field = match (table.field(one.field), one.form, &one.value) {
+fn convert_comparison(table: &Table, comparison: &FieldComparison<'_>) -> Result<Filter, String> {
+    let field = match (table.field(comparison.field), comparison.form, &comparison.value) {
         (Some(field), ..) => field,
-        (None, ..) if !is_key(one.field) => return Err("there is no such field".into()),
-        (None, ColumnForm::Plain, Some(text)) => return Ok(Filter::Key(one.compare, text.to_string())),
+        (None, ..) if !is_key(comparison.field) => return Err("there is no such field".into()),
+        (None, ColumnForm::Plain, Some(text)) => return Ok(Filter::Key(comparison.compare, text.to_string())),
         (None, ..) => return Err("the key is a text that is never null, and is compared as it is".into()),
     };
-    one.form.check_kind(field.kind)?;
-    let test = |compare, value| Filter::Predicate(Predicate { field: field.id, form: one.form, compare, value });
-    match (one.form, one.value.as_deref()) {
-        (ColumnForm::Plain | ColumnForm::Fold, None) => Ok(test(one.compare, Value::Null)),
+    comparison.form.check_kind(field.kind)?;
+    let test = |compare, value| Filter::Predicate(Predicate { field: field.id, form: comparison.form, compare, value });
+    match (comparison.form, comparison.value.as_deref()) {
+        (ColumnForm::Plain | ColumnForm::Fold, None) => Ok(test(comparison.compare, Value::Null)),
         (ColumnForm::Plain | ColumnForm::Fold, Some(text)) => {
-            Ok(test(one.compare, one.form.convert(value(field, one.compare, text)?)))
+            Ok(test(comparison.compare, comparison.form.convert(parse_value(field, comparison.compare, text)?)))
         }
         (ColumnForm::Each | ColumnForm::Words, None) => Err("null is no member and no word".into()),
-        (ColumnForm::Each, Some(text)) => match one.compare {
-            CompareOp::Equal | CompareOp::Prefix => Ok(test(one.compare, Value::Text(text.to_owned()))),
+        (ColumnForm::Each, Some(text)) => match comparison.compare {
+            CompareOp::Equal | CompareOp::Prefix => Ok(test(comparison.compare, Value::Text(text.to_owned()))),
             _ => Err("members are compared with :, = or IN".into()),
         },
         (ColumnForm::Words, Some(text)) => {
@@ -88,7 +93,7 @@ fn comparison(table: &Table, one: &Comparison<'_>) -> Result<Filter, String> {
     }
 }
 
-fn value(field: &Field, compare: CompareOp, text: &str) -> Result<Value, String> {
+fn parse_value(field: &Field, compare: CompareOp, text: &str) -> Result<Value, String> {
     if compare == CompareOp::Prefix && field.kind != FieldKind::Text {
         return Err(format!("a prefix match requires a text field, and this is of kind {}", field.kind.name()));
     }

@@ -8,10 +8,10 @@ mod planner;
 mod query;
 mod simple;
 
-pub(super) use keys::after_prefix;
-pub(super) use query::{Asked, Query};
+pub(super) use keys::prefix_end;
+pub(super) use query::{ParsedQuery, ResolvedQuery};
 
-use super::cursor::{Basis, invalid_token, outdated};
+use super::cursor::{CursorScope, invalid_token, outdated_token};
 use api::ApiResult;
 use api::problem::Problem;
 use machine::command::{IndexRange, RecordSearch, RecordSelection, SearchPlan, TextOrder};
@@ -22,8 +22,8 @@ use model::codec::encode;
 use model::column::ColumnForm;
 use model::filter::Filter;
 use model::{Column, FieldId, FieldKind, Index, Record};
-use planner::Planner;
-use query::Order;
+use planner::QueryPlanner;
+use query::SortOrder;
 use replica::auth::authorize::AuthorizedTable;
 use replica::problems::internal_problem;
 use replica::release::mask::visible_ids;
@@ -32,43 +32,43 @@ use std::collections::BTreeSet;
 /// The number of hexadecimal digits of the hashes in positions.
 const HASH_DIGITS: usize = 16;
 /// The first character of a cursor in a [`SearchPlan`]. A cursor in a single index range starts with a digit.
-pub(super) const PLAN_MARK: char = '~';
+pub(super) const PLAN_CURSOR_PREFIX: char = '~';
 
 /// A query, and the indexes that the region has of its table.
-pub(super) struct Finder<'a> {
+pub(super) struct IndexSelector<'a> {
     pub target: &'a AuthorizedTable,
-    pub states: &'a [IndexState],
-    pub query: &'a Query,
+    pub index_states: &'a [IndexState],
+    pub query: &'a ResolvedQuery,
 }
 
-impl Finder<'_> {
+impl IndexSelector<'_> {
     /// Returns the range of one plain index that serves the query, if there is one, with that index. `pinned_index` is
     /// the index that earlier pages used.
-    pub fn range(&self, pinned: Option<u16>) -> ApiResult<Option<(IndexRange, &Index)>> {
+    pub fn simple_range(&self, pinned_index: Option<u16>) -> ApiResult<Option<(IndexRange, &Index)>> {
         let Some(tests) = self.query.simple_tests() else { return Ok(None) };
         let order = self.query.order.columns.first().copied();
-        pinned.map_or(Ok(()), |pinned| check_pinned(self.target, pinned))?;
-        let mut ready = self.ready();
-        ready.retain(|index| pinned.is_none_or(|pinned| index.id == pinned));
-        match simple::choose(self.target, &ready, &tests, order) {
-            Some(index) => Ok(Some((simple::range(self.target, index, &tests, order), index))),
-            None if pinned.is_some() => Err(building()),
+        pinned_index.map_or(Ok(()), |pinned_index| check_pinned_index(self.target, pinned_index))?;
+        let mut ready = self.ready_indexes();
+        ready.retain(|index| pinned_index.is_none_or(|pinned_index| index.id == pinned_index));
+        match simple::choose_index(self.target, &ready, &tests, order) {
+            Some(index) => Ok(Some((simple::index_range(self.target, index, &tests, order), index))),
+            None if pinned_index.is_some() => Err(index_building_error()),
             None => Ok(None),
         }
     }
 
     /// Returns [`Self::range`] for a count, which reads no record if the bounds guarantee all conditions.
-    pub fn counted_range(&self) -> ApiResult<Option<IndexRange>> {
-        let found = self.range(None)?.zip(self.query.simple_tests());
-        Ok(found.map(|((range, index), tests)| simple::drop_covered(index, &tests, range)))
+    pub fn range_for_count(&self) -> ApiResult<Option<IndexRange>> {
+        let selected = self.simple_range(None)?.zip(self.query.simple_tests());
+        Ok(selected.map(|((range, index), tests)| simple::drop_covered_conditions(index, &tests, range)))
     }
 
     /// Returns the plans for a first page, the best one first.
     pub fn plans(&self) -> Vec<SearchPlan> {
-        self.planner().plans(&self.ready())
+        self.planner().plans(&self.ready_indexes())
     }
 
-    pub fn search(&self, plan: SearchPlan, after: Option<Vec<u8>>, limit: usize) -> RecordSearch {
+    pub fn build_search(&self, plan: SearchPlan, after: Option<Vec<u8>>, limit: usize) -> RecordSearch {
         let filter = self.query.filter.clone();
         let evolved = self.target.evolved_fields().clone();
         RecordSearch { plan, filter, evolved, after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
@@ -76,7 +76,7 @@ impl Finder<'_> {
 
     /// Returns the order of the query if it sorts by texts or bytes, of which indexes store only a prefix.
     pub fn text_order(&self, next: Option<&str>) -> Option<TextOrder> {
-        let columns = self.planner().into_columns();
+        let columns = self.planner().into_order_columns();
         let table = &self.target.table;
         let mut fields = columns.iter().filter_map(|column| table.field_by_id(column.field));
         let has_texts = fields.any(|field| matches!(field.kind, FieldKind::Text | FieldKind::Bytes));
@@ -88,68 +88,71 @@ impl Finder<'_> {
     }
 
     /// Returns the prefix of the cursors in a plan: `~HASH,INDEX,… `.
-    pub fn start(&self, plan: &SearchPlan) -> String {
+    pub fn cursor_prefix(&self, plan: &SearchPlan) -> String {
         let ids: BTreeSet<u16> = plan.spans().iter().map(|span| span.index).collect();
         // The order of entries depends on the number of visible columns too.
         let planner = self.planner();
         let indexes = ids.iter().filter_map(|id| self.index(*id));
-        let visible: Vec<usize> = indexes.map(|index| planner.usable(index).len()).collect();
+        let visible: Vec<usize> = indexes.map(|index| planner.usable_columns(index).len()).collect();
         let ids: Vec<String> = ids.iter().map(u16::to_string).collect();
-        format!("{PLAN_MARK}{},{} ", hash(&encode(&(plan, visible))), ids.join(","))
+        format!("{PLAN_CURSOR_PREFIX}{},{} ", short_hash(&encode(&(plan, visible))), ids.join(","))
     }
 
     /// Parses a cursor, and returns its plan and the position in that plan.
     pub fn resume(&self, position: &str) -> ApiResult<(SearchPlan, Vec<u8>)> {
-        let (start, after) = position.split_once(' ').ok_or_else(invalid_token)?;
-        let ids: Result<Vec<u16>, _> = start.split(',').skip(1).filter(|id| !id.is_empty()).map(str::parse).collect();
+        let (prefix, after) = position.split_once(' ').ok_or_else(invalid_token)?;
+        let ids: Result<Vec<u16>, _> = prefix.split(',').skip(1).filter(|id| !id.is_empty()).map(str::parse).collect();
         let (ids, after) = ids.ok().zip(hex::decode(after).ok()).ok_or_else(invalid_token)?;
-        ids.iter().try_for_each(|id| check_pinned(self.target, *id))?;
-        let mut ready = self.ready();
+        ids.iter().try_for_each(|id| check_pinned_index(self.target, *id))?;
+        let mut ready = self.ready_indexes();
         ready.retain(|index| ids.contains(&index.id));
         if ready.len() < ids.len() {
-            return Err(building());
+            return Err(index_building_error());
         }
-        let mut plans = self.planner().plans(&ready).into_iter().chain([whole_table()]);
-        let plan = plans.find(|plan| self.start(plan).trim_end() == start);
-        Ok((plan.ok_or_else(|| outdated("the order of this list has changed"))?, after))
+        let mut plans = self.planner().plans(&ready).into_iter().chain([full_scan_plan()]);
+        let plan = plans.find(|plan| self.cursor_prefix(plan).trim_end() == prefix);
+        Ok((plan.ok_or_else(|| outdated_token("the order of this list has changed"))?, after))
     }
 
     /// Returns the error for a query that has no plan. If `may_sort` is false, plans that sort do not count.
-    pub fn refusal(&self, may_sort: bool) -> Problem {
+    pub fn no_plan_error(&self, may_sort: bool) -> Problem {
         let planner = self.planner();
         let AuthorizedTable { tenant, table, .. } = self.target;
-        let stored = self.states.iter().filter(|state| state.phase != IndexPhase::Dropped).map(|state| &state.index);
+        let stored =
+            self.index_states.iter().filter(|state| state.phase != IndexPhase::Dropped).map(|state| &state.index);
         if planner.plans(&stored.collect::<Vec<_>>()).iter().any(|plan| may_sort || !plan.is_sort()) {
-            return building();
+            return index_building_error();
         }
-        let at = if self.query.filter == Filter::EVERYTHING { "order" } else { "filter" };
-        let Some(missing) = planner.missing(&self.ready()) else {
+        let parameter = if self.query.filter == Filter::EVERYTHING { "order" } else { "filter" };
+        let Some(missing) = planner.missing_indexes(&self.ready_indexes()) else {
             let advice = "add a condition other than '!=' and NOT, to each side of an OR, or ask for order=key";
-            return Problem::invalid(at, format!("this would read the whole table: {advice}"));
+            return Problem::invalid(parameter, format!("this would read the whole table: {advice}"));
         };
-        let name =
+        let column_name =
             |column: &Column| table.field_by_id(column.field).map(|field| column.with_name(&field.name).to_string());
-        let names: Vec<Vec<String>> = missing.iter().map(|index| index.iter().filter_map(name).collect()).collect();
+        let names: Vec<Vec<String>> =
+            missing.iter().map(|index| index.iter().filter_map(column_name).collect()).collect();
         let indexes = serde_json::json!({"add_indexes": names});
         let path = format!("{}/tables/{}", tenant.name, table.name);
-        let why = if may_sort { "it would read the whole table" } else { "its records cannot be sorted without one" };
-        let message = format!("no index serves this, and {why}; PATCH /v1/tenants/{path} with {indexes} adds one");
-        Problem::invalid(at, message)
+        let reason =
+            if may_sort { "it would read the whole table" } else { "its records cannot be sorted without one" };
+        let message = format!("no index serves this, and {reason}; PATCH /v1/tenants/{path} with {indexes} adds one");
+        Problem::invalid(parameter, message)
     }
 
-    fn planner(&self) -> Planner<'_> {
-        Planner::new(&self.target.table, &self.query.filter, &self.query.order)
+    fn planner(&self) -> QueryPlanner<'_> {
+        QueryPlanner::new(&self.target.table, &self.query.filter, &self.query.order)
     }
 
     fn index(&self, id: u16) -> Option<&Index> {
-        self.states.iter().map(|state| &state.index).find(|index| index.id == id)
+        self.index_states.iter().map(|state| &state.index).find(|index| index.id == id)
     }
 
-    fn ready(&self) -> Vec<&Index> {
+    fn ready_indexes(&self) -> Vec<&Index> {
         // A change of a field's type replaces its indexes, and this region may still store the old ones.
         let defined = self.target.details.as_ref().map_or(&[][..], |details| &details.indexes);
-        let ready = self.states.iter().filter(|state| state.phase == IndexPhase::Ready).map(|state| &state.index);
-        ready.filter(|index| defined.iter().any(|one| one.id == index.id)).collect()
+        let ready = self.index_states.iter().filter(|state| state.phase == IndexPhase::Ready).map(|state| &state.index);
+        ready.filter(|index| defined.iter().any(|defined_index| defined_index.id == index.id)).collect()
     }
 }
 
@@ -164,21 +167,25 @@ pub(crate) fn scan(
 ) -> ApiResult<(Vec<(String, Record)>, Option<Vec<u8>>)> {
     let tenant = target.tenant.id;
     let table = target.table.id;
-    let mut states =
+    let mut index_states =
         reader.indexes(tenant, table).map_err(|error| internal_problem("the indexes cannot be read", &error))?;
     // Entries with hidden fields would have to be sorted again, which can fail.
-    states.retain(|state| state.index.fields.iter().all(|column| target.table.field_by_id(column.field).is_some()));
-    let query = Query { filter: filter.cloned().unwrap_or(Filter::EVERYTHING), order: Order::default() };
-    let finder = Finder { target, states: &states, query: &query };
+    index_states
+        .retain(|state| state.index.fields.iter().all(|column| target.table.field_by_id(column.field).is_some()));
+    let query = ResolvedQuery { filter: filter.cloned().unwrap_or(Filter::EVERYTHING), order: SortOrder::default() };
+    let selector = IndexSelector { target, index_states: &index_states, query: &query };
     let (plan, after) = match after {
-        Some(position) => finder.resume(&String::from_utf8_lossy(position)).map(|(plan, after)| (plan, Some(after)))?,
-        None => (finder.plans().into_iter().next().unwrap_or_else(whole_table), None),
+        Some(position) => {
+            selector.resume(&String::from_utf8_lossy(position)).map(|(plan, after)| (plan, Some(after)))?
+        }
+        None => (selector.plans().into_iter().next().unwrap_or_else(full_scan_plan), None),
     };
-    let start = finder.start(&plan);
-    let select = with_mask(RecordSelection::Search(Box::new(finder.search(plan, after, limit))), visible_ids(target));
-    let found =
+    let prefix = selector.cursor_prefix(&plan);
+    let select =
+        with_mask(RecordSelection::Search(Box::new(selector.build_search(plan, after, limit))), visible_ids(target));
+    let page =
         reader.read(tenant, table, &select).map_err(|error| internal_problem("records cannot be read", &error))?;
-    Ok((found.records, found.next_cursor.map(|last| format!("{start}{last}").into_bytes())))
+    Ok((page.records, page.next_cursor.map(|last| format!("{prefix}{last}").into_bytes())))
 }
 
 /// Returns a selection for a caller with the field mask `fields`.
@@ -191,46 +198,48 @@ pub(super) fn with_mask(select: RecordSelection, fields: Option<BTreeSet<FieldId
 
 /// Refuses to continue a list whose index was dropped. An id from `next_index` on was not dropped: this node just does
 /// not know it yet.
-pub(super) fn check_pinned(target: &AuthorizedTable, pinned: u16) -> ApiResult<()> {
-    let is_gone =
-        |details: &TableDetails| pinned < details.next_index && details.indexes.iter().all(|one| one.id != pinned);
+pub(super) fn check_pinned_index(target: &AuthorizedTable, pinned_index: u16) -> ApiResult<()> {
+    let is_gone = |details: &TableDetails| {
+        pinned_index < details.next_index
+            && details.indexes.iter().all(|defined_index| defined_index.id != pinned_index)
+    };
     match target.details.as_deref().is_some_and(is_gone) {
-        true => Err(outdated("the index of this list was dropped, or rebuilt for another type")),
+        true => Err(outdated_token("the index of this list was dropped, or rebuilt for another type")),
         false => Ok(()),
     }
 }
 
 /// Returns the cursor scope of a list that names fields: a hash of their ids and types.
-pub(super) fn fields_basis(target: &AuthorizedTable, names: &[&str]) -> Basis {
+pub(super) fn fields_scope(target: &AuthorizedTable, names: &[&str]) -> CursorScope {
     let fields: Vec<_> =
         names.iter().map(|name| target.table.field(name).map(|field| (field.id, field.kind))).collect();
-    let mismatch = "a field that this list names was renamed, retired or hidden, or has another type";
-    Basis { id: hash(&encode(&fields)), mismatch }
+    let mismatch_message = "a field that this list names was renamed, retired or hidden, or has another type";
+    CursorScope { id: short_hash(&encode(&fields)), mismatch_message }
 }
 
-fn hash(bytes: &[u8]) -> String {
+fn short_hash(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex()[..HASH_DIGITS].to_owned()
 }
 
-fn whole_table() -> SearchPlan {
+fn full_scan_plan() -> SearchPlan {
     SearchPlan::Table { from: String::new(), to: None, backwards: false }
 }
 
-fn building() -> Problem {
+fn index_building_error() -> Problem {
     Problem::conflict("the required index is being built: retry when it is ready")
 }
 
 /// Returns the index range for a filter that tests only the first field of that index.
 pub(crate) fn plain_range(reader: &PartitionReader, target: &AuthorizedTable, filter: &Filter) -> Option<IndexRange> {
-    let mut states = reader.indexes(target.tenant.id, target.table.id).ok()?;
+    let mut index_states = reader.indexes(target.tenant.id, target.table.id).ok()?;
     let is_plain = |column: &Column| {
         column.form == ColumnForm::Plain
             && target.table.field_by_id(column.field).is_some_and(|field| !field.kind.is_nested())
     };
-    states.retain(|state| state.index.fields.iter().all(is_plain));
-    let query = Query { filter: filter.clone(), order: Order::default() };
-    let finder = Finder { target, states: &states, query: &query };
-    let (range, index) = finder.range(None).ok()??;
+    index_states.retain(|state| state.index.fields.iter().all(is_plain));
+    let query = ResolvedQuery { filter: filter.clone(), order: SortOrder::default() };
+    let selector = IndexSelector { target, index_states: &index_states, query: &query };
+    let (range, index) = selector.simple_range(None).ok()??;
     let first = index.fields.first()?.field;
     (!range.descending && range.conditions.iter().all(|condition| condition.field == first)).then_some(range)
 }

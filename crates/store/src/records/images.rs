@@ -13,25 +13,31 @@ use std::collections::BTreeMap;
 use std::io;
 
 /// Maximum number of an origin's earlier changes that one batch searches. Beyond it, every change counts as overtaken.
-const EARLIER_MAX: u64 = 1_000;
+const LOOKBACK_CHANGES_MAX: u64 = 1_000;
 
 /// Returns whether a record exists for the session, and passes the filter.
-pub(super) fn matches(target: &AuthorizedTable, filter: &Filter, key: &str, record: Option<&Record>) -> bool {
+pub(super) fn record_matches(target: &AuthorizedTable, filter: &Filter, key: &str, record: Option<&Record>) -> bool {
     record
         .map(|record| mask_record(target, key, record))
-        .is_some_and(|seen| seen.exists() && filter.matches(key, &seen))
+        .is_some_and(|visible| visible.exists() && filter.matches(key, &visible))
 }
 
 /// Returns whether the record matches before a change, and after it.
-pub(super) fn matches_around(target: &AuthorizedTable, filter: &Filter, key: &str, images: &ChangeImages) -> [bool; 2] {
-    [&images.old, &images.new].map(|image| matches(target, filter, key, image.as_ref().map(|(_, record)| record)))
+pub(super) fn matches_before_and_after(
+    target: &AuthorizedTable,
+    filter: &Filter,
+    key: &str,
+    images: &ChangeImages,
+) -> [bool; 2] {
+    [&images.old, &images.new]
+        .map(|image| record_matches(target, filter, key, image.as_ref().map(|(_, record)| record)))
 }
 
 /// The latest changes of each record that a consumer has already received or skipped.
 ///
 /// Concurrent changes come in the order of their stamps, or from another region before a failover, and may have taken
 /// effect here in the opposite order. The images of such an overtaken change are older than the consumer's knowledge.
-pub(super) struct Passed {
+pub(super) struct ConsumedChanges {
     /// The sequence number of each origin after which `latest` has all changes.
     floors: BTreeMap<Origin, u64>,
     /// The position at the start of the batch.
@@ -41,7 +47,7 @@ pub(super) struct Passed {
     is_incomplete: bool,
 }
 
-impl Passed {
+impl ConsumedChanges {
     pub(super) fn new(start: &VersionVector) -> Self {
         Self { floors: start.iter().collect(), start: start.clone(), latest: BTreeMap::new(), is_incomplete: false }
     }
@@ -57,14 +63,14 @@ impl Passed {
         reader: &PartitionReader,
         key: &str,
         applied: &VersionVector,
-        keys: impl Fn(&Change) -> Vec<String>,
+        changed_keys: impl Fn(&Change) -> Vec<String>,
     ) -> io::Result<bool> {
         for (origin, floor) in self.floors.clone() {
             let needed = applied.get(origin);
             if needed >= floor {
                 continue;
             }
-            if self.is_incomplete || self.start.get(origin) - needed > EARLIER_MAX {
+            if self.is_incomplete || self.start.get(origin) - needed > LOOKBACK_CHANGES_MAX {
                 return Ok(true);
             }
             let Some(earlier) = reader.changes_between(origin, needed, floor)? else {
@@ -72,7 +78,7 @@ impl Passed {
                 return Ok(true);
             };
             for change in &earlier {
-                keys(change).iter().for_each(|key| self.add(key, change.header.stamp()));
+                changed_keys(change).iter().for_each(|key| self.add(key, change.header.stamp()));
             }
             self.floors.insert(origin, needed);
         }

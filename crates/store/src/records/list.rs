@@ -1,13 +1,13 @@
 //! Lists of records: by a range of keys, or by a filter and an order.
 
 use super::Records;
-use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
-use super::find::{Asked, Finder, PLAN_MARK, after_prefix, fields_basis, with_mask};
-use super::read::{Fetched, ReadEntry, requested_fields, unsortable, view};
+use super::cursor::{CursorScope, FeedPosition, decode_cursor, encode_cursor, outdated_token, parse_index_position};
+use super::find::{IndexSelector, PLAN_CURSOR_PREFIX, ParsedQuery, fields_scope, prefix_end, with_mask};
+use super::read::{FetchedRecords, ReadAuditEntry, requested_fields, to_record_view, unsortable_error};
 use super::visibility::Visibility;
 use crate::defects;
 use crate::replication::home;
-use crate::types::{KeyRange, Level, Read, ReadOptions, RecordPage};
+use crate::types::{Level, ReadOptions, ReadResponse, RecordListOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Requester;
@@ -24,13 +24,13 @@ use std::collections::BTreeSet;
 use tracing::Instrument as _;
 
 /// The request for a page.
-struct Request<'a> {
+struct ListRequest<'a> {
     target: &'a AuthorizedTable,
-    range: &'a KeyRange,
+    range: &'a RecordListOptions,
     /// The position after which the list continues, without its scopes.
     after: Option<&'a str>,
     /// The key of the record to continue with, if the previous page ended among long texts with a common prefix.
-    next: Option<&'a str>,
+    resume_key: Option<&'a str>,
     options: &'a ReadOptions,
     /// The field mask of the session.
     fields: Option<BTreeSet<FieldId>>,
@@ -38,18 +38,20 @@ struct Request<'a> {
 
 impl Records {
     /// Reads a page of records by key or by index. `range.limit` is validated; `range.after` is from the page token.
-    pub async fn query(
+    pub async fn list_records(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         table: &str,
-        range: &KeyRange,
+        range: &RecordListOptions,
         options: &ReadOptions,
-    ) -> ApiResult<Read<RecordPage>> {
-        let span =
-            trace::child_of_request(tracing::debug_span!("query", node = %self.node.local.name), who.caller.trace);
-        let work = async {
-            let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
+    ) -> ApiResult<ReadResponse<RecordPage>> {
+        let span = trace::child_of_request(
+            tracing::debug_span!("query", node = %self.node.local.name),
+            requester.caller.trace,
+        );
+        let handler = async {
+            let mut reading = TableRead::start(&self.node, requester, tenant, table).await?;
             loop {
                 let response = self.read_page(&reading, range, options).await;
                 if reading.is_current().await? {
@@ -57,150 +59,169 @@ impl Records {
                 }
             }
         };
-        work.instrument(span).await
+        handler.instrument(span).await
     }
 
     async fn read_page(
         &self,
         reading: &TableRead<'_>,
-        range: &KeyRange,
+        range: &RecordListOptions,
         options: &ReadOptions,
-    ) -> ApiResult<Read<RecordPage>> {
-        let TableRead { requester: who, target, .. } = reading;
-        let asked = Asked::parse(range)?;
-        let bases = [Basis::table(target), fields_basis(target, &asked.names())];
-        let after = range.after.as_deref().map(|bound| unbind(&bases, bound)).transpose()?;
-        let is_whole = range.filter.is_none() && range.prefix.as_deref().is_none_or(str::is_empty);
-        if after.is_some() && is_whole && !self.node.has_budgets(target.tenant.id) {
-            self.node.require_recipient(who, &target.tenant).await?;
+    ) -> ApiResult<ReadResponse<RecordPage>> {
+        let TableRead { requester, target, .. } = reading;
+        let parsed = ParsedQuery::parse(range)?;
+        let scopes = [CursorScope::for_table(target), fields_scope(target, &parsed.field_names())];
+        let after = range.after.as_deref().map(|cursor| decode_cursor(&scopes, cursor)).transpose()?;
+        let is_whole_table = range.filter.is_none() && range.prefix.as_deref().is_none_or(str::is_empty);
+        if after.is_some() && is_whole_table && !self.node.has_budgets(target.tenant.id) {
+            self.node.require_recipient(requester, &target.tenant).await?;
         }
-        let wanted = requested_fields(target, options)?;
+        let selected_fields = requested_fields(target, options)?;
         let resource = format!("{}*", target.record_resource(range.prefix.as_deref().unwrap_or("")));
-        let entry = self.read_entry(who, target, self.read_draft(who, audit::Action::RecordQuery, resource, &wanted));
+        let audit_entry = self.read_audit_entry(
+            requester,
+            target,
+            self.read_draft(requester, audit::Action::RecordQuery, resource, &selected_fields),
+        );
         let fields = visible_ids(target);
-        let ((found, draft), start) = if range.filter.is_none() && range.order.is_none() {
+        let ((page, draft), cursor_prefix) = if range.filter.is_none() && range.order.is_none() {
             let (from, to) = key_bounds(range);
             let after = after.map(str::to_owned);
-            let select = with_mask(RecordSelection::Range { from, to, after, limit: limit_of(range) }, fields);
-            (self.read_at_level(target, select, options, entry).await?, String::new())
+            let select = with_mask(RecordSelection::Range { from, to, after, limit: page_limit(range) }, fields);
+            (self.read_at_level(target, select, options, audit_entry).await?, String::new())
         } else {
-            let (before_run, next) = after.and_then(|after| after.split_once(TextOrder::SEPARATOR)).unzip();
-            let request = Request { target, range, after: before_run.or(after), next, options, fields };
-            let (found, start) = Box::pin(self.find(&request, &asked, entry)).await?;
+            let (position, resume_key) = after.and_then(|after| after.split_once(TextOrder::SEPARATOR)).unzip();
+            let request = ListRequest { target, range, after: position.or(after), resume_key, options, fields };
+            let (page, cursor_prefix) = Box::pin(self.read_filtered_page(&request, &parsed, audit_entry)).await?;
             let tenant = target.tenant.id;
-            let is_remote = options.level == Level::Home && home::of(&self.node, &target.tenant) != self.node.region.id;
-            let here = || self.node.tenant_group(tenant).machine.vector(self.node.tenant_partition(tenant));
-            self.node.require_fields(target, is_remote && !here().covers(&found.0.vector)).await?;
-            (found, start)
+            let is_remote =
+                options.level == Level::Home && home::home_region(&self.node, &target.tenant) != self.node.region.id;
+            let local_vector = || self.node.tenant_group(tenant).machine.vector(self.node.tenant_partition(tenant));
+            self.node.require_fields(target, is_remote && !local_vector().covers(&page.0.vector)).await?;
+            (page, cursor_prefix)
         };
-        reading.require_schema(&found.records).await?;
-        let visibility = Visibility::of(&self.node, who, target);
-        let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
-        let records = found.records.iter().filter_map(view).collect();
-        let mut value = RecordPage { records, more: found.next_cursor.map(|last| bind(&bases, &(start + &last))) };
-        let released = self.node.export_table(who, target, &wanted, &mut value.records).await;
+        reading.require_schema(&page.records).await?;
+        let visibility = Visibility::capture(&self.node, requester, target);
+        let view =
+            |(key, record): &(String, Record)| to_record_view(target, &selected_fields, options.values, key, record);
+        let records = page.records.iter().filter_map(view).collect();
+        let mut value =
+            RecordPage { records, next: page.next_cursor.map(|last| encode_cursor(&scopes, &(cursor_prefix + &last))) };
+        let released = self.node.export_table(requester, target, &selected_fields, &mut value.records).await;
         self.node.audit_release(target, draft, released).await?;
-        Ok(Read { value, token: self.sign_position(target, Position::new(found.vector, visibility))? })
+        Ok(ReadResponse { value, token: self.sign_position(target, FeedPosition::new(page.vector, visibility))? })
     }
 
     /// Reads a page by a filter or an order. Also returns the prefix of the list's cursors.
-    async fn find(&self, request: &Request<'_>, asked: &Asked<'_>, entry: ReadEntry) -> ApiResult<(Fetched, String)> {
-        let Request { target, range, .. } = *request;
-        let query = asked.resolve(target)?;
+    async fn read_filtered_page(
+        &self,
+        request: &ListRequest<'_>,
+        parsed: &ParsedQuery<'_>,
+        audit_entry: ReadAuditEntry,
+    ) -> ApiResult<(FetchedRecords, String)> {
+        let ListRequest { target, range, .. } = *request;
+        let query = parsed.resolve(target)?;
         let has_keys = range.from.is_some() || range.to.is_some() || range.prefix.is_some();
         if has_keys && (range.filter.is_some() || !query.order.columns.is_empty()) {
             return Err(Problem::invalid("filter", "records are listed by keys or by fields, not by both"));
         }
-        let states = self.node.tenant_group(target.tenant.id).machine.indexes(target.tenant.id, target.table.id);
-        let states = states.map_err(|error| internal_problem("the indexes cannot be read", &error))?;
-        let finder = Finder { target, states: &states, query: &query };
-        let Some((range, start)) = self.select_index(request, &finder)? else {
-            return Box::pin(self.search(request, &finder, entry)).await;
+        let index_states = self.node.tenant_group(target.tenant.id).machine.indexes(target.tenant.id, target.table.id);
+        let index_states = index_states.map_err(|error| internal_problem("the indexes cannot be read", &error))?;
+        let selector = IndexSelector { target, index_states: &index_states, query: &query };
+        let Some((range, cursor_prefix)) = self.select_index(request, &selector)? else {
+            return Box::pin(self.read_planned_page(request, &selector, audit_entry)).await;
         };
-        Ok((self.read_in_order(request, &finder, RecordSelection::Index(range), entry).await?, start))
+        Ok((self.read_in_order(request, &selector, RecordSelection::Index(range), audit_entry).await?, cursor_prefix))
     }
 
     async fn read_in_order(
         &self,
-        request: &Request<'_>,
-        finder: &Finder<'_>,
+        request: &ListRequest<'_>,
+        selector: &IndexSelector<'_>,
         select: RecordSelection,
-        entry: ReadEntry,
-    ) -> ApiResult<Fetched> {
+        audit_entry: ReadAuditEntry,
+    ) -> ApiResult<FetchedRecords> {
         // A node that is behind the one of the previous page may not know the feature version yet.
-        let is_supported = request.next.is_some() || self.node.control().feature_version >= since::FULL_TEXT_ORDER;
-        let select = match finder.text_order(request.next).filter(|_| is_supported) {
+        let is_supported =
+            request.resume_key.is_some() || self.node.control().feature_version >= since::FULL_TEXT_ORDER;
+        let select = match selector.text_order(request.resume_key).filter(|_| is_supported) {
             Some(order) => RecordSelection::Ordered(Box::new(select), order),
             None => select,
         };
         let select = with_mask(select, request.fields.clone());
-        self.read_at_level(request.target, select, request.options, entry).await.map_err(|problem| {
-            let has_changed = request.next.is_some() && problem == unsortable();
-            if has_changed { outdated("records with long texts that begin alike have changed") } else { problem }
+        self.read_at_level(request.target, select, request.options, audit_entry).await.map_err(|problem| {
+            let has_changed = request.resume_key.is_some() && problem == unsortable_error();
+            if has_changed { outdated_token("records with long texts that begin alike have changed") } else { problem }
         })
     }
 
     /// Returns the single index range that serves a list, if there is one, and the prefix of its cursors: `INDEX `, or
     /// `COUNT/INDEX ` if the field mask allows only COUNT leading fields of the index.
-    fn select_index(&self, request: &Request<'_>, finder: &Finder<'_>) -> ApiResult<Option<(IndexRange, String)>> {
-        if request.after.is_some_and(|after| after.starts_with(PLAN_MARK)) {
+    fn select_index(
+        &self,
+        request: &ListRequest<'_>,
+        selector: &IndexSelector<'_>,
+    ) -> ApiResult<Option<(IndexRange, String)>> {
+        if request.after.is_some_and(|after| after.starts_with(PLAN_CURSOR_PREFIX)) {
             return Ok(None);
         }
-        let (count_before, after) =
+        let (previous_count, after) =
             request.after.map(|after| after.split_at(after.find('/').map_or(0, |slash| slash + 1))).unzip();
-        let (pinned, after) = after.map(parse_index_position).transpose()?.unzip();
-        let pinned = pinned
+        let (pinned_index, after) = after.map(parse_index_position).transpose()?.unzip();
+        let pinned_index = pinned_index
             .filter(|_| !self.node.tenant_group(request.target.tenant.id).machine.has_defect(defects::INDEX_RECHOSEN));
-        let Some((found, index)) = finder.range(pinned)? else { return Ok(None) };
+        let Some((range, index)) = selector.simple_range(pinned_index)? else { return Ok(None) };
         let count = first_hidden(request.fields.as_ref(), index).map(|count| format!("{count}/")).unwrap_or_default();
-        if count_before.is_some_and(|before| before != count) {
-            return Err(outdated("the order of this list has changed with the fields that the session may see"));
+        if previous_count.is_some_and(|previous| previous != count) {
+            return Err(outdated_token("the order of this list has changed with the fields that the session may see"));
         }
         let after = after.filter(|after| !after.is_empty());
-        Ok(Some((IndexRange { after, limit: limit_of(request.range), ..found }, format!("{count}{} ", index.id))))
+        Ok(Some((IndexRange { after, limit: page_limit(request.range), ..range }, format!("{count}{} ", index.id))))
     }
 
     /// Reads a page with the plan of the earlier pages, or else with the best plan that does not sort too many records.
-    async fn search(
+    async fn read_planned_page(
         &self,
-        request: &Request<'_>,
-        finder: &Finder<'_>,
-        entry: ReadEntry,
-    ) -> ApiResult<(Fetched, String)> {
+        request: &ListRequest<'_>,
+        selector: &IndexSelector<'_>,
+        audit_entry: ReadAuditEntry,
+    ) -> ApiResult<(FetchedRecords, String)> {
         let (plans, after) = match request.after {
-            Some(position) => finder.resume(position).map(|(plan, after)| (vec![plan], Some(after)))?,
-            None => (finder.plans(), None),
+            Some(position) => selector.resume(position).map(|(plan, after)| (vec![plan], Some(after)))?,
+            None => (selector.plans(), None),
         };
         let may_sort = plans.is_empty();
         for mut plan in plans {
-            let start = finder.start(&plan);
+            let cursor_prefix = selector.cursor_prefix(&plan);
             let is_sort = plan.is_sort();
             if let (SearchPlan::Table { from, to, .. }, None) = (&mut plan, &request.range.filter) {
                 (*from, *to) = key_bounds(request.range);
             }
-            let search = finder.search(plan, after.clone().filter(|after| !after.is_empty()), request.range.limit);
-            let found =
-                self.read_in_order(request, finder, RecordSelection::Search(Box::new(search)), entry.clone()).await;
-            if !is_sort || found.as_ref().err() != Some(&unsortable()) {
-                return Ok((found?, start));
+            let search =
+                selector.build_search(plan, after.clone().filter(|after| !after.is_empty()), request.range.limit);
+            let result = self
+                .read_in_order(request, selector, RecordSelection::Search(Box::new(search)), audit_entry.clone())
+                .await;
+            if !is_sort || result.as_ref().err() != Some(&unsortable_error()) {
+                return Ok((result?, cursor_prefix));
             }
         }
         Err(if after.is_some() {
-            outdated("too many records match now to sort them")
+            outdated_token("too many records match now to sort them")
         } else {
-            finder.refusal(may_sort)
+            selector.no_plan_error(may_sort)
         })
     }
 }
 
-fn limit_of(range: &KeyRange) -> u32 {
+fn page_limit(range: &RecordListOptions) -> u32 {
     u32::try_from(range.limit).unwrap_or(u32::MAX)
 }
 
 /// Returns the first key of a list, and the end of its keys.
-fn key_bounds(range: &KeyRange) -> (String, Option<String>) {
+fn key_bounds(range: &RecordListOptions) -> (String, Option<String>) {
     let prefix = range.prefix.as_deref().unwrap_or("");
-    let to = match (range.to.clone(), after_prefix(prefix)) {
+    let to = match (range.to.clone(), prefix_end(prefix)) {
         (Some(to), Some(end)) => Some(to.min(end)),
         (to, end) => to.or(end),
     };

@@ -2,8 +2,8 @@
 
 use super::Records;
 use super::find::with_mask;
-use super::read::{requested_fields, unsortable, view};
-use crate::types::{LookupResult, Read, ReadOptions};
+use super::read::{requested_fields, to_record_view, unsortable_error};
+use crate::types::{LookupResult, ReadOptions, ReadResponse};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{RecordView, Requester};
@@ -18,15 +18,15 @@ impl Records {
     /// Reads records by their keys, which are validated. Restricted records are missing, as they are in lists.
     pub async fn lookup(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         table: &str,
         mut keys: Vec<String>,
         options: &ReadOptions,
-    ) -> ApiResult<Read<LookupResult>> {
-        let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
-        let mut known = BTreeSet::new();
-        keys.retain(|key| known.insert(key.clone()));
+    ) -> ApiResult<ReadResponse<LookupResult>> {
+        let mut reading = TableRead::start(&self.node, requester, tenant, table).await?;
+        let mut seen = BTreeSet::new();
+        keys.retain(|key| seen.insert(key.clone()));
         loop {
             let response = self.read_keys(&reading, &keys, options).await;
             if reading.is_current().await? {
@@ -40,29 +40,33 @@ impl Records {
         reading: &TableRead<'_>,
         keys: &[String],
         options: &ReadOptions,
-    ) -> ApiResult<Read<LookupResult>> {
-        let TableRead { requester: who, target, .. } = reading;
-        let wanted = requested_fields(target, options)?;
-        let draft = self.read_draft(who, audit::Action::RecordQuery, target.record_resource("*"), &wanted);
+    ) -> ApiResult<ReadResponse<LookupResult>> {
+        let TableRead { requester, target, .. } = reading;
+        let fields = requested_fields(target, options)?;
+        let draft = self.read_draft(requester, audit::Action::RecordQuery, target.record_resource("*"), &fields);
         let select = with_mask(RecordSelection::Keys(keys.to_vec()), visible_ids(target));
-        let found = self.read_at_level(target, select, options, self.read_entry(who, target, draft)).await;
-        let (found, draft) = found.map_err(|problem| if problem == unsortable() { too_large() } else { problem })?;
-        reading.require_schema(&found.records).await?;
-        let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
-        let mut records: Vec<RecordView> = found.records.iter().filter_map(view).collect();
-        let missing = missing(keys, &records);
-        let released = self.node.export_table(who, target, &wanted, &mut records).await;
+        let result = self.read_at_level(target, select, options, self.read_audit_entry(requester, target, draft)).await;
+        let (result, draft) =
+            result.map_err(|problem| if problem == unsortable_error() { too_large_error() } else { problem })?;
+        reading.require_schema(&result.records).await?;
+        let view = |(key, record): &(String, Record)| to_record_view(target, &fields, options.values, key, record);
+        let mut records: Vec<RecordView> = result.records.iter().filter_map(view).collect();
+        let missing = missing_keys(keys, &records);
+        let released = self.node.export_table(requester, target, &fields, &mut records).await;
         self.node.audit_release(target, draft, released).await?;
-        Ok(Read { value: LookupResult { records, missing }, token: self.sign(target.tenant.id, found.vector)? })
+        Ok(ReadResponse {
+            value: LookupResult { records, missing },
+            token: self.sign_token(target.tenant.id, result.vector)?,
+        })
     }
 }
 
-fn missing(keys: &[String], records: &[RecordView]) -> Vec<String> {
-    let found: BTreeSet<&String> = records.iter().map(|record| &record.key).collect();
-    keys.iter().filter(|key| !found.contains(key)).cloned().collect()
+fn missing_keys(keys: &[String], records: &[RecordView]) -> Vec<String> {
+    let returned_keys: BTreeSet<&String> = records.iter().map(|record| &record.key).collect();
+    keys.iter().filter(|key| !returned_keys.contains(key)).cloned().collect()
 }
 
-fn too_large() -> Problem {
+fn too_large_error() -> Problem {
     let message = format!("the records have {} MiB or more together: ask for fewer", LOOKUP_BYTES_MAX >> 20);
     Problem::invalid("keys", message)
 }

@@ -1,5 +1,6 @@
 //! Records: reads, writes, transactions, queries, versions and change feeds. Start at `read.rs` and `write.rs`.
 
+mod bulk_read;
 mod change;
 mod comparison;
 mod conflicts;
@@ -20,7 +21,6 @@ mod read;
 mod recovery_limits;
 pub mod recovery_point;
 mod replay;
-mod report;
 pub mod routes;
 mod slots;
 mod spare;
@@ -30,33 +30,33 @@ mod versions;
 mod visibility;
 mod write;
 
-pub use feed::log::News;
+pub use feed::log::FeedPage;
 
-use crate::patterns::Patterns;
+use crate::patterns::PatternCache;
 use replica::Node;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 /// The handlers of requests for records.
 pub struct Records {
-    exports: pins::Pins<pins::Snapshot>,
+    exports: pins::PinRegistry<pins::ExportSnapshot>,
     /// Finds the binary that runs SQL queries. It may be installed while the node runs.
-    locate_engine: OnceLock<fn() -> Option<PathBuf>>,
-    spare_engine: Arc<spare::Spare>,
-    query_slots: slots::Slots,
+    locate_search_binary: OnceLock<fn() -> Option<PathBuf>>,
+    spare_process: Arc<spare::SpareProcess>,
+    query_slots: slots::QueryLimiter,
     node: Arc<Node>,
-    patterns: Patterns,
-    recovery_points: recovery_limits::RecoveryPoints,
+    patterns: PatternCache,
+    recovery_points: recovery_limits::RpoState,
 }
 
 impl Records {
     pub fn new(node: Arc<Node>) -> Self {
         Self {
-            exports: pins::Pins::new(),
-            locate_engine: OnceLock::new(),
-            spare_engine: Arc::default(),
+            exports: pins::PinRegistry::new(),
+            locate_search_binary: OnceLock::new(),
+            spare_process: Arc::default(),
             query_slots: Default::default(),
-            recovery_points: recovery_limits::RecoveryPoints::new(&node),
+            recovery_points: recovery_limits::RpoState::new(&node),
             node,
             patterns: Default::default(),
         }

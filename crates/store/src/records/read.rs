@@ -3,10 +3,10 @@
 //! A read is repeated if its [`TableRead`] became outdated meanwhile.
 
 use super::{Records, etag};
-use crate::replication::home::{self, remote_problem};
+use crate::replication::home::{self, forward_error_to_problem};
 use crate::types::{
-    ChangeList, DuplicateList, DurabilityView, Follow, KeyRange, Level, Read, ReadOptions, RecordCount, ValueForm,
-    VersionPage,
+    ChangeList, DuplicateList, DurabilityView, FeedOptions, Level, ReadOptions, ReadResponse, RecordCount,
+    RecordListOptions, ValueForm, VersionPage,
 };
 use api::ApiResult;
 use api::problem::Problem;
@@ -29,67 +29,67 @@ use tracing::Instrument as _;
 
 /// The audit entry of a read, before its records are known.
 #[derive(Clone)]
-pub(super) struct ReadEntry {
+pub(super) struct ReadAuditEntry {
     draft: AuditDraft,
     /// Whether a budget or a recipient can still refuse the records once they are read.
     is_guarded: bool,
 }
 
-impl ReadEntry {
+impl ReadAuditEntry {
     /// Returns the draft for a read that goes through the Raft log. At that point, it is not yet known whether the
     /// records will be released.
-    pub(super) fn for_command(&self) -> AuditDraft {
+    pub(super) fn command_draft(&self) -> AuditDraft {
         let action = if self.is_guarded { audit::Action::RecordCheck } else { self.draft.action.clone() };
         AuditDraft { action, ..self.draft.clone() }
     }
 
     /// Returns the draft that must still be written after [`Self::command_draft`], if any.
-    pub(super) fn after_command(&self) -> Option<AuditDraft> {
+    pub(super) fn follow_up_draft(&self) -> Option<AuditDraft> {
         self.is_guarded.then(|| self.draft.clone())
     }
 }
 
 /// Records, with the entry for [`replica::Node::audit_release`] unless a command in the log has written it.
-pub(super) type Fetched = (ReadResult, Option<AuditDraft>);
+pub(super) type FetchedRecords = (ReadResult, Option<AuditDraft>);
 
 impl Records {
     /// Reads one record, or returns [`Problem::NotFound`]. The read is journaled for the audit log before this returns.
     pub async fn get_record(
         &self,
-        who: &Requester,
-        at: &RecordAt,
+        requester: &Requester,
+        location: &RecordAt,
         options: &ReadOptions,
-    ) -> ApiResult<Read<RecordView>> {
+    ) -> ApiResult<ReadResponse<RecordView>> {
         let span =
-            trace::child_of_request(tracing::debug_span!("read", node = %self.node.local.name), who.caller.trace);
-        let work = async {
-            let mut reading = TableRead::start(&self.node, who, &at.tenant, &at.table).await?;
+            trace::child_of_request(tracing::debug_span!("read", node = %self.node.local.name), requester.caller.trace);
+        let handler = async {
+            let mut reading = TableRead::start(&self.node, requester, &location.tenant, &location.table).await?;
             if options.is_for_subject {
                 reading.include_restricted();
             }
             loop {
-                self.refuse_restricted(who, &reading.target, &at.key).await?;
+                self.reject_if_restricted(requester, &reading.target, &location.key).await?;
                 let response = match options.at_ms {
-                    Some(at_ms) => Box::pin(self.record_at(&reading, &at.key, at_ms, options)).await,
-                    None => self.read_one(&reading, &at.key, options).await,
+                    Some(at_ms) => Box::pin(self.read_record_at(&reading, &location.key, at_ms, options)).await,
+                    None => self.read_one(&reading, &location.key, options).await,
                 };
                 if reading.is_current().await? {
                     return response;
                 }
             }
         };
-        work.instrument(span).await
+        handler.instrument(span).await
     }
 
-    pub async fn count(
+    pub async fn get_count(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         table: &str,
-        range: &KeyRange,
+        range: &RecordListOptions,
         options: &ReadOptions,
-    ) -> ApiResult<Read<RecordCount>> {
-        let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
+    ) -> ApiResult<ReadResponse<RecordCount>> {
+        let mut reading = TableRead::start(&self.node, requester, tenant, table).await?;
         loop {
             let response = self.count_records(&reading, range, options).await;
             self.node.require_fields(&reading.target, false).await?;
@@ -100,17 +100,17 @@ impl Records {
     }
 
     /// Lists the versions of a record, newest first. `page.after` is the `next` of the previous page.
-    pub async fn versions(
+    pub async fn list_versions(
         &self,
-        who: &Requester,
-        at: &RecordAt,
+        requester: &Requester,
+        location: &RecordAt,
         page: &PageBounds,
         options: &ReadOptions,
-    ) -> ApiResult<Read<VersionPage>> {
-        let mut reading = TableRead::start(&self.node, who, &at.tenant, &at.table).await?;
+    ) -> ApiResult<ReadResponse<VersionPage>> {
+        let mut reading = TableRead::start(&self.node, requester, &location.tenant, &location.table).await?;
         loop {
-            self.refuse_restricted(who, &reading.target, &at.key).await?;
-            let response = self.record_versions(&reading, &at.key, page, options).await;
+            self.reject_if_restricted(requester, &reading.target, &location.key).await?;
+            let response = self.read_version_page(&reading, &location.key, page, options).await;
             if reading.is_current().await? {
                 return response;
             }
@@ -118,15 +118,15 @@ impl Records {
     }
 
     /// Lists records that have the same values in these fields. `page.after` is the `next` of the previous page.
-    pub async fn duplicates(
+    pub async fn get_duplicates(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         table: &str,
         fields: &[String],
         page: &PageBounds,
     ) -> ApiResult<DuplicateList> {
-        let mut reading = TableRead::start(&self.node, who, tenant, table).await?;
+        let mut reading = TableRead::start(&self.node, requester, tenant, table).await?;
         loop {
             let response = self.list_duplicates(&reading, fields, page).await;
             self.node.require_fields(&reading.target, false).await?;
@@ -138,21 +138,21 @@ impl Records {
 
     /// Returns the changes of a table after the consistency token `options.token`. Without a token it returns no
     /// changes, only the current position.
-    pub async fn changes(
+    pub async fn get_changes(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         table: &str,
-        follow: &Follow,
+        follow: &FeedOptions,
         options: &ReadOptions,
-    ) -> ApiResult<Read<ChangeList>> {
-        self.follow(TableRead::start(&self.node, who, tenant, table).await?, follow, options).await
+    ) -> ApiResult<ReadResponse<ChangeList>> {
+        self.poll_changes(TableRead::start(&self.node, requester, tenant, table).await?, follow, options).await
     }
 
     /// Returns which other regions have made the writes of a consistency token (from `Holdfast-Session`) durable.
-    pub async fn durability(&self, who: &Requester, tenant: &str, token: &str) -> ApiResult<DurabilityView> {
-        let tenant = self.node.authorize_tenant(who, tenant).await?;
-        let seen = self.seen_by(tenant.id, token)?;
+    pub async fn get_durability(&self, requester: &Requester, tenant: &str, token: &str) -> ApiResult<DurabilityView> {
+        let tenant = self.node.authorize_tenant(requester, tenant).await?;
+        let seen = self.parse_token(tenant.id, token)?;
         let progress = self.node.tenant_group(tenant.id).machine.region_progress();
         let partition = self.node.tenant_partition(tenant.id);
         let (durable, pending) = self.node.other_regions(&tenant).into_iter().partition::<Vec<_>, _>(|region| {
@@ -165,9 +165,9 @@ impl Records {
     }
 
     /// Refuses a request that names a restricted record, which would otherwise look as if it were missing.
-    pub(super) async fn refuse_restricted(
+    pub(super) async fn reject_if_restricted(
         &self,
-        who: &Requester,
+        requester: &Requester,
         target: &AuthorizedTable,
         key: &str,
     ) -> ApiResult<()> {
@@ -175,41 +175,61 @@ impl Records {
             return Ok(());
         }
         let problem = Problem::NotInstructed { detail: "a data subject has had this record restricted".into() };
-        Err(Box::pin(self.node.deny(who, target.record_resource(key), "restricted", problem)).await)
+        Err(Box::pin(self.node.deny(requester, target.record_resource(key), "restricted", problem)).await)
     }
 
     pub(super) fn read_draft(
         &self,
-        who: &Requester,
+        requester: &Requester,
         action: audit::Action,
         resource: String,
-        wanted: &[Field],
+        requested: &[Field],
     ) -> AuditDraft {
-        let fields = wanted.iter().map(|field| field.name.clone()).collect();
-        AuditDraft { resource: Some(resource), fields, ..self.node.caller_draft(who, action) }
+        let fields = requested.iter().map(|field| field.name.clone()).collect();
+        AuditDraft { resource: Some(resource), fields, ..self.node.caller_draft(requester, action) }
     }
 
-    pub(super) fn read_entry(&self, who: &Requester, target: &AuthorizedTable, draft: AuditDraft) -> ReadEntry {
-        ReadEntry { draft, is_guarded: self.node.has_budgets(target.tenant.id) || self.node.recipient(who).is_some() }
+    pub(super) fn read_audit_entry(
+        &self,
+        requester: &Requester,
+        target: &AuthorizedTable,
+        draft: AuditDraft,
+    ) -> ReadAuditEntry {
+        ReadAuditEntry {
+            draft,
+            is_guarded: self.node.has_budgets(target.tenant.id) || self.node.recipient(requester).is_some(),
+        }
     }
 
-    async fn read_one(&self, reading: &TableRead<'_>, key: &str, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
-        let TableRead { requester: who, target, .. } = reading;
-        let wanted = requested_fields(target, options)?;
-        let draft = self.read_draft(who, audit::Action::RecordView, target.record_resource(key), &wanted);
-        let entry = self.read_entry(who, target, draft);
+    async fn read_one(
+        &self,
+        reading: &TableRead<'_>,
+        key: &str,
+        options: &ReadOptions,
+    ) -> ApiResult<ReadResponse<RecordView>> {
+        let TableRead { requester, target, .. } = reading;
+        let requested = requested_fields(target, options)?;
+        let draft = self.read_draft(requester, audit::Action::RecordView, target.record_resource(key), &requested);
+        let audit_entry = self.read_audit_entry(requester, target, draft);
         // A data subject gets all of their own records.
-        let is_guarded = entry.is_guarded && (!options.is_for_subject || self.node.recipient(who).is_some());
-        let (found, draft) = self.read_at_level(target, RecordSelection::Key(key.to_owned()), options, entry).await?;
-        reading.require_schema(&found.records).await?;
-        let mut view =
-            found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
+        let is_guarded =
+            audit_entry.is_guarded && (!options.is_for_subject || self.node.recipient(requester).is_some());
+        let (result, draft) =
+            self.read_at_level(target, RecordSelection::Key(key.to_owned()), options, audit_entry).await?;
+        reading.require_schema(&result.records).await?;
+        let mut view = result
+            .records
+            .iter()
+            .find_map(|(key, record)| to_record_view(target, &requested, options.values, key, record));
         let released = match view.as_mut().filter(|_| is_guarded) {
-            Some(view) => self.node.export_records(who, target, &wanted, std::slice::from_mut(view)).await,
+            Some(view) => self.node.export_records(requester, target, &requested, std::slice::from_mut(view)).await,
             None => Ok(()),
         };
         self.node.audit_release(target, draft, released).await?;
-        Ok(Read { value: view.ok_or(Problem::not_found("record"))?, token: self.sign(target.tenant.id, found.vector)? })
+        Ok(ReadResponse {
+            value: view.ok_or(Problem::not_found("record"))?,
+            token: self.sign_token(target.tenant.id, result.vector)?,
+        })
     }
 
     /// Reads at the requested consistency level. Rare paths are boxed to keep the future small.
@@ -218,19 +238,21 @@ impl Records {
         target: &AuthorizedTable,
         select: RecordSelection,
         options: &ReadOptions,
-        entry: ReadEntry,
-    ) -> ApiResult<Fetched> {
+        audit_entry: ReadAuditEntry,
+    ) -> ApiResult<FetchedRecords> {
         let tenant = target.tenant.id;
         let table = target.table.id;
-        let command = || ReadCommand { tenant, table, select: select.clone(), draft: entry.for_command() };
-        let logged = |found: ReadResult| {
-            let draft = entry.after_command().map(|draft| with_results(draft, target, &select, &found));
-            (found, draft)
+        let command = || ReadCommand { tenant, table, select: select.clone(), draft: audit_entry.command_draft() };
+        let with_follow_up_draft = |result: ReadResult| {
+            let draft = audit_entry.follow_up_draft().map(|draft| with_results(draft, target, &select, &result));
+            (result, draft)
         };
-        let home = home::of(&self.node, &target.tenant);
+        let home = home::home_region(&self.node, &target.tenant);
         if options.level == Level::Home && home != self.node.region.id {
-            let seen = options.token.as_deref().map(|token| self.seen_by(tenant, token)).transpose()?;
-            return Box::pin(self.read_remote(home, command(), seen.unwrap_or_default())).await.map(logged);
+            let seen = options.token.as_deref().map(|token| self.parse_token(tenant, token)).transpose()?;
+            return Box::pin(self.read_remote(home, command(), seen.unwrap_or_default()))
+                .await
+                .map(with_follow_up_draft);
         }
         self.catch_up(tenant, options.token.as_deref()).await?;
         let data = self.node.tenant_group(tenant);
@@ -240,41 +262,41 @@ impl Records {
             match data.group.read_index().await {
                 Some(index) => wait_for_index(data, index).await?,
                 None => {
-                    if let Some(found) = Box::pin(self.read_through_log(command())).await? {
+                    if let Some(result) = Box::pin(self.read_through_log(command())).await? {
                         if may_lose_home {
                             Box::pin(home::confirm_home(&self.node, &target.tenant)).await.map_err(submit_problem)?;
                         }
-                        return Ok(logged(found));
+                        return Ok(with_follow_up_draft(result));
                     }
                 }
             }
         }
-        let found = data.machine.read_local(tenant, table, &select);
+        let result = data.machine.read_local(tenant, table, &select);
         // The region may have handed the tenant over, or begun to erase it, while the read waited.
         self.node.check_residency(&target.tenant)?;
         if may_lose_home && !home::is_still_home(&self.node, &target.tenant) {
             return Err(submit_problem(SubmitError::Moved));
         }
-        let found = found.map_err(|error| match error.kind() {
+        let result = result.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Problem::conflict("the required index has just been dropped"),
-            READ_TOO_LARGE => unsortable(),
+            READ_TOO_LARGE => unsortable_error(),
             machine::partitions::MOVED => submit_problem(replica::raft::batch::SubmitError::Moved),
             _ => internal_problem("a local read failed", &error),
         })?;
-        let draft = with_results(entry.draft, target, &select, &found);
-        Ok((found, Some(draft)))
+        let draft = with_results(audit_entry.draft, target, &select, &result);
+        Ok((result, Some(draft)))
     }
 
     async fn read_remote(&self, region: RegionId, read: ReadCommand, seen: VersionVector) -> ApiResult<ReadResult> {
         match home::forward(&self.node, region, Command::Read(read), seen).await {
-            Ok((_, Outcome::Records(found))) => Ok(found),
-            Ok((_, Outcome::Refused(TransactionRefusal::TooLarge))) => Err(unsortable()),
+            Ok((_, Outcome::Records(result))) => Ok(result),
+            Ok((_, Outcome::Refused(TransactionRefusal::TooLarge))) => Err(unsortable_error()),
             Ok((_, Outcome::Refused(_))) => Err(Problem::conflict("the index is not ready in the other region")),
             Ok((_, Outcome::ReadLimitReached)) => Err(Problem::TooManyRequests { retry_after: RETRY_AFTER }),
             Ok((_, other)) => {
                 Err(internal_problem("a read in another region had an unexpected result", &format!("{other:?}")))
             }
-            Err(error) => Err(remote_problem(error, &self.node.region_name(region))),
+            Err(error) => Err(forward_error_to_problem(error, &self.node.region_name(region))),
         }
     }
 
@@ -284,14 +306,14 @@ impl Records {
         let data = self.node.tenant_group(read.tenant);
         let tenant = read.tenant;
         let command = encode(&Command::Read(read));
-        let done = data.proposer.propose(tenant, command.into()).await.map_err(submit_problem)?;
-        match decode(&done.result) {
-            Ok(Outcome::Records(found)) => Ok(Some(found)),
-            Ok(Outcome::Refused(TransactionRefusal::TooLarge)) => Err(unsortable()),
+        let committed = data.proposer.propose(tenant, command.into()).await.map_err(submit_problem)?;
+        match decode(&committed.result) {
+            Ok(Outcome::Records(result)) => Ok(Some(result)),
+            Ok(Outcome::Refused(TransactionRefusal::TooLarge)) => Err(unsortable_error()),
             Ok(Outcome::Refused(_)) => Err(Problem::conflict("the required index has just been dropped")),
             Ok(Outcome::Moved) => Err(submit_problem(SubmitError::Moved)),
             Ok(Outcome::ReadLimitReached) | Err(CodecError::Empty) => {
-                wait_for_index(data, done.index).await.map(|()| None)
+                wait_for_index(data, committed.index).await.map(|()| None)
             }
             other => Err(internal_problem("a read had an unexpected result", &format!("{other:?}"))),
         }
@@ -299,7 +321,7 @@ impl Records {
 }
 
 /// Returns the error for [`READ_TOO_LARGE`]. Sorts and lookups replace it with their own.
-pub(super) fn unsortable() -> Problem {
+pub(super) fn unsortable_error() -> Problem {
     let message = "too many records are equal in the index for this list to sort them. If it has fields that the \
                    session may not see, add an index on just the fields of the filter and the order; if texts of the \
                    order share their first 256 bytes, use SQL";
@@ -307,9 +329,9 @@ pub(super) fn unsortable() -> Problem {
 }
 
 /// Returns the records that a reader gets as the audit log lists them: `KEY@VERSION`.
-pub(super) fn audited(target: &AuthorizedTable, records: &[(String, Record)]) -> Vec<String> {
-    let shown = records.iter().filter(|(key, _)| !target.restricted.contains(key));
-    shown.map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect()
+pub(super) fn audit_labels(target: &AuthorizedTable, records: &[(String, Record)]) -> Vec<String> {
+    let unrestricted = records.iter().filter(|(key, _)| !target.restricted.contains(key));
+    unrestricted.map(|(key, record)| format!("{key}@{}", record.version().hlc)).collect()
 }
 
 /// Adds the records that a read saw to its audit draft.
@@ -317,20 +339,20 @@ fn with_results(
     mut draft: AuditDraft,
     target: &AuthorizedTable,
     select: &RecordSelection,
-    found: &ReadResult,
+    result: &ReadResult,
 ) -> AuditDraft {
-    let mut seen = audited(target, &found.records);
+    let mut labels = audit_labels(target, &result.records);
     if let RecordSelection::Key(key) = select {
-        draft.refused = seen.is_empty().then(|| "not found".to_owned());
+        draft.refused = labels.is_empty().then(|| "not found".to_owned());
         if target.details.as_ref().is_some_and(|details| details.combines_reads) {
             // Reads that differ only in their list of records share an audit entry, so everything else is made equal.
-            seen.resize_with(1, || format!("{key}@none"));
+            labels.resize_with(1, || format!("{key}@none"));
             draft.action = audit::Action::RecordQuery;
             draft.resource = Some(target.record_resource("*"));
             draft.request_id = None;
         }
     }
-    AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft }
+    AuditDraft { values: Some((None, serde_json::to_string(&labels).ok())), ..draft }
 }
 
 /// Returns the requested fields, or all that the session may see.
@@ -343,31 +365,32 @@ pub(super) fn requested_fields<'a>(target: &'a AuthorizedTable, options: &ReadOp
 }
 
 /// Converts a record to the view of the session, or returns `None` if the session may see nothing of it.
-pub(super) fn view(
+pub(super) fn to_record_view(
     target: &AuthorizedTable,
-    wanted: &[Field],
+    requested: &[Field],
     values: ValueForm,
     key: &str,
     record: &Record,
 ) -> Option<RecordView> {
-    let known = mask_record(target, key, record);
-    if !known.exists() {
+    let visible = mask_record(target, key, record);
+    if !visible.exists() {
         return None;
     }
-    let name = |id: FieldId| wanted.iter().find(|field| field.id == id).map(|field| &field.name);
-    let fields = known
+    let name = |id: FieldId| requested.iter().find(|field| field.id == id).map(|field| &field.name);
+    let fields = visible
         .visible_fields()
         .filter_map(|(id, state)| Some((name(id)?, state.value())))
         .filter(|(_, value)| !value.is_absent())
         .map(|(name, value)| match value {
             // A text is the same in both forms, and may be long.
             Value::Text(text) => (name.clone(), text.into()),
-            other => (name.clone(), values.write(&other)),
+            other => (name.clone(), values.encode(&other)),
         })
         .collect();
-    let version = known.version();
-    let unconverted = unconvertible_fields(record, &known, target.evolved_fields()).filter_map(name).cloned().collect();
-    let etag = etag::of(version);
+    let version = visible.version();
+    let unconverted =
+        unconvertible_fields(record, &visible, target.evolved_fields()).filter_map(name).cloned().collect();
+    let etag = etag::from_stamp(version);
     let updated_ms = version.hlc.wall_ms();
     Some(RecordView { key: key.to_owned(), etag, updated_ms, fields, unconverted })
 }

@@ -12,17 +12,17 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The key of the applied business impact analysis in the platform's table of continuity.
-pub const ANALYSIS: &str = "analysis";
+pub const ANALYSIS_KEY: &str = "analysis";
 
 /// The state of the enforcement on one node.
-pub(super) struct RecoveryPoints {
+pub(super) struct RpoState {
     pub analysis: AnalysisCache,
     /// By tenant: the changes after `start` and up to `end` are all of other tenants of its partition.
-    pub skipped: Mutex<BTreeMap<TenantId, Range<u64>>>,
+    pub skipped_changes: Mutex<BTreeMap<TenantId, Range<u64>>>,
 }
 
 /// The applied analysis.
-pub struct Analysis {
+pub struct AppliedAnalysis {
     pub bia: Bia,
     /// Whether its assets limit writes, and backups follow it. This is false if an earlier release applied it, so that
     /// an upgrade neither stops writes nor makes backups less frequent.
@@ -30,30 +30,30 @@ pub struct Analysis {
 }
 
 /// The applied analysis, which is parsed only when it changes.
-pub struct AnalysisCache(Mutex<Known>);
+pub struct AnalysisCache(Mutex<AnalysisCacheState>);
 
-struct Known {
+struct AnalysisCacheState {
     changes: watch::Receiver<()>,
-    stored: Option<Applied>,
-    parsed: Option<Arc<Analysis>>,
+    stored: Option<StoredAnalysis>,
+    parsed: Option<Arc<AppliedAnalysis>>,
 }
 
 #[derive(PartialEq, Deserialize)]
-struct Applied {
+struct StoredAnalysis {
     text: String,
     #[serde(default)]
     is_binding: bool,
 }
 
-impl RecoveryPoints {
+impl RpoState {
     pub(super) fn new(node: &Node) -> Self {
-        Self { analysis: AnalysisCache::new(node), skipped: Mutex::default() }
+        Self { analysis: AnalysisCache::new(node), skipped_changes: Mutex::default() }
     }
 }
 
-impl Analysis {
+impl AppliedAnalysis {
     /// Returns the limit of a tenant that enforces its recovery point, in milliseconds.
-    pub fn limit_ms(&self, tenant: &Tenant) -> u64 {
+    pub fn rpo_limit_ms(&self, tenant: &Tenant) -> u64 {
         let rpo_ms = if self.is_binding { Bia::strictest_rpo_ms } else { Bia::class_rpo_ms };
         rpo_ms(&self.bia, &[tenant], Disruption::RegionDestroyed).unwrap_or(0)
     }
@@ -63,27 +63,27 @@ impl AnalysisCache {
     pub fn new(node: &Node) -> Self {
         let mut changes = node.home_group().machine.subscribe_platform();
         changes.mark_changed();
-        Self(Mutex::new(Known { changes, stored: None, parsed: None }))
+        Self(Mutex::new(AnalysisCacheState { changes, stored: None, parsed: None }))
     }
 
     /// Returns `None` until an analysis that can be read has reached this region.
-    pub fn get(&self, node: &Node) -> Option<Arc<Analysis>> {
-        let mut known = self.0.lock();
-        if known.changes.borrow_and_update().has_changed() {
-            known.refresh(node);
+    pub fn get(&self, node: &Node) -> Option<Arc<AppliedAnalysis>> {
+        let mut state = self.0.lock();
+        if state.changes.borrow_and_update().has_changed() {
+            state.refresh(node);
         }
-        known.parsed.clone()
+        state.parsed.clone()
     }
 }
 
-impl Known {
+impl AnalysisCacheState {
     fn refresh(&mut self, node: &Node) {
-        match node.json_record::<Applied>(CONTINUITY, ANALYSIS) {
-            Ok(Some((_, applied))) if self.stored.as_ref() != Some(&applied) => {
-                let bia = Bia::parse(&applied.text);
+        match node.json_record::<StoredAnalysis>(CONTINUITY, ANALYSIS_KEY) {
+            Ok(Some((_, stored))) if self.stored.as_ref() != Some(&stored) => {
+                let bia = Bia::parse(&stored.text);
                 let bia = bia.inspect_err(|error| tracing::error!(%error, "cannot parse the applied analysis"));
-                self.parsed = bia.ok().map(|bia| Arc::new(Analysis { bia, is_binding: applied.is_binding }));
-                self.stored = Some(applied);
+                self.parsed = bia.ok().map(|bia| Arc::new(AppliedAnalysis { bia, is_binding: stored.is_binding }));
+                self.stored = Some(stored);
             }
             Ok(_) => {}
             Err(_) => self.changes.mark_changed(),

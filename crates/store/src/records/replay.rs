@@ -17,15 +17,15 @@ use replica::problems::submit_problem;
 
 impl Records {
     /// Returns the stored result of an earlier attempt, or else `problem`. An empty write with its key finds it.
-    pub(super) async fn replayed_or(
+    pub(super) async fn replay_or_fail(
         &self,
         problem: Problem,
-        who: &Requester,
+        requester: &Requester,
         tenant: TenantId,
-        write: &WriteOptions,
-        operations: usize,
+        options: &WriteOptions,
+        operation_count: usize,
     ) -> ApiResult<WriteResult> {
-        let Some(idempotency) = idempotency(&self.node, &who.session, write) else {
+        let Some(idempotency) = idempotency_key(&self.node, &requester.session, options) else {
             return Err(problem);
         };
         let transact = RecordTransaction {
@@ -33,7 +33,7 @@ impl Records {
             schema_version: 0,
             operations: Vec::new(),
             idempotency: Some(idempotency),
-            draft: self.node.caller_draft(who, audit::Action::RequestReplay),
+            draft: self.node.caller_draft(requester, audit::Action::RequestReplay),
             trace: None,
         };
         let tables = ConstraintsByTable::new();
@@ -47,17 +47,18 @@ impl Records {
             residence: None,
         });
         let outcome = self.node.propose(self.node.tenant_group_id(tenant), &command).await.map_err(submit_problem)?;
-        let Outcome::Written(mut done) = outcome else { return Err(problem) };
-        done.operations.truncate(operations);
-        Ok(done)
+        let Outcome::Written(mut written) = outcome else { return Err(problem) };
+        written.operations.truncate(operation_count);
+        Ok(written)
     }
 }
 
 /// Returns the idempotency key of a request, hashed with the user's id so that nobody can probe others' requests.
-pub(super) fn idempotency(node: &Node, session: &Session, write: &WriteOptions) -> Option<IdempotencyToken> {
-    let owned = [session.user().get().to_be_bytes().as_slice(), write.idempotency_key.as_ref()?.as_bytes()].concat();
-    let key = blake3::hash(&owned).to_hex().to_string();
-    let request = IdempotencyToken { key, digest: write.fingerprint.unwrap_or_default() };
+pub(super) fn idempotency_key(node: &Node, session: &Session, options: &WriteOptions) -> Option<IdempotencyToken> {
+    let scoped_key =
+        [session.user().get().to_be_bytes().as_slice(), options.idempotency_key.as_ref()?.as_bytes()].concat();
+    let key = blake3::hash(&scoped_key).to_hex().to_string();
+    let request = IdempotencyToken { key, digest: options.fingerprint.unwrap_or_default() };
     Some(if node.control().feature_version >= since::REPLICATED_DIGESTS {
         request.with_digest_in_key()
     } else {

@@ -8,15 +8,15 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 #[derive(Default)]
-pub(super) struct Spare(Mutex<Option<Child>>);
+pub(super) struct SpareProcess(Mutex<Option<Child>>);
 
-impl Spare {
+impl SpareProcess {
     /// Returns the spare process, or starts a new one.
-    pub(super) fn get(&self, path: &Path) -> io::Result<Child> {
-        self.take().map_or_else(|| spawn(path), Ok)
+    pub(super) fn take_or_spawn(&self, path: &Path) -> io::Result<Child> {
+        self.take_if_running().map_or_else(|| spawn(path), Ok)
     }
 
-    fn take(&self) -> Option<Child> {
+    fn take_if_running(&self) -> Option<Child> {
         let mut child = self.0.lock().take()?;
         matches!(child.try_wait(), Ok(None)).then_some(child)
     }
@@ -28,9 +28,9 @@ impl Spare {
     }
 }
 
-impl Drop for Spare {
+impl Drop for SpareProcess {
     fn drop(&mut self) {
-        if let Some(mut child) = self.take() {
+        if let Some(mut child) = self.take_if_running() {
             let _ = child.kill().and_then(|()| child.wait());
         }
     }

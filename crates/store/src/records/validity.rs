@@ -7,24 +7,28 @@ use replica::Node;
 
 /// The facts that must stay as they are for as long as a snapshot is read. Otherwise it could show erased records.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Validity {
+pub(super) struct SnapshotValidity {
     /// Differs after each move or deletion of the tenant's data on this node.
-    place: Option<(u16, u64, u64)>,
+    placement_version: Option<(u16, u64, u64)>,
     /// The erasures in the tables, each with whether this region has finished it.
     erasures: Vec<(u64, bool)>,
 }
 
-impl Validity {
-    pub(super) fn of(node: &Node, tenant: TenantId, tables: &[TableId]) -> Self {
-        let place =
+impl SnapshotValidity {
+    pub(super) fn capture(node: &Node, tenant: TenantId, tables: &[TableId]) -> Self {
+        let placement_version =
             if let TenantLocation::Here { version, .. } = node.tenant_location(tenant) { Some(version) } else { None };
-        let concerns = |subject: &ErasureScope| match subject {
+        let affects_tables = |subject: &ErasureScope| match subject {
             ErasureScope::Tenant => true,
             ErasureScope::Records(records) => tables.iter().any(|table| records.contains_key(table)),
         };
         let control = node.control();
-        let erasures = control.erasures.iter().filter(|(_, one)| one.tenant == tenant && concerns(&one.subject));
-        Self { place, erasures: erasures.map(|(id, one)| (*id, one.regions.contains_key(&node.region.id))).collect() }
+        let erasures =
+            control.erasures.iter().filter(|(_, erasure)| erasure.tenant == tenant && affects_tables(&erasure.subject));
+        Self {
+            placement_version,
+            erasures: erasures.map(|(id, erasure)| (*id, erasure.regions.contains_key(&node.region.id))).collect(),
+        }
     }
 
     pub(super) fn last_erasure(&self) -> Option<u64> {

@@ -4,7 +4,7 @@
 //! Invariant: a region counts as confirmed only once it has committed the fence, and has applied every change that the
 //! other responding regions made before theirs.
 
-use super::home::{self, HomeFailed};
+use super::home::{self, ForwardError};
 use futures::future::join_all;
 use machine::command::{Command, Outcome};
 use machine::retention::fence::Fence;
@@ -17,26 +17,30 @@ use std::time::Duration;
 use transport::Peer;
 
 /// The time that the regions have for each of the two steps.
-const STEP_WAIT: Duration = Duration::from_secs(3);
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Asks a node of this region that has the tenant to raise a fence, once it has the changes `seen`.
 #[derive(Serialize, Deserialize)]
-struct Raise {
+struct RaiseFence {
     fence: Command,
     seen: VersionVector,
 }
 
-impl Call for Raise {
+impl Call for RaiseFence {
     const NAME: &'static str = "fence.raise";
-    type Response = Result<Outcome, HomeFailed>;
+    type Response = Result<Outcome, ForwardError>;
 }
 
 pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, serve);
+    calls.register(node, handle_raise_fence);
 }
 
-async fn serve(node: Arc<Node>, _: Peer, Raise { fence, seen }: Raise) -> Option<Result<Outcome, HomeFailed>> {
+async fn handle_raise_fence(
+    node: Arc<Node>,
+    _: Peer,
+    RaiseFence { fence, seen }: RaiseFence,
+) -> Option<Result<Outcome, ForwardError>> {
     if !matches!(fence, Command::Fence(..)) || !node.serves(fence.tenant()) {
         return None;
     }
@@ -44,20 +48,20 @@ async fn serve(node: Arc<Node>, _: Peer, Raise { fence, seen }: Raise) -> Option
 }
 
 /// Raises a fence in all regions of a tenant. Returns the regions that have not confirmed it in time.
-pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
+pub async fn raise(node: &Node, tenant: &Tenant, fence: Fence) -> Vec<RegionId> {
     let is_expiry = matches!(fence, Fence::Expiry(..));
-    let mut pending = owner.allowed_regions.clone();
-    add_new_regions(node, owner.id, is_expiry, &mut pending);
-    let command = Command::Fence(owner.id, fence);
+    let mut pending = tenant.allowed_regions.clone();
+    add_new_regions(node, tenant.id, is_expiry, &mut pending);
+    let command = Command::Fence(tenant.id, fence);
     let mut raised = send_to_all(node, &pending, &command, &VersionVector::new()).await;
     if raised.len() > 1 {
         let regions = raised.iter().map(|(region, _)| *region).collect::<Vec<_>>();
-        let mut before = VersionVector::new();
-        raised.iter().for_each(|(_, changes)| before.join(changes));
-        raised = send_to_all(node, &regions, &command, &before).await;
+        let mut preceding_changes = VersionVector::new();
+        raised.iter().for_each(|(_, changes)| preceding_changes.join(changes));
+        raised = send_to_all(node, &regions, &command, &preceding_changes).await;
     }
-    add_new_regions(node, owner.id, is_expiry, &mut pending);
-    pending.retain(|region| raised.iter().all(|(done, _)| done != region));
+    add_new_regions(node, tenant.id, is_expiry, &mut pending);
+    pending.retain(|region| raised.iter().all(|(confirmed, _)| confirmed != region));
     pending
 }
 
@@ -65,23 +69,24 @@ pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
 /// they learn all other decisions from the control plane before they take writes.
 fn add_new_regions(node: &Node, tenant: TenantId, is_expiry: bool, regions: &mut Vec<RegionId>) {
     let control = node.control();
-    let Some((owner, residence)) = control.tenants.get(&tenant).zip(control.topology.residences.get(&tenant)) else {
+    let Some((tenant_info, residence)) = control.tenants.get(&tenant).zip(control.topology.residences.get(&tenant))
+    else {
         return;
     };
-    for region in owner.allowed_regions.iter().chain(residence.filling.iter().filter(|_| is_expiry)) {
+    for region in tenant_info.allowed_regions.iter().chain(residence.filling.iter().filter(|_| is_expiry)) {
         if !regions.contains(region) {
             regions.push(*region);
         }
     }
 }
 
-async fn raise_here(node: &Node, fence: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
+async fn raise_locally(node: &Node, fence: Command, seen: &VersionVector) -> Result<Outcome, ForwardError> {
     let tenant = fence.tenant();
     if node.serves(tenant) {
         return home::execute(node, fence, seen).await;
     }
-    let request = Raise { fence, seen: seen.clone() };
-    node.call_holder(node.tenant_group_id(tenant), &request).await.unwrap_or(Err(HomeFailed::Unreachable))
+    let request = RaiseFence { fence, seen: seen.clone() };
+    node.call_holder(node.tenant_group_id(tenant), &request).await.unwrap_or(Err(ForwardError::Unreachable))
 }
 
 /// Returns the regions that have the fence and the changes `seen`, each with its own changes before the fence.
@@ -94,15 +99,15 @@ async fn send_to_all(
     let send = async |region: RegionId| {
         loop {
             let outcome = match region == node.region.id {
-                true => raise_here(node, command.clone(), seen).await,
+                true => raise_locally(node, command.clone(), seen).await,
                 false => home::forward(node, region, command.clone(), seen.clone()).await.map(|(_, outcome)| outcome),
             };
             if let Ok(Outcome::FenceRaised(changes)) = outcome {
                 return (region, changes);
             }
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     };
-    let responses = join_all(regions.iter().map(|region| tokio::time::timeout(STEP_WAIT, send(*region)))).await;
+    let responses = join_all(regions.iter().map(|region| tokio::time::timeout(STEP_TIMEOUT, send(*region)))).await;
     responses.into_iter().flatten().collect()
 }

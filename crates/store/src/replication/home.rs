@@ -27,101 +27,99 @@ use tokio::time::{Instant, timeout_at};
 use transport::{LinkError, Peer, Service};
 
 /// The time for which a deferred transaction is tried again. After it, the caller gets the deferral.
-const DEFERRED_WAIT: Duration = Duration::from_secs(3);
+const DEFERRED_TIMEOUT: Duration = Duration::from_secs(3);
 /// The backoff before the first retry. It doubles with each further one.
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// The time that a region waits for the changes that the caller has seen.
-const SEEN_WAIT: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of asking the other regions for stock.
 #[derive(PartialEq)]
-enum Fetched {
+enum StockFetchResult {
     /// A region has handed over all that was requested.
     Enough,
     /// Every region has handed over what it could.
-    Everything,
+    Exhausted,
     /// The given region did not respond in time.
-    Unanswered(RegionId),
+    TimedOut(RegionId),
 }
 
-/// Retries a command while its outcome is a deferral that may end, for at most [`DEFERRED_WAIT`]. Also returns a region
+/// Retries a command while its outcome is a deferral that may end, for at most [`DEFERRED_TIMEOUT`]. Also returns a region
 /// that did not respond to the last request for stock.
 pub async fn retry_deferred(
     node: &Node,
     command: &mut Command,
     mut outcome: Outcome,
 ) -> Result<(Outcome, Option<RegionId>), SubmitError> {
-    let deadline = Instant::now() + DEFERRED_WAIT;
-    let mut pause = PAUSE_FIRST;
+    let deadline = Instant::now() + DEFERRED_TIMEOUT;
+    let mut backoff = INITIAL_BACKOFF;
     let mut unresponsive = None;
     let group = node.tenant_group_id(command.tenant());
-    let is_moved = node.data_groups[&group].machine.has_defect(defects::TRANSACTION_MOVED);
+    let skips_stock_fetch = node.data_groups[&group].machine.has_defect(defects::TRANSACTION_MOVED);
     while Instant::now() < deadline {
         match (&outcome, &mut *command) {
             (
                 Outcome::Deferred(Deferral::StockNeeded(wants)),
                 Command::Write(write) | Command::Diff(DiffCommand { write, dry_run: None }),
-            ) if !is_moved => {
+            ) if !skips_stock_fetch => {
                 let fetched = fetch_stock(node, write, wants, deadline).await;
                 // Once every region has given what it can, a lack of stock is final: the write is refused.
-                write.has_requested_stock = fetched == Fetched::Everything;
-                unresponsive = if let Fetched::Unanswered(region) = fetched { Some(region) } else { None };
+                write.has_requested_stock = fetched == StockFetchResult::Exhausted;
+                unresponsive = if let StockFetchResult::TimedOut(region) = fetched { Some(region) } else { None };
                 // Backs off, except the first time: other writes may use the stock that arrives, or request it back.
-                tokio::time::sleep(pause - PAUSE_FIRST).await;
+                tokio::time::sleep(backoff - INITIAL_BACKOFF).await;
             }
-            (Outcome::Deferred(Deferral::IndexNotReady | Deferral::Expiring), _) => tokio::time::sleep(pause).await,
+            (Outcome::Deferred(Deferral::IndexNotReady | Deferral::Expiring), _) => tokio::time::sleep(backoff).await,
             _ => break,
         }
-        pause *= 2;
+        backoff *= 2;
         outcome = node.propose(group, command).await?;
     }
     Ok((outcome, unresponsive))
 }
 
 /// Asks all other regions of the tenant for stock, and waits until what they hand over is here.
-async fn fetch_stock(node: &Node, write: &WriteCommand, wants: &[StockShortfall], deadline: Instant) -> Fetched {
+async fn fetch_stock(
+    node: &Node,
+    write: &WriteCommand,
+    wants: &[StockShortfall],
+    deadline: Instant,
+) -> StockFetchResult {
     let tenant = write.transaction.tenant;
-    let mut others = node.control().tenants.get(&tenant).map(|owner| node.other_regions(owner)).unwrap_or_default();
+    let mut pending_regions =
+        node.control().tenants.get(&tenant).map(|tenant_info| node.other_regions(tenant_info)).unwrap_or_default();
     let evolved = write.tables.iter().map(|(id, table)| (*id, table.evolved.clone())).collect();
     let draft = AuditDraft {
         action: audit::Action::StockMove,
         resource: Some(format!("regions/{}", node.region.name)),
         ..write.transaction.draft.clone()
     };
-    let regions = u16::try_from(others.len() + 1).unwrap_or(u16::MAX);
+    let region_count = u16::try_from(pending_regions.len() + 1).unwrap_or(u16::MAX);
     let to = node.region.id;
     let home = write.home;
     let residence = write.residence.clone();
-    let handover = StockHandover {
-        tenant,
-        to,
-        home,
-        region_count: regions,
-        shortfalls: wants.to_vec(),
-        evolved,
-        draft,
-        residence,
-    };
+    let handover =
+        StockHandover { tenant, to, home, region_count, shortfalls: wants.to_vec(), evolved, draft, residence };
     let request = async |region: RegionId| {
         let result = forward(node, region, Command::StockHandover(handover.clone()), VersionVector::new()).await;
-        let Ok((_, Outcome::HandedOver(changes, is_all))) = result else { return None };
-        node.wait_for_version(tenant, &changes, DEFERRED_WAIT).await.then_some((region, is_all))
+        let Ok((_, Outcome::HandedOver(changes, is_fully_supplied))) = result else { return None };
+        node.wait_for_version(tenant, &changes, DEFERRED_TIMEOUT).await.then_some((region, is_fully_supplied))
     };
-    let mut responses: FuturesUnordered<_> = others.iter().copied().map(request).collect();
+    let mut responses: FuturesUnordered<_> = pending_regions.iter().copied().map(request).collect();
     while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
         match response {
-            Some((_, true)) => return Fetched::Enough,
-            Some((region, false)) => others.retain(|other| *other != region),
+            Some((_, true)) => return StockFetchResult::Enough,
+            Some((region, false)) => pending_regions.retain(|other| *other != region),
             None => {}
         }
     }
-    others.first().copied().map_or(Fetched::Everything, Fetched::Unanswered)
+    pending_regions.first().copied().map_or(StockFetchResult::Exhausted, StockFetchResult::TimedOut)
 }
 
 /// The reason why a command did not take effect in another region, or may not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum HomeFailed {
+pub enum ForwardError {
     /// No node of the region can be reached. Nothing was done.
     #[error("no node of the region can be reached")]
     Unreachable,
@@ -134,7 +132,7 @@ pub enum HomeFailed {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Request {
+struct ForwardRequest {
     command: Command,
     /// The changes that the caller has seen.
     seen: VersionVector,
@@ -146,38 +144,38 @@ pub async fn forward(
     region: RegionId,
     command: Command,
     seen: VersionVector,
-) -> Result<(Command, Outcome), HomeFailed> {
+) -> Result<(Command, Outcome), ForwardError> {
     // A node that does not hold the tenant refuses, so the order of the candidates affects only latency.
     let group = node.topology().partition_group(node.tenant_partition(command.tenant()));
-    let request = Request { command, seen };
+    let request = ForwardRequest { command, seen };
     let bytes = bytes::Bytes::from(encode(&request));
-    for to in node.candidate_nodes(region, group) {
-        let response = match node.world.link.call(to, Service::Home, bytes.clone(), RESPONSE_TIMEOUT).await {
-            Ok(response) => decode(&response).unwrap_or(Err(HomeFailed::Group(SubmitError::OutcomeUnknown))),
+    for target_node in node.candidate_nodes(region, group) {
+        let response = match node.world.link.call(target_node, Service::Home, bytes.clone(), RESPONSE_TIMEOUT).await {
+            Ok(response) => decode(&response).unwrap_or(Err(ForwardError::Group(SubmitError::OutcomeUnknown))),
             // Nothing was sent or done, so that another node can be asked.
             Err(LinkError::Unreachable(_) | LinkError::Refused(_)) => continue,
-            Err(_) => Err(HomeFailed::Group(SubmitError::OutcomeUnknown)),
+            Err(_) => Err(ForwardError::Group(SubmitError::OutcomeUnknown)),
         };
         let outcome: Vec<u8> = response?;
-        let outcome = decode(&outcome).map_err(|_| HomeFailed::Group(SubmitError::OutcomeUnknown))?;
+        let outcome = decode(&outcome).map_err(|_| ForwardError::Group(SubmitError::OutcomeUnknown))?;
         return Ok((request.command, outcome));
     }
-    Err(HomeFailed::Unreachable)
+    Err(ForwardError::Unreachable)
 }
 
 /// Serves a [`forward`] from another region. Returns `None` to refuse it.
-pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
-    let Request { command, seen } = decode(request).ok()?;
+pub async fn handle_forward(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
+    let ForwardRequest { command, seen } = decode(request).ok()?;
     let control = node.control();
     let tenant = command.tenant();
-    let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant))?;
-    let is_shared = owner.allows_region(node.region.id) && owner.allows_region(peer.region);
+    let tenant_info = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant))?;
+    let both_regions_allowed = tenant_info.allows_region(node.region.id) && tenant_info.allows_region(peer.region);
     let is_allowed = match &command {
-        Command::Transact(_) | Command::WriteV2(_) | Command::Write(_) | Command::Diff(_) => is_shared,
-        Command::Read(_) => is_shared && of(node, owner) == node.region.id,
-        Command::StockHandover(handover) => handover.to == peer.region && is_shared,
-        Command::Fence(_, Fence::Expiry(..)) => control.topology.replicates_to(owner, node.region.id),
-        Command::Fence(..) => owner.allows_region(node.region.id),
+        Command::Transact(_) | Command::WriteV2(_) | Command::Write(_) | Command::Diff(_) => both_regions_allowed,
+        Command::Read(_) => both_regions_allowed && home_region(node, tenant_info) == node.region.id,
+        Command::StockHandover(handover) => handover.to == peer.region && both_regions_allowed,
+        Command::Fence(_, Fence::Expiry(..)) => control.topology.replicates_to(tenant_info, node.region.id),
+        Command::Fence(..) => tenant_info.allows_region(node.region.id),
         _ => false,
     };
     if !is_allowed {
@@ -185,27 +183,33 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
     }
     // A region confirms its copy shortly after it has been added to the tenant.
     if control.topology.residences.contains_key(&tenant) && !matches!(command, Command::Fence(..)) {
-        wait_until(&node.tenant_group(tenant).machine, SEEN_WAIT, || node.check_residency(owner).is_ok()).await;
+        wait_until(&node.tenant_group(tenant).machine, CATCH_UP_TIMEOUT, || node.check_residency(tenant_info).is_ok())
+            .await;
     }
     let result = match command {
         Command::Fence(..) => execute(node, command, &seen).await,
-        _ if control.incomplete_tables(owner, &[node.region.id]).next().is_some() => {
-            Err(HomeFailed::Group(SubmitError::Moved))
+        _ if control.incomplete_tables(tenant_info, &[node.region.id]).next().is_some() => {
+            Err(ForwardError::Group(SubmitError::Moved))
         }
-        Command::Read(_) => read_at_home(node, owner, command, &seen).await,
+        Command::Read(_) => read_at_home(node, tenant_info, command, &seen).await,
         _ => execute(node, command, &seen).await,
     };
     Some(encode(&result.map(|outcome| encode(&outcome))))
 }
 
 /// Executes a read for another region, unless this region may have stopped being the tenant's home.
-async fn read_at_home(node: &Node, owner: &Tenant, read: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
+async fn read_at_home(
+    node: &Node,
+    tenant: &Tenant,
+    read: Command,
+    seen: &VersionVector,
+) -> Result<Outcome, ForwardError> {
     // The first check only keeps repeated attempts out of the audit log.
-    if !is_still_home(node, owner) {
-        return Err(HomeFailed::Group(SubmitError::Moved));
+    if !is_still_home(node, tenant) {
+        return Err(ForwardError::Group(SubmitError::Moved));
     }
     let outcome = execute(node, read, seen).await?;
-    confirm_home(node, owner).await.map(|()| outcome).map_err(HomeFailed::Group)
+    confirm_home(node, tenant).await.map(|()| outcome).map_err(ForwardError::Group)
 }
 
 /// Returns whether the applied state has no barrier that may have ended this region's time as the home of a tenant.
@@ -213,7 +217,8 @@ async fn read_at_home(node: &Node, owner: &Tenant, read: Command, seen: &Version
 pub(crate) fn is_still_home(node: &Node, tenant: &Tenant) -> bool {
     let Some(epoch) = residence_epoch(&node.control(), tenant) else { return false };
     let presence = node.tenant_group(tenant.id).machine.presence(tenant.id);
-    presence.is_ok_and(|presence| presence.is_none_or(|own| own.role.has_full_copy() && own.barrier_epoch <= epoch))
+    presence
+        .is_ok_and(|presence| presence.is_none_or(|local| local.role.has_full_copy() && local.barrier_epoch <= epoch))
 }
 
 /// Checks [`is_still_home`] on the leader's state, after a read that went through the log.
@@ -226,7 +231,8 @@ pub(crate) async fn confirm_home(node: &Node, tenant: &Tenant) -> Result<(), Sub
 
 /// Returns the epoch of a tenant's regions, or `None` if they are not those of `tenant` any more.
 fn residence_epoch(control: &ControlState, tenant: &Tenant) -> Option<u64> {
-    let is_same = control.tenants.get(&tenant.id).is_none_or(|now| now.allowed_regions == tenant.allowed_regions);
+    let is_same =
+        control.tenants.get(&tenant.id).is_none_or(|current| current.allowed_regions == tenant.allowed_regions);
     is_same.then(|| control.topology.residences.get(&tenant.id).map_or(0, |residence| residence.epoch))
 }
 
@@ -250,30 +256,30 @@ pub fn known_residence(
 }
 
 /// Executes a command in this region, once it has the changes `seen`.
-pub async fn execute(node: &Node, mut command: Command, seen: &VersionVector) -> Result<Outcome, HomeFailed> {
+pub async fn execute(node: &Node, mut command: Command, seen: &VersionVector) -> Result<Outcome, ForwardError> {
     let tenant = command.tenant();
-    if !node.wait_for_version(tenant, seen, SEEN_WAIT).await {
-        return Err(HomeFailed::Behind);
+    if !node.wait_for_version(tenant, seen, CATCH_UP_TIMEOUT).await {
+        return Err(ForwardError::Behind);
     }
-    let outcome = node.propose(node.tenant_group_id(tenant), &command).await.map_err(HomeFailed::Group)?;
-    let (outcome, _) = retry_deferred(node, &mut command, outcome).await.map_err(HomeFailed::Group)?;
+    let outcome = node.propose(node.tenant_group_id(tenant), &command).await.map_err(ForwardError::Group)?;
+    let (outcome, _) = retry_deferred(node, &mut command, outcome).await.map_err(ForwardError::Group)?;
     Ok(outcome)
 }
 
 /// Returns the home region of a tenant, in which its strong tables are written.
-pub fn of(node: &Node, tenant: &Tenant) -> RegionId {
+pub fn home_region(node: &Node, tenant: &Tenant) -> RegionId {
     tenant.allowed_regions.first().copied().unwrap_or(node.region.id)
 }
 
-pub(crate) fn remote_problem(failure: HomeFailed, region: &str) -> Problem {
-    let detail = match failure {
-        HomeFailed::Unreachable => {
+pub(crate) fn forward_error_to_problem(error: ForwardError, region: &str) -> Problem {
+    let detail = match error {
+        ForwardError::Unreachable => {
             format!("this takes effect in region {region}, which cannot be reached; nothing was done")
         }
-        HomeFailed::Behind => {
+        ForwardError::Behind => {
             format!("region {region} has not caught up with the consistency token; nothing was done")
         }
-        HomeFailed::Group(failure) => return submit_problem(failure),
+        ForwardError::Group(error) => return submit_problem(error),
     };
     Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER)
 }

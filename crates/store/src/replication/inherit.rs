@@ -7,7 +7,7 @@
 //!
 //! Invariant: content is skipped only after every region that could have it has reported its end.
 
-use super::links::Links;
+use super::links::ReplicationLinks;
 use bytes::Bytes;
 use machine::command::Command;
 use machine::draft::AuditDraft;
@@ -22,14 +22,19 @@ use transport::Service;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a region's incarnation, as far as this node knows.
-pub(super) fn incarnation(node: &Node, region: RegionId) -> u16 {
+pub(super) fn known_incarnation(node: &Node, region: RegionId) -> u16 {
     let cluster = node.cluster();
     cluster.region(region).map_or(0, |region| node.control().incarnation(region))
 }
 
 /// Returns this region's end for a partition, once no more changes can arrive from the incarnations before `requester`.
 /// Only the leader of the group responds: it alone pulls.
-pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, partition: PartitionId) -> Option<Bytes> {
+pub(super) async fn handle_end_request(
+    node: &Node,
+    links: &ReplicationLinks,
+    requester: Origin,
+    partition: PartitionId,
+) -> Option<Bytes> {
     let group = node.partition_group_id(partition);
     let link = links.views.lock().get(&(group, requester.region)).copied()?;
     if link.incarnation < requester.incarnation {
@@ -44,22 +49,23 @@ pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, par
 }
 
 /// Returns whether `remote` has changes of this region's earlier incarnations that are missing in `local`.
-pub(super) fn lacks(node: &Node, own: &VersionVector, other: &VersionVector) -> bool {
+pub(super) fn is_missing_earlier_changes(node: &Node, local: &VersionVector, remote: &VersionVector) -> bool {
     let is_earlier = |origin: Origin| origin.region == node.region.id && origin != node.region.origin();
-    other.iter().any(|(origin, last)| is_earlier(origin) && last > own.get(origin))
+    remote.iter().any(|(origin, last)| is_earlier(origin) && last > local.get(origin))
 }
 
 /// Requests the ends of the regions that are not in `ends` yet.
-pub(super) async fn ask_ends(node: &Node, partition: PartitionId, request: &Bytes, ends: &mut FinalVectors) {
+pub(super) async fn request_ends(node: &Node, partition: PartitionId, request: &Bytes, ends: &mut FinalVectors) {
     let topology = node.topology();
     let regions: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).collect();
     for region in regions {
         if region == node.region.id || !topology.is_replication_source(region) {
             continue;
         }
-        for to in node.candidate_nodes(region, topology.partition_group(partition)) {
+        for target_node in node.candidate_nodes(region, topology.partition_group(partition)) {
             if !ends.contains_key(&region)
-                && let Ok(response) = node.world.link.call(to, Service::Pull, request.clone(), RESPONSE_TIMEOUT).await
+                && let Ok(response) =
+                    node.world.link.call(target_node, Service::Pull, request.clone(), RESPONSE_TIMEOUT).await
                 && let Ok(end) = decode::<VersionVector>(&response)
             {
                 ends.insert(region, end);
@@ -69,9 +75,14 @@ pub(super) async fn ask_ends(node: &Node, partition: PartitionId, request: &Byte
 }
 
 /// Returns the positions that are past the ends of all other regions of some tenant: content may be lost there.
-pub(super) fn beyond(positions: &Positions, tenants: &[&Tenant], here: RegionId, ends: &FinalVectors) -> Positions {
+pub(super) fn positions_beyond_ends(
+    positions: &Positions,
+    tenants: &[&Tenant],
+    local_region: RegionId,
+    ends: &FinalVectors,
+) -> Positions {
     let is_beyond = |origin, last| {
-        tenants.iter().any(|tenant| final_sequence(tenant, origin, here, ends).is_some_and(|end| end < last))
+        tenants.iter().any(|tenant| final_sequence(tenant, origin, local_region, ends).is_some_and(|end| end < last))
     };
     positions
         .iter()
@@ -81,8 +92,8 @@ pub(super) fn beyond(positions: &Positions, tenants: &[&Tenant], here: RegionId,
 }
 
 /// Logs a warning, and returns the audit entry for skipping changes that some tenants' regions never received.
-pub(super) fn loss_entry(node: &Node, partition: PartitionId, beyond: &Positions) -> Command {
-    let last: Vec<String> = beyond.iter().map(|(origin, last)| format!("{origin}:{}", last.sequence)).collect();
+pub(super) fn loss_audit_command(node: &Node, partition: PartitionId, skipped: &Positions) -> Command {
+    let last: Vec<String> = skipped.iter().map(|(origin, last)| format!("{origin}:{}", last.sequence)).collect();
     let last = last.join(", ");
     tracing::warn!(%partition, last, "the region continues, although some of its last changes may be lost");
     Command::Audit(AuditDraft {

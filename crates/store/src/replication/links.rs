@@ -9,11 +9,11 @@ use std::sync::OnceLock;
 
 /// The links of the groups that this node leads.
 #[derive(Default)]
-pub struct Links {
+pub struct ReplicationLinks {
     /// The task of each link updates its entry.
     pub views: Mutex<BTreeMap<(GroupId, RegionId), LinkView>>,
     /// Set if this region has lost changes of its own: the name of a region that has them.
-    pub forgotten: OnceLock<String>,
+    pub loss_detected_by: OnceLock<String>,
 }
 
 /// The state of a link, for relays, status and metrics.
@@ -34,7 +34,7 @@ pub struct LinkView {
 }
 
 /// Returns the name of a link's state in the API and in metrics.
-pub const fn link_state(state: LinkState) -> &'static str {
+pub const fn link_state_name(state: LinkState) -> &'static str {
     match state {
         LinkState::Live => "live",
         LinkState::Lagging => "lagging",

@@ -9,24 +9,24 @@ use replication::{Change, ChangeHeader};
 
 /// The decision of a region about a change that has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Intake {
+pub(super) enum IntakeDecision {
     /// The region stores the tenant, and takes the change only with its content.
-    Content,
+    RequireContent,
     /// The region does not store the tenant, and has got the header.
-    Header,
+    HeaderOnly,
     /// The content should not have been sent, and is dropped unread.
-    Dropped,
+    DropContent,
     /// The region stores the tenant, but cannot get the content.
-    Skipped,
+    SkipContent,
 }
 
 /// A new region gets the platform's data before every copy of the control plane lists it.
-fn receives(topology: &Topology, tenant: &Tenant, region: RegionId) -> bool {
+fn receives_tenant(topology: &Topology, tenant: &Tenant, region: RegionId) -> bool {
     tenant.id == TenantId::PLATFORM || topology.replicates_to(tenant, region)
 }
 
 /// Returns whether a region may continue without a change's content, if the sender does not have it.
-fn does_without(topology: &Topology, tenant: &Tenant, header: &ChangeHeader, region: RegionId) -> bool {
+fn may_skip_content(topology: &Topology, tenant: &Tenant, header: &ChangeHeader, region: RegionId) -> bool {
     // The only region of a tenant has lost its disks: it became the only one when it had all changes of the others.
     tenant.allowed_regions == [region]
         || topology.is_change_lost(tenant, header.partition, header.origin, header.sequence)
@@ -35,24 +35,24 @@ fn does_without(topology: &Topology, tenant: &Tenant, header: &ChangeHeader, reg
 }
 
 /// Decides how `local_region` sends a change to `peer`.
-pub(super) fn supply(
+pub(super) fn decide_supply(
     topology: &Topology,
     tenant: &Tenant,
     change: &Change,
-    here: RegionId,
+    local_region: RegionId,
     peer: RegionId,
 ) -> DeliveryForm {
-    if !receives(topology, tenant, peer) {
+    if !receives_tenant(topology, tenant, peer) {
         return DeliveryForm::HeaderOnly;
     }
     if change.body().is_some() {
         return DeliveryForm::WithContent;
     }
-    if does_without(topology, tenant, &change.header, peer) {
+    if may_skip_content(topology, tenant, &change.header, peer) {
         return DeliveryForm::HeaderOnly;
     }
     // This region has erased the content when it left the tenant, or has copied the tenant after the change.
-    let was_expected_here = tenant.allows_region(here) || change.header.origin.region == here;
+    let was_expected_here = tenant.allows_region(local_region) || change.header.origin.region == local_region;
     let has_moved = topology.residences.contains_key(&tenant.id);
     if has_moved && was_expected_here && tenant.allows_region(peer) {
         DeliveryForm::Snapshot
@@ -62,25 +62,30 @@ pub(super) fn supply(
 }
 
 /// Decides how `local_region` takes a change. If it does not know the tenant yet, the sender's decision counts.
-pub(super) fn intake(topology: &Topology, tenant: Option<&Tenant>, change: &Change, here: RegionId) -> Intake {
+pub(super) fn decide_intake(
+    topology: &Topology,
+    tenant: Option<&Tenant>,
+    change: &Change,
+    local_region: RegionId,
+) -> IntakeDecision {
     let has_content = change.body().is_some();
     match tenant {
-        Some(tenant) if !receives(topology, tenant, here) && has_content => Intake::Dropped,
-        _ if has_content => Intake::Content,
-        Some(tenant) if receives(topology, tenant, here) => {
-            match does_without(topology, tenant, &change.header, here) {
-                true => Intake::Skipped,
-                false => Intake::Content,
+        Some(tenant) if !receives_tenant(topology, tenant, local_region) && has_content => IntakeDecision::DropContent,
+        _ if has_content => IntakeDecision::RequireContent,
+        Some(tenant) if receives_tenant(topology, tenant, local_region) => {
+            match may_skip_content(topology, tenant, &change.header, local_region) {
+                true => IntakeDecision::SkipContent,
+                false => IntakeDecision::RequireContent,
             }
         }
-        _ => Intake::Header,
+        _ => IntakeDecision::HeaderOnly,
     }
 }
 
 /// For `defects::LEAVER_SUPPLIED`: returns whether a change has content of a tenant that a region has left.
-pub(super) fn has_left(topology: &Topology, change: &Change, region: RegionId) -> bool {
+pub(super) fn is_for_former_region(topology: &Topology, change: &Change, region: RegionId) -> bool {
     let residence = topology.residences.get(&change.header.tenant);
-    change.body().is_some() && residence.is_some_and(|one| one.former.contains(&region))
+    change.body().is_some() && residence.is_some_and(|current| current.former.contains(&region))
 }
 
 #[cfg(test)]
@@ -94,7 +99,7 @@ mod tests {
     const EU: RegionId = RegionId::new(1);
     const US: RegionId = RegionId::new(2);
     const AP: RegionId = RegionId::new(3);
-    const GONE: RegionId = RegionId::new(4);
+    const REMOVED: RegionId = RegionId::new(4);
 
     fn tenant(regions: &[RegionId]) -> Tenant {
         let id = TenantId::new(7);
@@ -112,44 +117,45 @@ mod tests {
     }
 
     #[test]
-    fn content_follows_a_tenant_from_one_region_to_another() {
+    fn content_follows_tenant_between_regions() {
         let mut topology = Topology::default();
-        let whole = change(EU, 1);
-        let bare = change(EU, 1).without_content();
+        let with_content = change(EU, 1);
+        let header_only = change(EU, 1).without_content();
         let before = tenant(&[EU]);
         let after = tenant(&[US]);
-        assert_eq!(supply(&topology, &before, &whole, EU, US), DeliveryForm::HeaderOnly);
-        assert_eq!(intake(&topology, Some(&before), &whole, US), Intake::Dropped);
+        assert_eq!(decide_supply(&topology, &before, &with_content, EU, US), DeliveryForm::HeaderOnly);
+        assert_eq!(decide_intake(&topology, Some(&before), &with_content, US), IntakeDecision::DropContent);
 
         topology.residences.insert(before.id, Residence { filling: [US].into(), ..Residence::default() });
-        assert_eq!(supply(&topology, &before, &whole, EU, US), DeliveryForm::WithContent);
-        assert_eq!(intake(&topology, Some(&before), &bare, US), Intake::Content);
-        assert_eq!(supply(&topology, &before, &bare, AP, US), DeliveryForm::WithContent);
+        assert_eq!(decide_supply(&topology, &before, &with_content, EU, US), DeliveryForm::WithContent);
+        assert_eq!(decide_intake(&topology, Some(&before), &header_only, US), IntakeDecision::RequireContent);
+        assert_eq!(decide_supply(&topology, &before, &header_only, AP, US), DeliveryForm::WithContent);
 
         let cut: VersionVector = [(Origin::new(EU, 0), 1)].into_iter().collect();
         topology.residences.insert(before.id, Residence { cut, filling: [AP].into(), ..Residence::default() });
-        assert_eq!(supply(&topology, &after, &bare, EU, AP), DeliveryForm::HeaderOnly);
-        assert_eq!(intake(&topology, Some(&after), &bare, AP), Intake::Skipped);
-        assert_eq!(supply(&topology, &after, &change(US, 1), US, EU), DeliveryForm::HeaderOnly);
-        assert_eq!(supply(&topology, &tenant(&[US, AP]), &bare, EU, US), DeliveryForm::Snapshot);
+        assert_eq!(decide_supply(&topology, &after, &header_only, EU, AP), DeliveryForm::HeaderOnly);
+        assert_eq!(decide_intake(&topology, Some(&after), &header_only, AP), IntakeDecision::SkipContent);
+        assert_eq!(decide_supply(&topology, &after, &change(US, 1), US, EU), DeliveryForm::HeaderOnly);
+        assert_eq!(decide_supply(&topology, &tenant(&[US, AP]), &header_only, EU, US), DeliveryForm::Snapshot);
     }
 
     #[test]
-    fn only_content_that_no_survivor_has_is_skipped() {
+    fn only_lost_content_is_skipped() {
         let cut = |last: u64| {
-            let vector: VersionVector = [(Origin::new(GONE, 0), last)].into_iter().collect();
+            let vector: VersionVector = [(Origin::new(REMOVED, 0), last)].into_iter().collect();
             BTreeMap::from([(PartitionId::new(0), vector)])
         };
         let mut topology = Topology::default();
-        let owner = tenant(&[EU, US]);
+        let tenant_info = tenant(&[EU, US]);
         let cuts = Some(Cuts::from([(EU, cut(1)), (US, cut(2)), (AP, cut(3))]));
-        topology.former_regions.insert(GONE, FormerRegion { name: "sa".into(), removed_ms: 0, cuts });
-        for (sequence, sent, taken) in
-            [(2, DeliveryForm::WithContent, Intake::Content), (3, DeliveryForm::HeaderOnly, Intake::Skipped)]
-        {
-            let bare = change(GONE, sequence).without_content();
-            assert_eq!(supply(&topology, &owner, &bare, AP, EU), sent);
-            assert_eq!(intake(&topology, Some(&owner), &bare, EU), taken);
+        topology.former_regions.insert(REMOVED, FormerRegion { name: "sa".into(), removed_ms: 0, cuts });
+        for (sequence, expected_supply, expected_intake) in [
+            (2, DeliveryForm::WithContent, IntakeDecision::RequireContent),
+            (3, DeliveryForm::HeaderOnly, IntakeDecision::SkipContent),
+        ] {
+            let header_only = change(REMOVED, sequence).without_content();
+            assert_eq!(decide_supply(&topology, &tenant_info, &header_only, AP, EU), expected_supply);
+            assert_eq!(decide_intake(&topology, Some(&tenant_info), &header_only, EU), expected_intake);
         }
     }
 }

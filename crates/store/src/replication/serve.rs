@@ -21,60 +21,63 @@ const HEADS_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of acknowledgements waiting to be stored. Waiting ones are merged.
 const ACKS_MAX: usize = 64;
 /// The pause before a failed proposal of acknowledgements is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval at which an idle stream checks that this node still holds its group.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serves one stream until it ends.
 pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
     let (sink, mut source) = stream.split();
-    let mut serving = PullSender::new(node.region.id, peer.region);
+    let mut protocol = PullSender::new(node.region.id, peer.region);
     // The pull names the group. Any message may carry `durable`: an acknowledgement of stored changes.
     let (group, durable) = loop {
         let Ok(Some(frame)) = source.receive().await else { return };
-        let Ok(durable) = handle_request(&mut serving, &frame) else { return };
-        if let Some(group) = serving.group() {
+        let Ok(durable) = handle_request(&mut protocol, &frame) else { return };
+        if let Some(group) = protocol.group() {
             break (group, durable);
         }
     };
     if !node.data_groups.contains_key(&group) || !node.holds(group) {
         return;
     }
-    let (acks, acknowledged) = mpsc::channel(ACKS_MAX);
-    let served = served(&node, group, &serving);
+    let (acks, ack_receiver) = mpsc::channel(ACKS_MAX);
+    let partitions = served_partitions(&node, group, &protocol);
     // The peer may have none of the changes that a rollback has undone in one partition, and would take the new ones.
-    let is_continued = lineage::is_continued(&node, group, &peer, &served).await;
+    let is_continued = lineage::verify_against_peer(&node, group, &peer, &partitions).await;
     if node.divergence().is_some() {
         return;
     }
-    let storing = store_acks(&node, group, &peer, &served, is_continued, acknowledged);
-    let sending = Sending { node: &node, group, served: served.clone(), serving, acks };
+    let store_task = store_acks(&node, group, &peer, &partitions, is_continued, ack_receiver);
+    let sender = StreamSender { node: &node, group, partitions: partitions.clone(), protocol, acks };
     tokio::select! {
         biased;
-        _ = sending.run(sink, source, durable) => {}
-        () = storing => {}
+        _ = sender.run(sink, source, durable) => {}
+        () = store_task => {}
     }
 }
 
 /// Returns the wanted partitions that a group has.
-fn served(node: &Node, group: GroupId, serving: &PullSender) -> BTreeSet<PartitionId> {
-    let is_wanted = |one: &PartitionId| serving.partitions().is_none_or(|wanted| wanted.contains(one));
-    let all = (0..node.partitioning.partitions).map(PartitionId::new);
-    all.filter(|one| is_wanted(one) && node.data_groups[&group].machine.owns(*one)).collect()
+fn served_partitions(node: &Node, group: GroupId, protocol: &PullSender) -> BTreeSet<PartitionId> {
+    let is_wanted =
+        |partition: &PartitionId| protocol.partitions().is_none_or(|requested| requested.contains(partition));
+    let all_partitions = (0..node.partitioning.partitions).map(PartitionId::new);
+    all_partitions
+        .filter(|partition| is_wanted(partition) && node.data_groups[&group].machine.owns(*partition))
+        .collect()
 }
 
 /// The source's end of a stream.
-struct Sending<'a> {
+struct StreamSender<'a> {
     node: &'a Node,
     group: GroupId,
-    serving: PullSender,
+    protocol: PullSender,
     /// The partitions with which the stream began. It ends when they change: the next pull has the receiver's versions
     /// of new ones.
-    served: BTreeSet<PartitionId>,
+    partitions: BTreeSet<PartitionId>,
     acks: mpsc::Sender<PartitionVersions>,
 }
 
-impl Sending<'_> {
+impl StreamSender<'_> {
     /// Sends until the stream has to end.
     async fn run(
         mut self,
@@ -95,7 +98,7 @@ impl Sending<'_> {
         // change of tenants or the heads' deadline, but not if it has just sent a response: there may be more.
         loop {
             let heads = self.heads();
-            let next = if is_truncated { None } else { next(node, group, &mut self.serving, &heads) };
+            let next = if is_truncated { None } else { next_response(node, group, &mut self.protocol, &heads) };
             // Checked after the read, because a partition or replica that is being deleted looks truncated.
             if !self.is_current() {
                 return None;
@@ -122,7 +125,7 @@ impl Sending<'_> {
                 // Messages are read even while there are changes to send, so that acknowledgements do not have to wait.
                 frame = source.receive() => {
                     let frame = frame.ok().flatten()?;
-                    let durable = handle_request(&mut self.serving, &frame).ok()?;
+                    let durable = handle_request(&mut self.protocol, &frame).ok()?;
                     is_truncated = false;
                     self.acknowledge(durable).await?;
                 }
@@ -137,22 +140,25 @@ impl Sending<'_> {
 
     /// Returns the versions of the served partitions. Those without changes are listed too.
     fn heads(&self) -> PartitionVersions {
-        let all = self.node.data_groups[&self.group].machine.vectors();
-        self.served.iter().map(|one| (*one, all.get(one).cloned().unwrap_or_default())).collect()
+        let vectors = self.node.data_groups[&self.group].machine.vectors();
+        self.partitions
+            .iter()
+            .map(|partition| (*partition, vectors.get(partition).cloned().unwrap_or_default()))
+            .collect()
     }
 
     fn is_current(&self) -> bool {
         let node = self.node;
-        let peer = self.serving.peer();
+        let peer = self.protocol.peer();
         node.known_topology
             .with(|topology| topology.is_replication_source(peer) && topology.is_replication_source(node.region.id))
             && node.holds(self.group)
-            && served(node, self.group, &self.serving) == self.served
+            && served_partitions(node, self.group, &self.protocol) == self.partitions
     }
 
     async fn acknowledge(&self, durable: Option<PartitionVersions>) -> Option<()> {
         let Some(mut durable) = durable else { return Some(()) };
-        durable.retain(|partition, _| self.served.contains(partition));
+        durable.retain(|partition, _| self.partitions.contains(partition));
         self.acks.send(durable).await.ok()
     }
 }
@@ -161,26 +167,31 @@ impl Sending<'_> {
 struct BrokenStreamError;
 
 /// Handles a message. Returns the versions that are durable at the receiver, if the message contains any.
-fn handle_request(serving: &mut PullSender, frame: &[u8]) -> Result<Option<PartitionVersions>, BrokenStreamError> {
+fn handle_request(protocol: &mut PullSender, frame: &[u8]) -> Result<Option<PartitionVersions>, BrokenStreamError> {
     let request = ReceiverMessage::decode(frame).map_err(|error| {
         tracing::warn!(%error, "a region sent an invalid request");
         BrokenStreamError
     })?;
-    serving.handle_message(request).map_err(|error| {
+    protocol.handle_message(request).map_err(|error| {
         tracing::warn!(%error, "a region broke the protocol");
         BrokenStreamError
     })
 }
 
 /// Returns the next response, or `None` while a tenant is unknown here: its allowed regions are then unknown too.
-fn next(node: &Node, group: GroupId, serving: &mut PullSender, heads: &PartitionVersions) -> Option<SendStep> {
+fn next_response(
+    node: &Node,
+    group: GroupId,
+    protocol: &mut PullSender,
+    heads: &PartitionVersions,
+) -> Option<SendStep> {
     let machine = &node.data_groups[&group].machine;
     let control = node.control();
-    let unknown = Cell::new(false);
+    let has_unknown_tenant = Cell::new(false);
     let topology = &*control.topology;
-    let peer = serving.peer();
+    let peer = protocol.peer();
     // Works on a copy, which is discarded if it meets an unknown tenant.
-    let mut attempt = serving.clone();
+    let mut attempt = protocol.clone();
     let next = attempt.next_step(
         heads,
         |partition, origin, sequence| match machine.changes_after(partition, origin, sequence - 1, 1) {
@@ -193,21 +204,21 @@ fn next(node: &Node, group: GroupId, serving: &mut PullSender, heads: &Partition
         |change| match control.tenants.get(&change.header.tenant) {
             Some(_)
                 if machine.has_defect(machine::defects::LEAVER_SUPPLIED)
-                    && residency::has_left(topology, change, peer) =>
+                    && residency::is_for_former_region(topology, change, peer) =>
             {
                 DeliveryForm::WithContent
             }
-            Some(tenant) => residency::supply(topology, tenant, change, node.region.id, peer),
+            Some(tenant) => residency::decide_supply(topology, tenant, change, node.region.id, peer),
             None => {
-                unknown.set(true);
+                has_unknown_tenant.set(true);
                 DeliveryForm::HeaderOnly
             }
         },
     );
-    if unknown.get() {
+    if has_unknown_tenant.get() {
         return None;
     }
-    *serving = attempt;
+    *protocol = attempt;
     Some(next)
 }
 
@@ -216,27 +227,27 @@ async fn store_acks(
     node: &Node,
     group: GroupId,
     peer: &Peer,
-    served: &BTreeSet<PartitionId>,
+    partitions: &BTreeSet<PartitionId>,
     mut is_continued: bool,
-    mut acknowledged: mpsc::Receiver<PartitionVersions>,
+    mut ack_receiver: mpsc::Receiver<PartitionVersions>,
 ) {
     let region = peer.region;
-    while let Some(mut vectors) = acknowledged.recv().await {
+    while let Some(mut vectors) = ack_receiver.recv().await {
         loop {
-            while let Ok(more) = acknowledged.try_recv() {
+            while let Ok(more) = ack_receiver.try_recv() {
                 for (partition, vector) in more {
                     vectors.entry(partition).or_default().join(&vector);
                 }
             }
             // After a rollback of this region, the peer's numbers stand for other changes than they do here.
-            is_continued = is_continued || lineage::is_continued(node, group, peer, served).await;
+            is_continued = is_continued || lineage::verify_against_peer(node, group, peer, partitions).await;
             if !is_continued {
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
                 continue;
             }
-            let known = node.data_groups[&group].machine.region_progress();
-            if let Some(known) = known.get(&region) {
-                vectors.retain(|partition, vector| !known.get(partition).is_some_and(|known| known.covers(vector)));
+            let stored = node.data_groups[&group].machine.region_progress();
+            if let Some(stored) = stored.get(&region) {
+                vectors.retain(|partition, vector| !stored.get(partition).is_some_and(|stored| stored.covers(vector)));
             }
             if vectors.is_empty() {
                 break;
@@ -245,7 +256,7 @@ async fn store_acks(
             let Err(error) = node.propose(group, &command).await else { break };
             // Must be retried: without further changes the receiver sends no other acknowledgement.
             tracing::debug!(%group, %error, "an acknowledgement of a region is not stored yet");
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }

@@ -6,7 +6,7 @@
 //! action carries an epoch, so that the state machine can refuse an outdated one.
 
 use super::copy;
-use super::report::{Inspect, State, has_indexes};
+use super::report::{InspectTenant, ResidenceState, has_indexes};
 use futures::future::try_join;
 use machine::command::{Command, Outcome};
 use machine::control::gaps::TableGap;
@@ -29,16 +29,16 @@ use tokio::time::Instant;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time after which a copy lets the other tenants take their steps.
-const COPY_TURN: Duration = Duration::from_secs(2);
+const COPY_TIME_SLICE: Duration = Duration::from_secs(2);
 
-enum Step {
+enum ResidenceStep {
     Commit(ResidenceAction),
     /// Continues a copy.
     Copy(FillProgress),
 }
 
 /// A step with the epoch that requires it.
-type Next = Option<(u64, Step)>;
+type NextStep = Option<(u64, ResidenceStep)>;
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
@@ -47,10 +47,16 @@ pub async fn run(node: Arc<Node>) {
         let control = node.control();
         let mut has_progressed = false;
         for (tenant, residence) in &control.topology.residences {
-            let Some(owner) = control.tenants.get(tenant).filter(|_| leads(&node, *tenant)) else { continue };
-            match next(&node, owner, residence).await {
-                Ok(Some((epoch, Step::Commit(action)))) => has_progressed |= take(&node, *tenant, epoch, action).await,
-                Ok(Some((epoch, Step::Copy(fill)))) => has_progressed |= copy_pieces(&node, owner, epoch, fill).await,
+            let Some(tenant_info) = control.tenants.get(tenant).filter(|_| is_leader_for(&node, *tenant)) else {
+                continue;
+            };
+            match next_step(&node, tenant_info, residence).await {
+                Ok(Some((epoch, ResidenceStep::Commit(action)))) => {
+                    has_progressed |= commit_action(&node, *tenant, epoch, action).await
+                }
+                Ok(Some((epoch, ResidenceStep::Copy(fill)))) => {
+                    has_progressed |= copy_pieces(&node, tenant_info, epoch, fill).await
+                }
                 Ok(None) => {}
                 Err(error) => tracing::error!(%error, %tenant, "cannot read residence state"),
             }
@@ -63,12 +69,12 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn leads(node: &Node, tenant: TenantId) -> bool {
+fn is_leader_for(node: &Node, tenant: TenantId) -> bool {
     node.tenant_group(tenant).group.is_leader() && node.serves(tenant)
 }
 
 /// Commits an action, in at most a quarter of the group's time while clients use it. Returns whether it took effect.
-async fn take(node: &Node, tenant: TenantId, epoch: u64, action: ResidenceAction) -> bool {
+async fn commit_action(node: &Node, tenant: TenantId, epoch: u64, action: ResidenceAction) -> bool {
     let data = node.tenant_group(tenant);
     let command = Command::Residence(ResidenceCommand { tenant, epoch, action });
     let outcome =
@@ -76,42 +82,43 @@ async fn take(node: &Node, tenant: TenantId, epoch: u64, action: ResidenceAction
     matches!(outcome, Ok(Outcome::Residence(ResidenceOutcome::Done(_))))
 }
 
-async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<Next> {
-    let here = node.region.id;
-    let machine = &node.tenant_group(owner.id).machine;
-    let presence = machine.presence(owner.id)?;
-    if owner.allows_region(here) {
-        return next_of_member(node, owner, residence, presence).await;
+async fn next_step(node: &Node, tenant: &Tenant, residence: &Residence) -> io::Result<NextStep> {
+    let local_region = node.region.id;
+    let machine = &node.tenant_group(tenant.id).machine;
+    let presence = machine.presence(tenant.id)?;
+    if tenant.allows_region(local_region) {
+        return next_member_step(node, tenant, residence, presence).await;
     }
     // Without a row, no epoch refuses an action that is outdated, and the records may be a restored only copy.
-    let is_concerned = residence.filling.contains(&here) || residence.former.contains(&here);
-    if presence.is_none() && is_concerned && !is_confirmed(node, owner.id, residence).await {
+    let is_involved = residence.filling.contains(&local_region) || residence.former.contains(&local_region);
+    if presence.is_none() && is_involved && !is_confirmed(node, tenant.id, residence).await {
         return Ok(None);
     }
-    if let Some(moving) = residence.moving.as_ref().filter(|_| residence.filling.contains(&here)) {
+    if let Some(moving) = residence.moving.as_ref().filter(|_| residence.filling.contains(&local_region)) {
         let epoch = moving.id.max(residence.epoch);
         return match presence {
             Some(TenantPresence { epoch, role: RegionRole::Filling(fill), .. }) => {
-                copy_step(node, owner.id, epoch, fill)
+                copy_step(node, tenant.id, epoch, fill)
             }
             // The coordinator has confirmed the copy. That holds for one barrier only.
-            Some(own) if own.epoch >= epoch => Ok(None),
-            _ => Ok(Some((epoch, Step::Commit(ResidenceAction::StartFill)))),
+            Some(local_presence) if local_presence.epoch >= epoch => Ok(None),
+            _ => Ok(Some((epoch, ResidenceStep::Commit(ResidenceAction::StartFill)))),
         };
     }
     // A region becomes a former one only by a commit, which follows the proof that others have all its changes.
-    if !residence.former.contains(&here) {
+    if !residence.former.contains(&local_region) {
         return Ok(None);
     }
-    if presence.as_ref().is_some_and(|own| own.role == RegionRole::Closed)
-        && is_backing_up(node, owner.id, residence).await
+    if presence.as_ref().is_some_and(|local_presence| local_presence.role == RegionRole::Closed)
+        && is_backing_up(node, tenant.id, residence).await
     {
         return Ok(None);
     }
-    let is_done = presence.is_some_and(|own| {
-        own.role == RegionRole::Left && (own.epoch >= residence.epoch || !residence.leaving.contains(&here))
+    let is_done = presence.is_some_and(|local_presence| {
+        local_presence.role == RegionRole::Left
+            && (local_presence.epoch >= residence.epoch || !residence.leaving.contains(&local_region))
     });
-    Ok((!is_done).then_some((residence.epoch, Step::Commit(ResidenceAction::Erase))))
+    Ok((!is_done).then_some((residence.epoch, ResidenceStep::Commit(ResidenceAction::Erase))))
 }
 
 /// Returns whether the backup after a hand-over is still pending. It needs the tenant's last changes, or else no point
@@ -128,104 +135,109 @@ async fn is_confirmed(node: &Node, tenant: TenantId, residence: &Residence) -> b
 }
 
 /// Returns the next action of one of the tenant's current regions.
-async fn next_of_member(
+async fn next_member_step(
     node: &Node,
-    owner: &Tenant,
+    tenant: &Tenant,
     residence: &Residence,
-    own: Option<TenantPresence>,
-) -> io::Result<Next> {
-    let Some(own) = own else {
+    local_presence: Option<TenantPresence>,
+) -> io::Result<NextStep> {
+    let Some(local_presence) = local_presence else {
         // Every region of a move has got a row, so this one was restored or has lost its disks.
         let is_lost = !residence.cut.is_empty() || residence.added.contains(&node.region.id);
         // The epoch 0 makes the action void if the region has a row after all.
-        return Ok(if is_lost { recover(node, owner, 0).await } else { None });
+        return Ok(if is_lost { recovery_step(node, tenant, 0).await } else { None });
     };
-    Ok(match &own.role {
+    Ok(match &local_presence.role {
         // A copy in a region that is a member already has no barrier to wait for.
         RegionRole::Filling(FillProgress { next: None, .. }) => {
-            Some((residence.epoch, Step::Commit(ResidenceAction::Confirm(VersionVector::new()))))
+            Some((residence.epoch, ResidenceStep::Commit(ResidenceAction::Confirm(VersionVector::new()))))
         }
-        RegionRole::Filling(fill) => copy_step(node, owner.id, own.epoch, fill.clone())?,
-        RegionRole::Closed if residence.epoch > own.epoch => {
-            Some((residence.epoch, Step::Commit(ResidenceAction::Open)))
+        RegionRole::Filling(fill) => copy_step(node, tenant.id, local_presence.epoch, fill.clone())?,
+        RegionRole::Closed if residence.epoch > local_presence.epoch => {
+            Some((residence.epoch, ResidenceStep::Commit(ResidenceAction::Open)))
         }
-        RegionRole::Left if residence.epoch > own.epoch => recover(node, owner, residence.epoch).await,
-        RegionRole::Erasing(_) | RegionRole::Withholding(_) => Some((own.epoch, Step::Commit(ResidenceAction::Erase))),
+        RegionRole::Left if residence.epoch > local_presence.epoch => {
+            recovery_step(node, tenant, residence.epoch).await
+        }
+        RegionRole::Erasing(_) | RegionRole::Withholding(_) => {
+            Some((local_presence.epoch, ResidenceStep::Commit(ResidenceAction::Erase)))
+        }
         _ => None,
     })
 }
 
 /// Copies the tenant again if another region has it for certain: the change logs may not have its earlier content.
-async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
-    let lacks = |region: RegionId| -> BTreeSet<TableId> {
+async fn recovery_step(node: &Node, tenant: &Tenant, epoch: u64) -> NextStep {
+    let missing_tables = |region: RegionId| -> BTreeSet<TableId> {
         let control = node.control();
-        let tables = control.all_tables(owner.id).map(|table| table.id);
-        tables.filter(|table| control.gap(region, owner.id, *table) == Some(TableGap::All)).collect()
+        let tables = control.all_tables(tenant.id).map(|table| table.id);
+        tables.filter(|table| control.gap(region, tenant.id, *table) == Some(TableGap::All)).collect()
     };
     // A copy would refuse the tenant meanwhile, and for good if its source were lost too.
     let is_restored =
-        epoch == 0 && node.control().has_recorded_gaps(node.region.id) && lacks(node.region.id).is_empty();
+        epoch == 0 && node.control().has_recorded_gaps(node.region.id) && missing_tables(node.region.id).is_empty();
     if is_restored {
-        return Some((epoch, Step::Commit(ResidenceAction::Open)));
+        return Some((epoch, ResidenceStep::Commit(ResidenceAction::Open)));
     }
     let topology = node.topology();
-    let request = Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None };
-    let group = topology.partition_group(node.tenant_partition(owner.id));
+    let request = InspectTenant { tenant: tenant.id, wait_for: VersionVector::new(), step: None };
+    let group = topology.partition_group(node.tenant_partition(tenant.id));
     let mut have_all_responded = true;
-    for region in node.other_regions(owner) {
+    for region in node.other_regions(tenant) {
         if !topology.is_replication_source(region) {
             continue;
         }
         match node.call_region(region, group, &request).await {
-            Some(report) if report.state == State::Serving => {
-                return Some((epoch, Step::Commit(ResidenceAction::StartFill)));
+            Some(report) if report.state == ResidenceState::Serving => {
+                return Some((epoch, ResidenceStep::Commit(ResidenceAction::StartFill)));
             }
             // A region that was restored too has no role, and its gaps tell whether it has more than this one.
-            Some(report) if report.state == State::Unmoved => {
+            Some(report) if report.state == ResidenceState::Unmoved => {
                 node.confirmed_now_ms().await?;
-                let there = lacks(region);
-                let here = lacks(node.region.id);
-                if there.len() < here.len() && there.is_subset(&here) {
-                    return Some((epoch, Step::Commit(ResidenceAction::StartFill)));
+                let missing_remotely = missing_tables(region);
+                let missing_locally = missing_tables(node.region.id);
+                if missing_remotely.len() < missing_locally.len() && missing_remotely.is_subset(&missing_locally) {
+                    return Some((epoch, ResidenceStep::Commit(ResidenceAction::StartFill)));
                 }
             }
             Some(_) => {}
             None => have_all_responded = false,
         }
     }
-    have_all_responded.then_some((epoch, Step::Commit(ResidenceAction::Open)))
+    have_all_responded.then_some((epoch, ResidenceStep::Commit(ResidenceAction::Open)))
 }
 
 /// Copies for one time slice, and fetches the next pieces while the previous ones are committed. Returns whether any
 /// piece took effect.
 async fn copy_pieces(
     node: &Node,
-    owner: &Tenant,
+    tenant: &Tenant,
     epoch: u64,
     FillProgress { next, min_vector: floor, .. }: FillProgress,
 ) -> bool {
-    let Some(at) = next else { return false };
+    let Some(cursor) = next else { return false };
     // Pieces are dropped if anything is decided meanwhile, such as an erasure or the end of the move.
     let version = node.control().version;
-    let turn_end = Instant::now() + COPY_TURN;
+    let deadline = Instant::now() + COPY_TIME_SLICE;
     // Starts with a single piece, so that a link which is too slow for more still makes progress.
-    let mut pieces = Vec::from_iter(copy::fetch_one(node, owner, at, &floor).await);
+    let mut pieces = Vec::from_iter(copy::fetch_one(node, tenant, cursor, &floor).await);
     let mut has_progressed = false;
     while let Some(last) = pieces.last() {
-        let following = last.next_in_stage(owner.id).filter(|_| Instant::now() < turn_end);
+        let next_cursor = last.next_in_stage(tenant.id).filter(|_| Instant::now() < deadline);
         let fetch = async {
-            Ok(match following {
-                Some(at) => copy::fetch_many(node, owner, at, &floor).await.unwrap_or_default(),
+            Ok(match next_cursor {
+                Some(cursor) => copy::fetch_many(node, tenant, cursor, &floor).await.unwrap_or_default(),
                 None => Vec::new(),
             })
         };
         let commit = async {
             for piece in pieces {
-                let is_outdated = has_progressed && (node.control().version != version || !leads(node, owner.id));
+                let is_outdated =
+                    has_progressed && (node.control().version != version || !is_leader_for(node, tenant.id));
                 // A piece is ignored if the one before was cut short, or was too old to be brought up to date.
                 if is_outdated
-                    || !catch_up(node, owner.id, &piece.source_vector).await
-                    || !take(node, owner.id, epoch, ResidenceAction::Copy(piece)).await
+                    || !catch_up(node, tenant.id, &piece.source_vector).await
+                    || !commit_action(node, tenant.id, epoch, ResidenceAction::Copy(piece)).await
                 {
                     return Err(());
                 }
@@ -253,7 +265,7 @@ async fn catch_up(node: &Node, tenant: TenantId, seen: &VersionVector) -> bool {
     }
 }
 
-fn copy_step(node: &Node, tenant: TenantId, epoch: u64, fill: FillProgress) -> io::Result<Next> {
+fn copy_step(node: &Node, tenant: TenantId, epoch: u64, fill: FillProgress) -> io::Result<NextStep> {
     // Changes that arrive during the copy must leave versions, so the tables' settings come first.
-    Ok((fill.next.is_some() && has_indexes(node, tenant)?).then_some((epoch, Step::Copy(fill))))
+    Ok((fill.next.is_some() && has_indexes(node, tenant)?).then_some((epoch, ResidenceStep::Copy(fill))))
 }

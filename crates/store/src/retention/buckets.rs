@@ -1,7 +1,7 @@
 //! The interface to the `recordings` topic. Locks on recordings can forbid an erasure or a destruction, so that topic
 //! is consulted first.
 
-use super::search::Described;
+use super::search::RecordingTexts;
 use api::ApiResult;
 use machine::control::ControlState;
 use machine::control::destroy::DiscardedData;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// The recordings that an erasure or a search is about.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct RecordingSelector {
     /// Names of objects, with all their versions.
     pub names: BTreeSet<String>,
     /// People, as the metadata `subject` names them.
@@ -24,7 +24,7 @@ pub struct Wanted {
 
 /// A version that a search has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Located {
+pub struct LocatedVersion {
     pub id: String,
     pub name: String,
     pub size: u64,
@@ -35,7 +35,7 @@ pub struct Located {
 
 /// The result of hiding versions for an erasure: those that are hidden, and those that locks retain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Withdrawn {
+pub struct WithdrawResult {
     /// The keys of the rows that the erasure has to delete.
     pub keys: BTreeSet<String>,
     /// The number of versions among them, without delete markers.
@@ -51,15 +51,15 @@ pub struct Withdrawn {
 }
 
 #[async_trait::async_trait]
-pub trait Buckets: Send + Sync {
+pub trait RecordingBuckets: Send + Sync {
     /// Has the tenant's home region hide the wanted versions that no lock keeps. It is safe to repeat.
     async fn withdraw(
         &self,
         tenant: &Arc<Tenant>,
         bucket: TableId,
-        wanted: Wanted,
+        selector: RecordingSelector,
         draft: AuditDraft,
-    ) -> ApiResult<Withdrawn>;
+    ) -> ApiResult<WithdrawResult>;
 
     /// Asks the tenant's home region whether a version of a bucket is under a retention or a legal hold of its own.
     /// It fails while one of the tenant's regions does not respond.
@@ -70,34 +70,38 @@ pub trait Buckets: Send + Sync {
         &self,
         tenant: &Arc<Tenant>,
         bucket: TableId,
-        wanted: &Wanted,
+        selector: &RecordingSelector,
         limit: usize,
-    ) -> ApiResult<Vec<Located>>;
+    ) -> ApiResult<Vec<LocatedVersion>>;
 
     /// Returns the texts in a row of a bucket, unless it cannot be decoded.
-    fn describe(&self, row: &model::Record) -> Option<Described>;
+    fn describe(&self, row: &model::Record) -> Option<RecordingTexts>;
 }
 
 /// Returns the buckets of a tenant that may have versions: dropped ones too, until they are destroyed.
-pub(super) fn of_tenant<'a>(control: &'a ControlState, tenant: &Tenant) -> Vec<&'a Table> {
-    let is_kept =
+pub(super) fn tenant_buckets<'a>(control: &'a ControlState, tenant: &Tenant) -> Vec<&'a Table> {
+    let is_undestroyed =
         |table: &&Table| table.is_bucket() && !control.is_destroyed(DiscardedData::Table(tenant.id, table.id));
-    control.all_tables(tenant.id).filter(is_kept).collect()
+    control.all_tables(tenant.id).filter(is_undestroyed).collect()
 }
 
 /// Returns the name of a bucket whose locks forbid the destruction of a tenant or a table.
 pub(super) async fn find_locked(
-    buckets: &dyn Buckets,
+    buckets: &dyn RecordingBuckets,
     control: &ControlState,
-    data: DiscardedData,
+    discarded: DiscardedData,
 ) -> ApiResult<Option<String>> {
     // A tenant whose regions were all forgotten has no rows.
-    let owner = control.tenants.get(&data.tenant()).filter(|owner| !owner.allowed_regions.is_empty());
-    let Some(owner) = owner else { return Ok(None) };
-    for bucket in of_tenant(control, owner) {
-        let is_meant = [DiscardedData::Tenant(owner.id), DiscardedData::Table(owner.id, bucket.id)].contains(&data);
-        let settings = control.details(owner.id, bucket.id).and_then(|details| details.bucket);
-        if is_meant && settings.is_some_and(|one| one.has_lock) && buckets.is_locked(owner, bucket.id).await? {
+    let tenant = control.tenants.get(&discarded.tenant()).filter(|tenant| !tenant.allowed_regions.is_empty());
+    let Some(tenant) = tenant else { return Ok(None) };
+    for bucket in tenant_buckets(control, tenant) {
+        let is_affected =
+            [DiscardedData::Tenant(tenant.id), DiscardedData::Table(tenant.id, bucket.id)].contains(&discarded);
+        let settings = control.details(tenant.id, bucket.id).and_then(|details| details.bucket);
+        if is_affected
+            && settings.is_some_and(|bucket_settings| bucket_settings.has_lock)
+            && buckets.is_locked(tenant, bucket.id).await?
+        {
             return Ok(Some(bucket.name.clone()));
         }
     }

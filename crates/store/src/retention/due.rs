@@ -6,10 +6,10 @@
 //!
 //! Invariant: no record is deleted unless every region of the tenant has confirmed the fence.
 
-use super::expiry::{deletable, expired};
-use super::round::{RetentionError, purge};
+use super::expiry::{deletable_keys, expired_records};
+use super::round::{RetentionError, propose_purge};
 use super::scan::TIME_BUDGET;
-use super::settled::Settled;
+use super::settled::SettledPartitions;
 use crate::defects;
 use crate::replication::{fence, home};
 use futures::future::join_all;
@@ -27,9 +27,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The interval between two rounds. It is shorter than the time for which a write to a due record waits.
-const INTERVAL: Duration = Duration::from_secs(2);
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of tables that are worked on together, so that one whose region is away delays few others.
-const TABLES_AT_ONCE: usize = 64;
+const CONCURRENT_TABLES_MAX: usize = 64;
 
 /// Returns whether any table has records that expire at a time of their own.
 pub(super) fn is_needed(control: &ControlState) -> bool {
@@ -39,7 +39,7 @@ pub(super) fn is_needed(control: &ControlState) -> bool {
 /// Runs for as long as it [`is_needed`].
 pub(super) async fn run(node: &Node) {
     while is_needed(&node.control()) {
-        for tables in Expiring::all(node).chunks(TABLES_AT_ONCE) {
+        for tables in ExpiringTable::load_all(node).chunks(CONCURRENT_TABLES_MAX) {
             let mut rounds = Vec::with_capacity(tables.len());
             for table in tables {
                 rounds.push(table.delete_due(node));
@@ -47,21 +47,21 @@ pub(super) async fn run(node: &Node) {
             for result in join_all(rounds).await {
                 match result {
                     // The partition's next group deletes them, or this one once its index is ready.
-                    Ok(()) | Err(RetentionError::Refused(SubmitError::Moved)) => {}
+                    Ok(()) | Err(RetentionError::Propose(SubmitError::Moved)) => {}
                     Err(RetentionError::Disk(error))
                         if [machine::partitions::MOVED, io::ErrorKind::NotFound].contains(&error.kind()) => {}
                     Err(error) => tracing::warn!(%error, "records that are due could not be deleted; retrying"),
                 }
             }
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(ROUND_INTERVAL).await;
     }
 }
 
 /// A table whose records this node deletes. A fence is valid only while all of this stays the same.
 #[derive(PartialEq)]
-struct Expiring {
-    owner: Arc<Tenant>,
+struct ExpiringTable {
+    tenant: Arc<Tenant>,
     table: TableId,
     version: u32,
     field: FieldId,
@@ -69,25 +69,28 @@ struct Expiring {
     evolved: FieldHistories,
 }
 
-impl Expiring {
-    fn all(node: &Node) -> Vec<Self> {
+impl ExpiringTable {
+    fn load_all(node: &Node) -> Vec<Self> {
         let control = node.control();
         let tables = control.table_details.iter().filter(|(_, details)| details.expires_at.is_some());
-        tables.filter_map(|((tenant, table), _)| Self::of(node, *tenant, *table)).collect()
+        tables.filter_map(|((tenant, table), _)| Self::load(node, *tenant, *table)).collect()
     }
 
-    fn of(node: &Node, tenant: TenantId, id: TableId) -> Option<Self> {
+    fn load(node: &Node, tenant: TenantId, id: TableId) -> Option<Self> {
         let control = node.control();
         let data = node.tenant_group(tenant);
-        let owner = control.tenants.get(&tenant).filter(|owner| home::of(node, owner) == node.region.id)?;
-        let is_kept = control.retention.holds.contains_key(&tenant) || control.is_deleted(tenant);
-        if is_kept || !data.group.is_leader() || !Settled::of(node, data).has_tenant(tenant) {
+        let tenant_info = control
+            .tenants
+            .get(&tenant)
+            .filter(|tenant_info| home::home_region(node, tenant_info) == node.region.id)?;
+        let is_protected = control.retention.holds.contains_key(&tenant) || control.is_deleted(tenant);
+        if is_protected || !data.group.is_leader() || !SettledPartitions::capture(node, data).contains_tenant(tenant) {
             return None;
         }
-        let table = owner.tables.iter().find(|table| table.id == id)?;
+        let table = tenant_info.tables.iter().find(|table| table.id == id)?;
         let details = control.details(tenant, id)?;
         Some(Self {
-            owner: Arc::clone(owner),
+            tenant: Arc::clone(tenant_info),
             table: id,
             version: table.version,
             field: details.expires_at?,
@@ -98,24 +101,25 @@ impl Expiring {
 
     /// Deletes the records that are due now, for at most [`TIME_BUDGET`].
     async fn delete_due(&self, node: &Node) -> Result<(), RetentionError> {
-        let tenant = self.owner.id;
-        let before = Hlc::new(node.world.clock.wall_ms(), 0);
-        let until = Instant::now() + TIME_BUDGET;
+        let tenant = self.tenant.id;
+        let cutoff = Hlc::new(node.world.clock.wall_ms(), 0);
+        let deadline = Instant::now() + TIME_BUDGET;
         let mut fenced = None;
         let mut after = None;
         loop {
-            let (keys, more) = self.page(node, before, after)?;
+            let (keys, more) = self.read_due_page(node, cutoff, after)?;
             if !keys.is_empty() {
                 if fenced.is_none() {
-                    fenced = self.fence(node, before).await;
+                    fenced = self.raise_fence(node, cutoff).await;
                 }
-                let is_same = Self::of(node, tenant, self.table).as_ref() == Some(self);
-                let Some(known) = fenced.clone().filter(|_| is_same) else { return Ok(()) };
-                let due = FieldExpiry { field: self.field, evolved: self.evolved.clone(), fenced_vector: known };
-                let command = PurgeCommand::ExpireByField(expired(node, tenant, self.table, before, &keys), due);
-                purge(node, node.tenant_group(tenant), command).await?;
+                let is_same = Self::load(node, tenant, self.table).as_ref() == Some(self);
+                let Some(applied) = fenced.clone().filter(|_| is_same) else { return Ok(()) };
+                let due = FieldExpiry { field: self.field, evolved: self.evolved.clone(), fenced_vector: applied };
+                let command =
+                    PurgeCommand::ExpireByField(expired_records(node, tenant, self.table, cutoff, &keys), due);
+                propose_purge(node, node.tenant_group(tenant), command).await?;
             }
-            if more.is_none() || Instant::now() >= until {
+            if more.is_none() || Instant::now() >= deadline {
                 return Ok(());
             }
             after = more;
@@ -124,41 +128,46 @@ impl Expiring {
     }
 
     /// Returns the keys of records that are due, and the position in the index after which more may follow.
-    fn page(&self, node: &Node, before: Hlc, after: Option<Vec<u8>>) -> io::Result<(Vec<String>, Option<Vec<u8>>)> {
-        let time = Value::Time(before.wall_ms().cast_signed());
+    fn read_due_page(
+        &self,
+        node: &Node,
+        cutoff: Hlc,
+        after: Option<Vec<u8>>,
+    ) -> io::Result<(Vec<String>, Option<Vec<u8>>)> {
+        let time = Value::Time(cutoff.wall_ms().cast_signed());
         let mut from = Vec::new();
         let mut to = Vec::new();
         append_type_tag(&mut from, &time);
         append_value(&mut to, &time);
         let limit = limit::TRANSACTION_OPERATIONS_MAX as u32;
         let range = IndexRange { index: self.index, from, to: Some(to), after, limit, ..IndexRange::default() };
-        let found = node.tenant_group(self.owner.id).machine.read_local(
-            self.owner.id,
+        let page = node.tenant_group(self.tenant.id).machine.read_local(
+            self.tenant.id,
             self.table,
             &RecordSelection::Index(range),
         )?;
-        let keys = deletable(node, self.owner.id, self.table, found.records.iter().map(|(key, _)| key));
-        Ok((keys, found.next_cursor.and_then(|more| hex::decode(more).ok())))
+        let keys = deletable_keys(node, self.tenant.id, self.table, page.records.iter().map(|(key, _)| key));
+        Ok((keys, page.next_cursor.and_then(|more| hex::decode(more).ok())))
     }
 
     /// Raises the fence in all regions. Returns the changes that each had before it did, or `None` if one is away.
-    async fn fence(&self, node: &Node, before: Hlc) -> Option<VersionVector> {
+    async fn raise_fence(&self, node: &Node, cutoff: Hlc) -> Option<VersionVector> {
         // The clock may have been corrected since `cutoff` was read.
-        node.confirmed_now_ms().await.filter(|now_ms| *now_ms >= before.wall_ms())?;
-        let known = node.tenant_group(self.owner.id).machine.vector(node.tenant_partition(self.owner.id));
+        node.confirmed_now_ms().await.filter(|now_ms| *now_ms >= cutoff.wall_ms())?;
+        let applied = node.tenant_group(self.tenant.id).machine.vector(node.tenant_partition(self.tenant.id));
         // Planted bug: deletes without a fence.
         if node.home_group().machine.has_defect(defects::EXTENSION_IGNORED) {
-            return Some(known);
+            return Some(applied);
         }
         // The first fence stops no write. It brings `applied` to every region, and records stay writable if one is
         // away.
-        let due = Fence::FieldExpiry { table: self.table, version: self.version, field: self.field, before };
+        let due = Fence::FieldExpiry { table: self.table, version: self.version, field: self.field, before: cutoff };
         for step in [Fence::Expiry(self.table, Hlc::ZERO), due] {
-            if !fence::raise(node, &self.owner, step).await.is_empty() {
+            if !fence::raise(node, &self.tenant, step).await.is_empty() {
                 return None;
             }
         }
         // Afterwards this node knows every legal hold and change of the table that came before the fence.
-        node.confirmed_now_ms().await.map(|_| known)
+        node.confirmed_now_ms().await.map(|_| applied)
     }
 }

@@ -15,51 +15,51 @@ use tokio::time::Instant;
 use transport::Peer;
 
 /// The limits of the time without progress after which a region counts as away.
-const PATIENCE_MIN: Duration = Duration::from_secs(5);
-const PATIENCE_MAX: Duration = Duration::from_secs(600);
+const STALL_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// A hash that changes when a region gets changes of a partition, or a piece of any snapshot of its group.
-type Mark = [u8; 32];
+type ProgressHash = [u8; 32];
 
 /// Requests the progress hashes of the partitions that a node leads.
 #[derive(Serialize, Deserialize)]
-struct Marks;
+struct GetProgressHashes;
 
-impl Call for Marks {
+impl Call for GetProgressHashes {
     const NAME: &'static str = "retention.marks";
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
-    type Response = BTreeMap<PartitionId, Mark>;
+    type Response = BTreeMap<PartitionId, ProgressHash>;
 }
 
 pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, |node, _: Peer, _: Marks| async move {
-        let mut marks = BTreeMap::new();
+    calls.register(node, |node, _: Peer, _: GetProgressHashes| async move {
+        let mut hashes = BTreeMap::new();
         for machine in node.held_groups().filter(|data| data.group.is_leader()).map(|data| &data.machine) {
-            let owned = || (0..node.partitioning.partitions).map(PartitionId::new).filter(|one| machine.owns(*one));
+            let owned = || (0..node.partitioning.partitions).map(PartitionId::new).filter(|id| machine.owns(*id));
             let transfers: Vec<_> = owned().filter_map(|partition| machine.transfers(partition).ok()).collect();
             let snapshots = blake3::hash(&encode(&transfers)).into();
             for partition in owned() {
                 let vector = machine.vector(partition);
                 let foreign: Vec<_> = vector.iter().filter(|(origin, _)| *origin != node.region.origin()).collect();
-                marks.insert(partition, blake3::keyed_hash(&snapshots, &encode(&foreign)).into());
+                hashes.insert(partition, blake3::keyed_hash(&snapshots, &encode(&foreign)).into());
             }
         }
-        Some(marks)
+        Some(hashes)
     });
 }
 
 #[derive(Default)]
-pub(super) struct Lagging {
+pub(super) struct LagTracker {
     /// The latest hashes, each with the time at which it was first seen.
-    marks: BTreeMap<(RegionId, PartitionId), (Mark, Instant)>,
+    hashes: BTreeMap<(RegionId, PartitionId), (ProgressHash, Instant)>,
     /// The regions that were polled in this round.
-    pub(super) asked: BTreeSet<RegionId>,
+    pub(super) polled: BTreeSet<RegionId>,
 }
 
-impl Lagging {
+impl LagTracker {
     /// Returns whether a region has made progress within about `period`.
-    pub(super) async fn catches_up(
+    pub(super) async fn is_catching_up(
         &mut self,
         node: &Node,
         region: RegionId,
@@ -67,19 +67,19 @@ impl Lagging {
         period: Duration,
     ) -> bool {
         let topology = node.topology();
-        if topology.is_replication_source(region) && self.asked.insert(region) {
+        if topology.is_replication_source(region) && self.polled.insert(region) {
             let mut calls = Vec::new();
-            for to in topology.voters(region, topology.partition_group(partition)) {
-                calls.push(node.call(*to, &Marks));
+            for voter in topology.voters(region, topology.partition_group(partition)) {
+                calls.push(node.call(*voter, &GetProgressHashes));
             }
-            for (partition, mark) in join_all(calls).await.into_iter().flatten().flatten() {
-                if self.marks.get(&(region, partition)).is_none_or(|(known, _)| *known != mark) {
-                    self.marks.insert((region, partition), (mark, Instant::now()));
+            for (partition, hash) in join_all(calls).await.into_iter().flatten().flatten() {
+                if self.hashes.get(&(region, partition)).is_none_or(|(previous, _)| *previous != hash) {
+                    self.hashes.insert((region, partition), (hash, Instant::now()));
                 }
             }
         }
-        self.marks
+        self.hashes
             .get(&(region, partition))
-            .is_some_and(|(_, at)| at.elapsed() < period.clamp(PATIENCE_MIN, PATIENCE_MAX))
+            .is_some_and(|(_, seen_at)| seen_at.elapsed() < period.clamp(STALL_TIMEOUT_MIN, STALL_TIMEOUT_MAX))
     }
 }

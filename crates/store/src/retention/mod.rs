@@ -1,10 +1,11 @@
 //! Retention periods, legal holds, the purging of expired data, and erasure. Start at [`task`] and [`erasure`].
 
+mod audit_entries;
+mod audit_values;
 mod buckets;
 mod changes;
 mod decide;
 mod due;
-mod entries;
 pub mod erasure;
 mod events;
 mod expiry;
@@ -19,10 +20,9 @@ pub mod search;
 mod settings;
 mod settled;
 pub mod task;
-mod values;
 mod versions;
 
-pub use buckets::{Buckets, Located, Wanted, Withdrawn};
+pub use buckets::{LocatedVersion, RecordingBuckets, RecordingSelector, WithdrawResult};
 
 use api::ApiResult;
 use machine::control::follow_up::{Fingerprints, ResidualData};
@@ -36,31 +36,31 @@ use std::sync::Arc;
 /// The handlers and tasks of retention and erasure.
 pub struct Retention {
     node: Arc<Node>,
-    consumers: Arc<dyn Consumers>,
+    consumers: Arc<dyn RetentionConsumers>,
     /// The time for which the region's backups keep data, if it has any.
-    pub backups_kept_ms: parking_lot::Mutex<Option<u64>>,
+    pub backup_retention_ms: parking_lot::Mutex<Option<u64>>,
     /// Returns the time of the region's last backup, or 0.
     last_backup_ms: fn(&Node) -> u64,
-    buckets: Arc<dyn Buckets>,
+    buckets: Arc<dyn RecordingBuckets>,
 }
 
 impl Retention {
     pub fn new(
         node: Arc<Node>,
-        consumers: Arc<dyn Consumers>,
-        backups_kept_ms: Option<u64>,
+        consumers: Arc<dyn RetentionConsumers>,
+        backup_retention_ms: Option<u64>,
         last_backup_ms: fn(&Node) -> u64,
-        buckets: Arc<dyn Buckets>,
+        buckets: Arc<dyn RecordingBuckets>,
     ) -> Self {
-        Self { node, consumers, backups_kept_ms: backups_kept_ms.into(), last_backup_ms, buckets }
+        Self { node, consumers, backup_retention_ms: backup_retention_ms.into(), last_backup_ms, buckets }
     }
 }
 
 /// The readers of the region's logs outside the store. Nothing is purged that they have yet to read.
 #[async_trait::async_trait]
-pub trait Consumers: Send + Sync {
+pub trait RetentionConsumers: Send + Sync {
     /// Returns the last of the platform's changes from `origin`, up to `last`, that no consumer needs.
-    fn unneeded_changes(&self, origin: Origin, last: u64) -> io::Result<u64>;
+    fn last_unneeded_change(&self, origin: Origin, last: u64) -> io::Result<u64>;
     /// Returns the first received event that this node needs.
     fn first_event_for_node(&self) -> u64;
     /// Returns the first received event that the region's leased tasks need.
@@ -69,24 +69,24 @@ pub trait Consumers: Send + Sync {
     fn received_ms(&self, event: &[u8]) -> Option<u64>;
 
     /// Returns the node that searches events on behalf of this one.
-    async fn archive_keeper(&self) -> Option<model::NodeId>;
+    async fn archive_node(&self) -> Option<model::NodeId>;
 
     /// Counts the tenant's events in this region that name a person, from a position on. Returns the result with the
     /// next position, or `None` if another node must do the search.
     async fn search_events(
         &self,
-        owner: &Tenant,
+        tenant: &Tenant,
         person: &Fingerprints,
         from: u64,
-    ) -> Option<(search::Found, Option<u64>)>;
+    ) -> Option<(search::PersonSearchResult, Option<u64>)>;
 
     /// Counts the tenant's alerts, incidents, blocks and saved searches that name a person.
-    fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<ResidualData>>;
+    fn search_alerts(&self, tenant: &Tenant, person: &Fingerprints) -> ApiResult<Vec<ResidualData>>;
 
     /// Deletes the tenant's searches that name a person, and were saved before a time.
     async fn erase_searches(
         &self,
-        owner: &Tenant,
+        tenant: &Tenant,
         person: &Fingerprints,
         before_ms: u64,
         draft: AuditDraft,

@@ -16,26 +16,26 @@ pub(super) enum RetentionError {
     #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] SubmitError),
+    Propose(#[from] SubmitError),
 }
 
-pub(super) async fn purge(node: &Node, data: &DataGroup, command: PurgeCommand) -> Result<(), RetentionError> {
+pub(super) async fn propose_purge(node: &Node, data: &DataGroup, command: PurgeCommand) -> Result<(), RetentionError> {
     node.propose(data.group.id(), &Command::Purge(command)).await?;
     Ok(())
 }
 
 /// Returns the time before which data of a kind has expired.
-pub(super) fn cutoff(node: &Node, kept: RetentionKind) -> Hlc {
-    cutoff_at(node, kept, node.world.clock.wall_ms())
+pub(super) fn cutoff(node: &Node, kind: RetentionKind) -> Hlc {
+    cutoff_at(node, kind, node.world.clock.wall_ms())
 }
 
 /// Like [`cutoff`], as of `now_ms`.
-pub(super) fn cutoff_at(node: &Node, kept: RetentionKind, now_ms: u64) -> Hlc {
-    Hlc::new(now_ms.saturating_sub(node.control().retention.period_ms(kept)), 0)
+pub(super) fn cutoff_at(node: &Node, kind: RetentionKind, now_ms: u64) -> Hlc {
+    Hlc::new(now_ms.saturating_sub(node.control().retention.period_ms(kind)), 0)
 }
 
 /// Returns the partitions whose change logs a legal hold keeps, because nodes of the previous release keep no versions.
-pub(super) fn held(node: &Node) -> BTreeSet<PartitionId> {
+pub(super) fn partitions_on_hold(node: &Node) -> BTreeSet<PartitionId> {
     let control = node.control();
     let tenants = control.retention.holds.keys().filter(|_| control.feature_version < since::HELD_VERSIONS);
     tenants.map(|tenant| node.tenant_partition(*tenant)).collect()

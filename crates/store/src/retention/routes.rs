@@ -34,11 +34,11 @@ pub fn router() -> OpenApiRouter<Arc<Retention>> {
     responses((status = 202, body = ErasureView)))]
 async fn delete_tenant(
     topic: State<Retention>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.delete_tenant(&who, &tenant).await?)
+    json(StatusCode::ACCEPTED, &topic.delete_tenant(&requester, &tenant).await?)
 }
 
 /// Restore a deleted tenant
@@ -46,11 +46,11 @@ async fn delete_tenant(
     responses((status = 200, body = TenantView)))]
 async fn restore_tenant(
     topic: State<Retention>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.restore_tenant(&who, &tenant).await?)
+    json(StatusCode::OK, &topic.restore_tenant(&requester, &tenant).await?)
 }
 
 /// Erase records
@@ -63,26 +63,26 @@ async fn restore_tenant(
     request_body = NewErasure, responses((status = 202, body = ErasureView)))]
 async fn erase(
     topic: State<Retention>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<NewErasure>,
 ) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.erase(&who, &tenant, request.value).await?)
+    json(StatusCode::ACCEPTED, &topic.request_erasure(&requester, &tenant, request.value).await?)
 }
 
 /// List erasures
 ///
 /// Each one says which region has removed what, and until when backups have the data.
 #[utoipa::path(get, path = "/v1/erasures", tag = "tenants", responses((status = 200, body = ErasureList)))]
-async fn erasures(topic: State<Retention>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.erasures(&who).await?)
+async fn erasures(topic: State<Retention>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_erasures(&requester).await?)
 }
 
 /// Get the retention periods and legal holds
 #[utoipa::path(get, path = "/v1/retention", tag = "cluster", responses((status = 200, body = RetentionView)))]
-async fn retention(topic: State<Retention>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.retention(&who).await?)
+async fn retention(topic: State<Retention>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.get_retention(&requester).await?)
 }
 
 /// Change retention periods and legal holds
@@ -92,7 +92,7 @@ async fn retention(topic: State<Retention>, who: Requester, _: NoQuery) -> ApiRe
     responses((status = 200, body = RetentionView)))]
 async fn change_retention(
     topic: State<Retention>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<RetentionChanges>,
 ) -> ApiResult<Response> {
@@ -100,5 +100,5 @@ async fn change_retention(
     if changes.tables.len() > CHANGES_MAX || changes.holds.len() > CHANGES_MAX {
         return Err(Problem::invalid("", format!("at most {CHANGES_MAX} tables and as many holds")));
     }
-    json(StatusCode::OK, &topic.change_retention(&who, changes).await?)
+    json(StatusCode::OK, &topic.change_retention(&requester, changes).await?)
 }

@@ -1,8 +1,8 @@
 //! Purges the results of requests whose idempotency keys have expired, and old conflicts.
 
-use super::records::Sweep;
-use super::round::{RetentionError, cutoff_at, purge};
-use super::settled::Settled;
+use super::records::SweepState;
+use super::round::{RetentionError, cutoff_at, propose_purge};
+use super::settled::SettledPartitions;
 use machine::control::retention::RetentionKind;
 use machine::retention::cleanup::PurgeCommand;
 use model::TenantId;
@@ -10,29 +10,34 @@ use replica::{DataGroup, Node};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const ROWS: usize = 1_000;
+const SCAN_ROWS_MAX: usize = 1_000;
 /// The time that one round spends on results of requests.
 const TIME_BUDGET: Duration = Duration::from_secs(2);
 
 /// Returns whether the time ran out while there was something to purge.
-pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> Result<bool, RetentionError> {
+pub(super) async fn purge_requests(
+    node: &Node,
+    data: &DataGroup,
+    sweep: &mut SweepState,
+) -> Result<bool, RetentionError> {
     let now_ms = node.world.clock.wall_ms();
-    let until = Instant::now() + TIME_BUDGET;
+    let deadline = Instant::now() + TIME_BUDGET;
     let mut has_purged = false;
     loop {
-        let (mut requests, next) = data.machine.expired_idempotency_keys(&sweep.request, now_ms, ROWS)?;
-        let settled = Settled::of(node, data);
+        let (mut requests, next) =
+            data.machine.expired_idempotency_keys(&sweep.request_cursor, now_ms, SCAN_ROWS_MAX)?;
+        let settled = SettledPartitions::capture(node, data);
         // A key begins with the id of its tenant.
         requests.retain(|key| {
-            key.first_chunk().is_some_and(|id| settled.has_tenant(TenantId::new(u64::from_be_bytes(*id))))
+            key.first_chunk().is_some_and(|id| settled.contains_tenant(TenantId::new(u64::from_be_bytes(*id))))
         });
         if !requests.is_empty() {
             has_purged = true;
-            purge(node, data, PurgeCommand::IdempotencyRows(requests)).await?;
+            propose_purge(node, data, PurgeCommand::IdempotencyRows(requests)).await?;
         }
         let is_end = next.is_none();
-        sweep.request = next.unwrap_or_default();
-        if is_end || Instant::now() >= until {
+        sweep.request_cursor = next.unwrap_or_default();
+        if is_end || Instant::now() >= deadline {
             return Ok(has_purged && !is_end);
         }
         tokio::task::yield_now().await;
@@ -41,12 +46,12 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
 
 pub(super) async fn purge_conflicts(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let control = node.control();
-    let before = cutoff_at(node, RetentionKind::Conflicts, now_ms);
-    let settled = Settled::of(node, data);
-    let may_purge = |tenant| settled.has_tenant(tenant) && !control.retention.holds.contains_key(&tenant);
+    let cutoff = cutoff_at(node, RetentionKind::Conflicts, now_ms);
+    let settled = SettledPartitions::capture(node, data);
+    let may_purge = |tenant| settled.contains_tenant(tenant) && !control.retention.holds.contains_key(&tenant);
     for tenant in control.tenants.keys().copied().filter(|tenant| may_purge(*tenant)) {
-        if data.machine.has_conflicts_before(tenant, before)? {
-            purge(node, data, PurgeCommand::Conflicts(tenant, before)).await?;
+        if data.machine.has_conflicts_before(tenant, cutoff)? {
+            propose_purge(node, data, PurgeCommand::Conflicts(tenant, cutoff)).await?;
         }
     }
     Ok(())

@@ -21,20 +21,20 @@ const REASON_BYTES_MAX: usize = 2048;
 const RESOURCE: &str = "retention";
 
 impl Retention {
-    pub async fn retention(&self, who: &Requester) -> ApiResult<RetentionView> {
-        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.audit_view(who, RESOURCE).await?;
+    pub async fn get_retention(&self, requester: &Requester) -> ApiResult<RetentionView> {
+        self.node.authorize(requester, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(requester, RESOURCE).await?;
         Ok(self.retention_view())
     }
 
     /// Applies all of the changes or none.
-    pub async fn change_retention(&self, who: &Requester, changes: RetentionChanges) -> ApiResult<RetentionView> {
-        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    pub async fn change_retention(&self, requester: &Requester, changes: RetentionChanges) -> ApiResult<RetentionView> {
+        self.node.authorize(requester, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let values = serde_json::json!({
             "logs": changes.logs, "tables": changes.tables, "holds": changes.holds,
         });
-        let changes = self.retention_changes(changes)?;
-        let draft = self.node.caller_draft(who, audit::Action::RetentionUpdate);
+        let changes = self.parse_retention_changes(changes)?;
+        let draft = self.node.caller_draft(requester, audit::Action::RetentionUpdate);
         let draft = with_resource_and_values(draft, RESOURCE.into(), &values);
         match self.node.execute_control(&ControlCommand::ChangeRetention { changes, draft }, "retention").await? {
             ControlOutcome::Done => Ok(self.retention_view()),
@@ -43,23 +43,23 @@ impl Retention {
     }
 
     /// Returns the shortest time that can be set. Clusters for development may try out short ones.
-    fn least_ms(&self, kept: RetentionKind) -> u64 {
-        if self.node.cluster().environment == Environment::Development { 1_000 } else { kept.min_ms() }
+    fn minimum_period_ms(&self, kind: RetentionKind) -> u64 {
+        if self.node.cluster().environment == Environment::Development { 1_000 } else { kind.min_ms() }
     }
 
     fn retention_view(&self) -> RetentionView {
         let control = self.node.control();
         let retention = &control.retention;
-        let logs = RetentionKind::ALL.into_iter().map(|kept| LogRetention {
-            name: kept.name().into(),
-            seconds: retention.period_ms(kept) / 1_000,
-            default_seconds: kept.default_ms() / 1_000,
-            least_seconds: self.least_ms(kept) / 1_000,
+        let logs = RetentionKind::ALL.into_iter().map(|kind| LogRetention {
+            name: kind.name().into(),
+            seconds: retention.period_ms(kind) / 1_000,
+            default_seconds: kind.default_ms() / 1_000,
+            least_seconds: self.minimum_period_ms(kind) / 1_000,
         });
         let table = |tenant: &model::Tenant, table: &Table| {
-            let ms = control.imposed_retention_ms(tenant.id, table.id)?;
-            let days = Some(ms.div_ceil(DAY_MS));
-            let seconds = (ms % DAY_MS > 0).then_some(ms / 1_000);
+            let period_ms = control.imposed_retention_ms(tenant.id, table.id)?;
+            let days = Some(period_ms.div_ceil(DAY_MS));
+            let seconds = (period_ms % DAY_MS > 0).then_some(period_ms / 1_000);
             Some(TableRetention {
                 tenant: tenant.name.clone(),
                 table: table.name.clone(),
@@ -77,54 +77,55 @@ impl Retention {
             tables: control
                 .tenants
                 .values()
-                .flat_map(|tenant| tenant.tables.iter().filter_map(|one| table(tenant, one)))
+                .flat_map(|tenant| tenant.tables.iter().filter_map(|definition| table(tenant, definition)))
                 .collect(),
             holds: retention.holds.iter().filter_map(hold).collect(),
         }
     }
 
     /// Converts the requested changes. The error lists all violations.
-    fn retention_changes(&self, request: RetentionChanges) -> ApiResult<Vec<RetentionChange>> {
+    fn parse_retention_changes(&self, request: RetentionChanges) -> ApiResult<Vec<RetentionChange>> {
         let control = self.node.control();
         let mut changes = Vec::new();
         let mut violations = Vec::new();
-        let mut add = |at: String, change: Result<RetentionChange, String>| match change {
+        let mut add = |path: String, change: Result<RetentionChange, String>| match change {
             Ok(change) => changes.push(change),
-            Err(message) => violations.push(Violation { at, message }),
+            Err(message) => violations.push(Violation { at: path, message }),
         };
         for (name, seconds) in request.logs {
-            let kept = RetentionKind::ALL.into_iter().find(|kept| kept.name() == name);
+            let kind = RetentionKind::ALL.into_iter().find(|kind| kind.name() == name);
             let names = || RetentionKind::ALL.map(RetentionKind::name).join(", ");
-            let change = kept.ok_or_else(|| format!("unknown; there are {}", names())).and_then(|kept| {
-                let least = self.least_ms(kept) / 1_000;
-                let most = DAYS_MAX * DAY_MS / 1_000;
-                let is_in_range = (least..=most).contains(&seconds);
+            let change = kind.ok_or_else(|| format!("unknown; there are {}", names())).and_then(|kind| {
+                let minimum = self.minimum_period_ms(kind) / 1_000;
+                let maximum = DAYS_MAX * DAY_MS / 1_000;
+                let is_in_range = (minimum..=maximum).contains(&seconds);
                 is_in_range
-                    .then(|| RetentionChange::Period(kept, seconds * 1_000))
-                    .ok_or(format!("{least} to {most} seconds"))
+                    .then(|| RetentionChange::Period(kind, seconds * 1_000))
+                    .ok_or(format!("{minimum} to {maximum} seconds"))
             });
             add(format!("logs.{name}"), change);
         }
         for (index, TableRetention { tenant, table, days, seconds, .. }) in request.tables.into_iter().enumerate() {
-            let owner = control.tenant(&tenant).filter(|owner| owner.id != TenantId::PLATFORM);
-            let found: Option<(TenantId, &Table)> =
-                owner.and_then(|owner| Some((owner.id, owner.table_or_bucket(&table)?)));
-            let least_ms = self.least_ms(RetentionKind::DroppedTables);
-            let ms =
+            let tenant_info = control.tenant(&tenant).filter(|tenant_info| tenant_info.id != TenantId::PLATFORM);
+            let target: Option<(TenantId, &Table)> =
+                tenant_info.and_then(|tenant_info| Some((tenant_info.id, tenant_info.table_or_bucket(&table)?)));
+            let minimum_ms = self.minimum_period_ms(RetentionKind::DroppedTables);
+            let period_ms =
                 seconds.map(|seconds| seconds.saturating_mul(1_000)).or(days.map(|days| days.saturating_mul(DAY_MS)));
-            let bound = found
+            let under_agreement = target
                 .filter(|(tenant, _)| control.is_bound_by_safeguard(*tenant, model::register::safeguard::RETENTION));
-            let agreed_ms =
-                bound.and_then(|(tenant, table)| control.agreed_retention_ms(tenant, table.id)).unwrap_or(u64::MAX);
-            let change = match (found, ms) {
-                _ if ms.unwrap_or(u64::MAX) > agreed_ms => {
+            let agreed_ms = under_agreement
+                .and_then(|(tenant, table)| control.agreed_retention_ms(tenant, table.id))
+                .unwrap_or(u64::MAX);
+            let change = match (target, period_ms) {
+                _ if period_ms.unwrap_or(u64::MAX) > agreed_ms => {
                     Err(format!("the tenant's agreement allows {} days at most", agreed_ms / DAY_MS))
                 }
                 (None, _) => Err(format!("there is no table '{table}' of '{tenant}'")),
-                (Some(_), Some(ms)) if !(least_ms..=DAYS_MAX * DAY_MS).contains(&ms) => {
+                (Some(_), Some(period_ms)) if !(minimum_ms..=DAYS_MAX * DAY_MS).contains(&period_ms) => {
                     Err(format!("1 to {DAYS_MAX} days"))
                 }
-                (Some((tenant, table)), ms) => Ok(RetentionChange::Table(tenant, table.id, ms)),
+                (Some((tenant, table)), period_ms) => Ok(RetentionChange::Table(tenant, table.id, period_ms)),
             };
             add(format!("tables[{index}]"), change);
         }

@@ -10,27 +10,27 @@ use replica::{DataGroup, Node};
 use std::collections::BTreeSet;
 
 /// The partitions that a group serves, and of which no copy is being made.
-pub(super) struct Settled {
-    partitions: u16,
-    members: BTreeSet<PartitionId>,
+pub(super) struct SettledPartitions {
+    partition_count: u16,
+    settled: BTreeSet<PartitionId>,
 }
 
-impl Settled {
-    pub(super) fn of(node: &Node, data: &DataGroup) -> Self {
+impl SettledPartitions {
+    pub(super) fn capture(node: &Node, data: &DataGroup) -> Self {
         let topology = node.topology();
-        let partitions = node.partitioning.partitions;
+        let partition_count = node.partitioning.partitions;
         let filling = topology.residences.iter().filter(|(_, residence)| !residence.filling.is_empty());
-        let mut copied = data.machine.moving_partitions();
-        copied.extend(filling.map(|(tenant, _)| node.tenant_partition(*tenant)));
-        let is_settled = |partition: &PartitionId| data.machine.owns(*partition) && !copied.contains(partition);
-        Self { partitions, members: (0..partitions).map(PartitionId::new).filter(is_settled).collect() }
+        let mut being_copied = data.machine.moving_partitions();
+        being_copied.extend(filling.map(|(tenant, _)| node.tenant_partition(*tenant)));
+        let is_settled = |partition: &PartitionId| data.machine.owns(*partition) && !being_copied.contains(partition);
+        Self { partition_count, settled: (0..partition_count).map(PartitionId::new).filter(is_settled).collect() }
     }
 
-    pub(super) fn has(&self, partition: PartitionId) -> bool {
-        self.members.contains(&partition)
+    pub(super) fn contains(&self, partition: PartitionId) -> bool {
+        self.settled.contains(&partition)
     }
 
-    pub(super) fn has_tenant(&self, tenant: TenantId) -> bool {
-        self.has(tenant.partition(self.partitions))
+    pub(super) fn contains_tenant(&self, tenant: TenantId) -> bool {
+        self.contains(tenant.partition(self.partition_count))
     }
 }

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 /// The options of a consumer of changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Follow {
+pub struct FeedOptions {
     /// The time to wait for the first change.
     pub wait: Duration,
     /// The highest number of changes, unless one transaction has more.

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The detail of the problem of a write that cannot create its record.
-pub const INCOMPLETE: &str =
+pub const HIDDEN_FIELD_REQUIRED: &str =
     "a new record needs a value in a field that the session may not write: have it created with more rights";
 
 /// A change of a record.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Change {
+pub enum RecordChange {
     /// Replaces all fields of the record, or creates it.
     Put(Fields),
     /// Changes some fields and keeps the others.
@@ -83,7 +83,7 @@ pub enum ValueForm {
 
 impl ValueForm {
     /// Converts a value to JSON in this format.
-    pub fn write(self, value: &model::Value) -> Value {
+    pub fn encode(self, value: &model::Value) -> Value {
         match self {
             Self::Number => value.to_json(),
             Self::Text => value.to_text_json(),
@@ -110,7 +110,7 @@ pub struct ReadOptions {
 
 /// The result of a read, with an updated consistency token.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Read<T> {
+pub struct ReadResponse<T> {
     /// The result.
     pub value: T,
     /// The consistency token for `Holdfast-Session`.
@@ -156,7 +156,7 @@ pub enum Durable {
 
 /// A durable change of a record.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Written {
+pub struct WriteResponse {
     /// The durability reached.
     pub durable: Durable,
     /// The key, if it was generated.
@@ -175,7 +175,7 @@ pub struct Written {
 
 /// The records to list: a range of keys, or those that fulfil conditions.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct KeyRange {
+pub struct RecordListOptions {
     /// The filter, as it was written.
     pub filter: Option<String>,
     /// The order, as it was written; by key or by the index if `None`.
@@ -198,12 +198,12 @@ pub struct RecordPage {
     /// The records.
     pub records: Vec<RecordView>,
     /// The position at which the next page starts, if there may be one. The API seals it into the page token.
-    pub more: Option<String>,
+    pub next: Option<String>,
 }
 
 /// An operation of a transaction.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Operation {
+pub struct TransactionOperation {
     /// The table's name.
     pub table: String,
     /// The record's key.
@@ -211,14 +211,14 @@ pub struct Operation {
     /// The precondition.
     pub precondition: Precondition,
     /// The change; `None` only checks the precondition.
-    pub change: Option<Change>,
+    pub change: Option<RecordChange>,
     /// The time from which the record's retention counts, if that is not now, in Unix milliseconds.
     pub written_ms: Option<u64>,
 }
 
 /// A durable transaction.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Transacted {
+pub struct TransactionResponse {
     /// The durability reached.
     pub durable: Durable,
     /// The result of each operation, in order.

@@ -15,7 +15,7 @@ use model::topology::{Barrier, RegionState, Residence, TenantMove};
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::call::Call;
 use replica::holdings::CompareCopyRequest;
-use store::residence::{Inspect, Order, Report, State};
+use store::residence::{CoordinatorStep, InspectTenant, ResidenceReport, ResidenceState};
 
 /// The time after which a barrier that has not led to the commit is lifted, so that writes go on.
 const BARRIER_MS_MAX: u64 = 10_000;
@@ -100,9 +100,9 @@ impl Mover<'_> {
     }
 
     /// Lengthens the delay of the tenant's writes if it grows at more than half the rate of its copy.
-    async fn slow_down(&self, moving: &TenantMove, reports: &[(RegionId, Report)]) -> Option<Step> {
-        let copied = |report: &Report| {
-            if let State::Filling { copied_bytes } = report.state { Some(copied_bytes) } else { None }
+    async fn slow_down(&self, moving: &TenantMove, reports: &[(RegionId, ResidenceReport)]) -> Option<Step> {
+        let copied = |report: &ResidenceReport| {
+            if let ResidenceState::Filling { copied_bytes } = report.state { Some(copied_bytes) } else { None }
         };
         let copied_bytes = reports.iter().filter_map(|(_, report)| copied(report)).min()?;
         let at_ms = self.facts.now_ms;
@@ -111,7 +111,7 @@ impl Mover<'_> {
             return None;
         }
         let size_bytes =
-            self.inspect(*self.owner.allowed_regions.first()?, &store::residence::Measure(self.owner.id)).await?;
+            self.inspect(*self.owner.allowed_regions.first()?, &store::residence::GetTenantSize(self.owner.id)).await?;
         *self.manager.fill.lock() = Some(FillSample { move_id: moving.id, at_ms, size_bytes, copied_bytes });
         // A copy that makes no progress at all is not slowed by writes.
         let gained = copied_bytes.checked_sub(last?.copied_bytes).filter(|bytes| *bytes > 0)?;
@@ -132,7 +132,7 @@ impl Mover<'_> {
         let leaving = without(old, to);
         let new = without(to, old);
         let staying = without(old, &leaving);
-        let bar = |leaves: bool| Some((barrier.epoch, Order::Bar { leaves }));
+        let bar = |leaves: bool| Some((barrier.epoch, CoordinatorStep::RaiseBarrier { is_leaving: leaves }));
         let (closed, barred) =
             futures::join!(self.ask(&leaving, &nothing, bar(true)), self.ask(&staying, &nothing, bar(false)));
         let mut cut = VersionVector::new();
@@ -149,11 +149,11 @@ impl Mover<'_> {
         self.await_proof(to, &cut).await?;
         // A snapshot can restart a copy until it is confirmed. If no region stays, there would be no source after the
         // commit, so the copies are confirmed before it. That is safe then, because no region takes writes.
-        let confirm = staying.is_empty().then_some((barrier.epoch, Order::Confirm));
+        let confirm = staying.is_empty().then_some((barrier.epoch, CoordinatorStep::Confirm));
         for (region, report) in self.await_changes(to, &cut, confirm).await? {
             require(self.lack(region, &report).into_iter().collect())?;
-            let is_confirmed = report.state == State::Serving && report.epoch == barrier.epoch;
-            if new.contains(&region) && !is_confirmed && (confirm.is_some() || report.state != State::Filled) {
+            let is_confirmed = report.state == ResidenceState::Serving && report.epoch == barrier.epoch;
+            if new.contains(&region) && !is_confirmed && (confirm.is_some() || report.state != ResidenceState::Filled) {
                 return Err(vec![format!("region {} has not confirmed its copy", self.name(region))]);
             }
         }
@@ -192,7 +192,7 @@ impl Mover<'_> {
         let regions: Vec<RegionId> = added.chain(leaving).copied().collect();
         let mut waiting = self.await_backups(&regions).await.err().unwrap_or_default();
         for (region, report) in self.ask(leaving, &VersionVector::new(), None).await? {
-            if report.state != State::Left || report.epoch < self.residence.epoch {
+            if report.state != ResidenceState::Left || report.epoch < self.residence.epoch {
                 waiting.push(format!("region {} erases the tenant", self.name(region)));
             }
             waiting.extend(recordings::erasure_waits(&self.manager.node, self.facts, self.owner.id, region).await);
@@ -207,7 +207,9 @@ impl Mover<'_> {
         let added = self.residence.added.iter().copied();
         let added: Vec<RegionId> = added.filter(|region| self.facts.topology.is_replication_source(*region)).collect();
         let reports = self.ask(&added, &VersionVector::new(), None).await?;
-        let absent = reports.iter().filter(|(_, report)| !matches!(report.state, State::Serving | State::Unmoved));
+        let absent = reports
+            .iter()
+            .filter(|(_, report)| !matches!(report.state, ResidenceState::Serving | ResidenceState::Unmoved));
         require(
             absent.map(|(region, _)| format!("region {} does not serve the tenant yet", self.name(*region))).collect(),
         )?;
@@ -229,8 +231,8 @@ impl Mover<'_> {
         &self,
         to: &[RegionId],
         changes: &VersionVector,
-        order: Option<(u64, Order)>,
-    ) -> Awaited<Vec<(RegionId, Report)>> {
+        order: Option<(u64, CoordinatorStep)>,
+    ) -> Awaited<Vec<(RegionId, ResidenceReport)>> {
         let topology = self.facts.topology;
         let leaving = without(&self.owner.allowed_regions, to);
         let headers: VersionVector = changes.iter().filter(|(origin, _)| leaving.contains(&origin.region)).collect();
@@ -270,17 +272,19 @@ impl Mover<'_> {
     }
 
     /// Returns the reason why an old or a new region does not have all of the tenant.
-    fn lack(&self, region: RegionId, report: &Report) -> Option<String> {
+    fn lack(&self, region: RegionId, report: &ResidenceReport) -> Option<String> {
         let name = self.name(region);
         let is_old = self.owner.allows_region(region);
 
         match report.state {
-            State::Filling { copied_bytes } => Some(format!("region {name} has copied {}", size(copied_bytes))),
+            ResidenceState::Filling { copied_bytes } => {
+                Some(format!("region {name} has copied {}", size(copied_bytes)))
+            }
             _ if self.facts.control.incomplete_tables(self.owner, &[region]).next().is_some() => {
                 Some(format!("region {name} has not got the tenant back since it lost its disks"))
             }
-            State::Unmoved | State::Serving if is_old => None,
-            State::Filled | State::Serving if !is_old => {
+            ResidenceState::Unmoved | ResidenceState::Serving if is_old => None,
+            ResidenceState::Filled | ResidenceState::Serving if !is_old => {
                 (!report.has_indexes).then(|| format!("region {name} builds the indexes"))
             }
             _ => Some(format!("region {name} does not have the tenant yet")),
@@ -303,9 +307,9 @@ impl Mover<'_> {
         &self,
         regions: &[RegionId],
         wanted: &VersionVector,
-        order: Option<(u64, Order)>,
-    ) -> Awaited<Vec<(RegionId, Report)>> {
-        let request = Inspect { tenant: self.owner.id, wanted: wanted.clone(), order };
+        order: Option<(u64, CoordinatorStep)>,
+    ) -> Awaited<Vec<(RegionId, ResidenceReport)>> {
+        let request = InspectTenant { tenant: self.owner.id, wait_for: wanted.clone(), step: order };
         let asked: Vec<_> = regions.iter().map(|region| self.inspect(*region, &request)).collect();
         let responses = join_all(asked).await;
         let mut reports = Vec::new();

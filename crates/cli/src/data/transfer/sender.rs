@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
-use store::types::{Comparison, FieldSpec as Field, INCOMPLETE, LookupResult};
+use store::types::{Comparison, FieldSpec as Field, HIDDEN_FIELD_REQUIRED, LookupResult};
 
 /// Consecutive rows of the file: the valid ones, which form one transaction, and those refused between them.
 #[derive(Default)]
@@ -104,7 +104,7 @@ impl<'a> Sender<'a> {
     fn gives_up_comparing(&self, problem: &Problem) -> bool {
         let reason = if problem.detail == UPGRADE_REQUIRED || problem.violations.iter().any(|one| one.at == "query") {
             UPGRADE_REQUIRED
-        } else if self.is_dry && problem.kind == Kind::Forbidden && !problem.detail.ends_with(INCOMPLETE) {
+        } else if self.is_dry && problem.kind == Kind::Forbidden && !problem.detail.ends_with(HIDDEN_FIELD_REQUIRED) {
             // A session that may only see the table can still learn how the file is read.
             &problem.detail
         } else {
@@ -188,7 +188,7 @@ fn refused(problem: &Problem, rows: &[ValidRow]) -> Vec<Refused> {
         Some(Refused { line, column: column.to_owned(), reason: reason.to_owned() })
     };
     // The cluster names no operation if there is only one.
-    let is_of_row = matches!(problem.kind, Kind::Conflict | Kind::TooLarge) || problem.detail == INCOMPLETE;
+    let is_of_row = matches!(problem.kind, Kind::Conflict | Kind::TooLarge) || problem.detail == HIDDEN_FIELD_REQUIRED;
     match (problem.kind, problem.operation.or((is_of_row && rows.len() == 1).then_some(0))) {
         (Kind::Invalid, _) => {
             let violation = |one: &Violation| {

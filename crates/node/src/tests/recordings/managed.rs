@@ -70,7 +70,7 @@ async fn a_subject_that_was_added_in_place_or_by_a_copy_erases_the_first_upload(
     add(vec!["c-9".into()]).await.unwrap();
     let admin = pbx.administrator("tia", pbx.tenant, Role::TenantAdmin).await;
     let erasure = NewErasure { subjects: vec!["c-9".into()], ..NewErasure::default() };
-    pbx.nodes[0].topics.retention.erase(&admin, ACME, erasure).await.unwrap();
+    pbx.nodes[0].topics.retention.request_erasure(&admin, ACME, erasure).await.unwrap();
     assert_eq!(pbx.versions(0).await, ["greeting"]);
     pbx.stop().await;
 }
@@ -179,7 +179,7 @@ async fn an_upload_that_a_later_deletion_hides_does_not_return() {
 
 #[tokio::test(start_paused = true)]
 async fn the_search_for_locks_resumes_and_a_bucket_that_they_keep_can_be_restored() {
-    use store::retention::Buckets as _;
+    use store::retention::RecordingBuckets as _;
     let pbx = Exchange::start(3, lockable()).await;
     let one = Version { body: Body::Marker, ..pbx.put(named("a"), b"x").await };
     for batch in 0..110_u128 {

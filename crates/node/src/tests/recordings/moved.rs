@@ -86,7 +86,7 @@ async fn objects_follow_recipients_restrictions_erasures_holds_and_retention() {
     assert_eq!(pbx.get(0, "call").await.unwrap(), b"one");
 
     let erasure = NewErasure { subjects: vec!["c-9".into()], ..NewErasure::default() };
-    pbx.nodes[0].topics.retention.erase(&admin, ACME, erasure).await.unwrap();
+    pbx.nodes[0].topics.retention.request_erasure(&admin, ACME, erasure).await.unwrap();
     until("the erased object is deleted", async || (objects() == 1).then_some(())).await;
 
     pbx.retain(RetentionChange::Hold(pbx.tenant, Some("file 7".into()))).await;

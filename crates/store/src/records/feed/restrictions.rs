@@ -1,11 +1,11 @@
 //! Reports the start and the end of a restriction as a change of its record. Restrictions come from the control plane,
 //! so a feed position has the timestamp of the last one in addition to its offset in the change log.
 
-use super::{CHANGE_BYTES, Consumer, Rest, Step, TRANSACTION_BYTES};
+use super::{CHANGE_OVERHEAD_BYTES, FeedBacklog, FeedBatch, FeedConsumer, TRANSACTION_BYTES_MAX};
 use crate::records::Records;
-use crate::records::cursor::Position;
-use crate::records::images::matches;
-use crate::records::read::view;
+use crate::records::cursor::FeedPosition;
+use crate::records::images::record_matches;
+use crate::records::read::to_record_view;
 use api::ApiResult;
 use api::problem::{Problem, UnavailableReason};
 use api::types::ChangeView;
@@ -27,60 +27,64 @@ impl Records {
     /// applied to them, because a consumer could otherwise use it to search the values of a restricted record.
     pub(super) fn next_restrictions(
         &self,
-        consumer: &Consumer<'_>,
-        at: &Position,
+        consumer: &FeedConsumer<'_>,
+        position: &FeedPosition,
         limit: usize,
-    ) -> ApiResult<Option<Step>> {
-        let (target, Some(known)) = (consumer.target, at.visibility) else { return Ok(None) };
-        let mut later: Vec<_> =
-            target.restricted.changes().filter(|(at_ms, _)| *at_ms > known.restrictions_ms).collect();
-        if later.is_empty() {
+    ) -> ApiResult<Option<FeedBatch>> {
+        let (target, Some(visibility)) = (consumer.target, position.visibility) else { return Ok(None) };
+        let mut pending: Vec<_> =
+            target.restricted.changes().filter(|(time_ms, _)| *time_ms > visibility.restrictions_ms).collect();
+        if pending.is_empty() {
             return Ok(None);
         }
         let reader = self.reader(target.tenant.id)?;
         // A region that is behind the consumer may lack a record that the consumer has.
-        if !reader.vector().covers(&at.seen) {
+        if !reader.vector().covers(&position.seen) {
             return Ok(None);
         }
-        later.sort_unstable();
-        later.dedup();
-        let mut step = Step { changes: Vec::new(), size_bytes: 0, at: at.clone(), rest: Rest::More };
-        for together in later.chunk_by(|one, next| one.0 == next.0).take(limit) {
-            for &(at_ms, key) in together {
-                let found = reader.record(target.tenant.id, target.table.id, key);
-                let found = found.map_err(|error| internal_problem("a record cannot be read", &error))?;
-                let Some((record, size_bytes)) = found.filter(|(record, _)| consumer.may_have(record)) else {
+        pending.sort_unstable();
+        pending.dedup();
+        let mut batch =
+            FeedBatch { changes: Vec::new(), size_bytes: 0, position: position.clone(), remaining: FeedBacklog::More };
+        for simultaneous in pending.chunk_by(|a, b| a.0 == b.0).take(limit) {
+            for &(time_ms, key) in simultaneous {
+                let stored = reader.record(target.tenant.id, target.table.id, key);
+                let stored = stored.map_err(|error| internal_problem("a record cannot be read", &error))?;
+                let Some((record, size_bytes)) =
+                    stored.filter(|(record, _)| consumer.is_visible_if_unrestricted(record))
+                else {
                     continue;
                 };
-                let change = self.restriction_view(consumer, at_ms, key, &record);
-                step.size_bytes += CHANGE_BYTES + key.len() + change.record.as_ref().map_or(0, |_| size_bytes);
-                step.changes.push(change);
+                let change = self.restriction_view(consumer, time_ms, key, &record);
+                batch.size_bytes +=
+                    CHANGE_OVERHEAD_BYTES + key.len() + change.record.as_ref().map_or(0, |_| size_bytes);
+                batch.changes.push(change);
                 // The batch cannot be split here, because no position lies between the records of one request.
-                if step.size_bytes > TRANSACTION_BYTES {
+                if batch.size_bytes > TRANSACTION_BYTES_MAX {
                     return Err(Problem::ChangesGone);
                 }
             }
-            step.at.visibility = Some(known.knowing(together[0].0));
-            if step.size_bytes >= PAGE_BYTES {
+            batch.position.visibility = Some(visibility.with_restrictions_ms(simultaneous[0].0));
+            if batch.size_bytes >= PAGE_BYTES {
                 break;
             }
         }
-        Ok(Some(step))
+        Ok(Some(batch))
     }
 
-    fn restriction_view(&self, consumer: &Consumer<'_>, at_ms: u64, key: &str, record: &Record) -> ChangeView {
-        let Consumer { target, requested, options, filter, .. } = consumer;
-        let shown = view(target, requested, options.values, key, record);
+    fn restriction_view(&self, consumer: &FeedConsumer<'_>, time_ms: u64, key: &str, record: &Record) -> ChangeView {
+        let FeedConsumer { target, requested, options, filter, .. } = consumer;
+        let record_view = to_record_view(target, requested, options.values, key, record);
         let is_restricted = target.restricted.contains(key);
         let digest = blake3::hash(key.as_bytes()).to_hex();
         ChangeView {
-            id: format!("{}-{at_ms}-{}", if is_restricted { "restricted" } else { "lifted" }, &digest[..16]),
+            id: format!("{}-{time_ms}-{}", if is_restricted { "restricted" } else { "lifted" }, &digest[..16]),
             key: key.to_owned(),
             region: self.node.region.name.clone(),
-            changed_ms: at_ms,
-            changed: shown.iter().flat_map(|shown| shown.fields.keys().cloned()).collect(),
-            record: shown,
-            matches: filter.map(|filter| matches(target, filter, key, Some(record))),
+            changed_ms: time_ms,
+            changed: record_view.iter().flat_map(|record_view| record_view.fields.keys().cloned()).collect(),
+            record: record_view,
+            matches: filter.map(|filter| record_matches(target, filter, key, Some(record))),
             old: None,
             new: None,
             images_missing: consumer.needs_images().then_some(true),
@@ -89,9 +93,9 @@ impl Records {
     }
 }
 
-impl Consumer<'_> {
+impl FeedConsumer<'_> {
     /// Returns whether a record exists for the consumer, were it not restricted.
-    fn may_have(&self, record: &Record) -> bool {
+    fn is_visible_if_unrestricted(&self, record: &Record) -> bool {
         record.exists()
             && self.mask.as_ref().is_none_or(|mask| record.visible_fields().any(|(id, _)| mask.contains(&id)))
     }

@@ -23,15 +23,15 @@ const DEPTH_MAX: usize = 16;
 
 /// A filter with the names and texts that were written.
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::records) enum Expression<'a> {
-    Comparison(Comparison<'a>),
+pub(in crate::records) enum FilterExpression<'a> {
+    Comparison(FieldComparison<'a>),
     All(Vec<Self>),
     Any(Vec<Self>),
     Not(Box<Self>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::records) struct Comparison<'a> {
+pub(in crate::records) struct FieldComparison<'a> {
     pub field: &'a str,
     pub form: ColumnForm,
     pub compare: CompareOp,
@@ -39,30 +39,30 @@ pub(in crate::records) struct Comparison<'a> {
     pub value: Option<String>,
 }
 
-impl<'a> Expression<'a> {
+impl<'a> FilterExpression<'a> {
     /// Returns the name of the field of each comparison.
-    pub fn names(&self) -> Vec<&'a str> {
+    pub fn field_names(&self) -> Vec<&'a str> {
         match self {
             Self::Comparison(comparison) => vec![comparison.field],
-            Self::All(parts) | Self::Any(parts) => parts.iter().flat_map(Self::names).collect(),
-            Self::Not(part) => part.names(),
+            Self::All(parts) | Self::Any(parts) => parts.iter().flat_map(Self::field_names).collect(),
+            Self::Not(part) => part.field_names(),
         }
     }
 }
 
-pub(super) fn parse(text: &str) -> Result<Expression<'_>, String> {
-    let mut parser = Parser { rest: text.trim_start(), open: 0, values: 0 };
-    let expression = parser.any(0)?;
+pub(super) fn parse(text: &str) -> Result<FilterExpression<'_>, String> {
+    let mut parser = FilterParser { rest: text.trim_start(), open_parentheses: 0, value_count: 0 };
+    let expression = parser.parse_or(0)?;
     if parser.rest.is_empty() { Ok(expression) } else { Err(parser.expected("AND or OR")) }
 }
 
 #[derive(Clone, Copy)]
-struct Parser<'a> {
+struct FilterParser<'a> {
     /// The text that is still to be read. It does not begin with a space.
     rest: &'a str,
     /// The number of open parentheses.
-    open: usize,
-    values: usize,
+    open_parentheses: usize,
+    value_count: usize,
 }
 
 enum Operator {
@@ -74,64 +74,65 @@ enum Operator {
     NotIn,
 }
 
-impl<'a> Parser<'a> {
-    fn any(&mut self, depth: usize) -> Result<Expression<'a>, String> {
-        let mut parts = vec![self.all(depth)?];
-        while self.keyword("or") {
-            parts.push(self.all(depth)?);
+impl<'a> FilterParser<'a> {
+    fn parse_or(&mut self, depth: usize) -> Result<FilterExpression<'a>, String> {
+        let mut parts = vec![self.parse_and(depth)?];
+        while self.eat_keyword("or") {
+            parts.push(self.parse_and(depth)?);
         }
-        Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::Any(parts) })
+        Ok(if parts.len() == 1 { parts.remove(0) } else { FilterExpression::Any(parts) })
     }
 
-    fn all(&mut self, depth: usize) -> Result<Expression<'a>, String> {
-        let mut parts = vec![self.term(depth)?];
-        while self.keyword("and") {
-            parts.push(self.term(depth)?);
+    fn parse_and(&mut self, depth: usize) -> Result<FilterExpression<'a>, String> {
+        let mut parts = vec![self.parse_term(depth)?];
+        while self.eat_keyword("and") {
+            parts.push(self.parse_term(depth)?);
         }
-        Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::All(parts) })
+        Ok(if parts.len() == 1 { parts.remove(0) } else { FilterExpression::All(parts) })
     }
 
-    fn term(&mut self, depth: usize) -> Result<Expression<'a>, String> {
+    fn parse_term(&mut self, depth: usize) -> Result<FilterExpression<'a>, String> {
         if depth > DEPTH_MAX {
             return Err(format!("at most {DEPTH_MAX} levels of parentheses and NOT"));
         }
-        if self.sign("(") {
-            self.open += 1;
-            let inner = self.any(depth + 1)?;
-            self.open -= 1;
-            return if self.sign(")") { Ok(inner) } else { Err(self.expected("AND, OR or ')'")) };
+        if self.eat_symbol("(") {
+            self.open_parentheses += 1;
+            let inner = self.parse_or(depth + 1)?;
+            self.open_parentheses -= 1;
+            return if self.eat_symbol(")") { Ok(inner) } else { Err(self.expected("AND, OR or ')'")) };
         }
-        let mut ahead = *self;
-        if ahead.keyword("not") && ahead.operator().is_none() {
-            *self = ahead;
-            return Ok(Expression::Not(Box::new(self.term(depth + 1)?)));
+        let mut lookahead = *self;
+        if lookahead.eat_keyword("not") && lookahead.parse_operator().is_none() {
+            *self = lookahead;
+            return Ok(FilterExpression::Not(Box::new(self.parse_term(depth + 1)?)));
         }
-        let name = self.column()?;
-        let operator = self.operator();
-        if operator.is_none() && self.keyword("is") {
+        let name = self.parse_column()?;
+        let operator = self.parse_operator();
+        if operator.is_none() && self.eat_keyword("is") {
             return Err(format!("write {0} = null or {0} != null", excerpt(name.field)));
         }
-        let needs = || format!("'{}' needs one of =, !=, <, <=, >, >=, : or IN, and a value", excerpt(name.field));
-        match operator.ok_or_else(needs)? {
+        let missing_operator =
+            || format!("'{}' needs one of =, !=, <, <=, >, >=, : or IN, and a value", excerpt(name.field));
+        match operator.ok_or_else(missing_operator)? {
             Operator::Has if name.form == ColumnForm::Fold => {
                 Err(format!("{} is compared with =, not :", excerpt(&name.to_string())))
             }
             Operator::Has if name.form == ColumnForm::Plain => {
-                self.comparison(ColumnName { form: ColumnForm::Each, ..name }, CompareOp::Equal, false)
+                self.parse_comparison(ColumnName { form: ColumnForm::Each, ..name }, CompareOp::Equal, false)
             }
-            Operator::Has => self.comparison(name, CompareOp::Equal, false),
+            Operator::Has => self.parse_comparison(name, CompareOp::Equal, false),
             _ if name.form == ColumnForm::Words => {
                 Err("words are found with a colon, as in words(name):\"ann\"".into())
             }
-            Operator::Compare(compare) => self.comparison(name, compare, false),
-            Operator::In => self.list(name),
-            Operator::NotIn => Ok(Expression::Not(Box::new(self.list(name)?))),
+            Operator::Compare(compare) => self.parse_comparison(name, compare, false),
+            Operator::In => self.parse_in_list(name),
+            Operator::NotIn => Ok(FilterExpression::Not(Box::new(self.parse_in_list(name)?))),
         }
     }
 
-    fn column(&mut self) -> Result<ColumnName<'a>, String> {
+    fn parse_column(&mut self) -> Result<ColumnName<'a>, String> {
         let text = self.rest;
-        let word = self.word();
+        let word = self.peek_word();
         if word.is_empty() {
             return Err(self.expected("the name of a field"));
         }
@@ -146,50 +147,50 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads an operator, or nothing.
-    fn operator(&mut self) -> Option<Operator> {
-        if let Some((_, compare)) = COMPARISONS.iter().find(|(sign, _)| self.sign(sign)) {
+    fn parse_operator(&mut self) -> Option<Operator> {
+        if let Some((_, compare)) = COMPARISONS.iter().find(|(symbol, _)| self.eat_symbol(symbol)) {
             return Some(Operator::Compare(*compare));
         }
-        if self.sign(":") {
+        if self.eat_symbol(":") {
             return Some(Operator::Has);
         }
-        let mut ahead = *self;
-        let operator = if ahead.keyword("not") { Operator::NotIn } else { Operator::In };
-        (ahead.keyword("in") && ahead.sign("(")).then(|| {
-            *self = ahead;
+        let mut lookahead = *self;
+        let operator = if lookahead.eat_keyword("not") { Operator::NotIn } else { Operator::In };
+        (lookahead.eat_keyword("in") && lookahead.eat_symbol("(")).then(|| {
+            *self = lookahead;
             operator
         })
     }
 
     /// Reads the values of `IN` and the closing parenthesis.
-    fn list(&mut self, name: ColumnName<'a>) -> Result<Expression<'a>, String> {
-        let mut parts = vec![self.comparison(name, CompareOp::Equal, true)?];
-        while self.sign(",") {
-            parts.push(self.comparison(name, CompareOp::Equal, true)?);
+    fn parse_in_list(&mut self, name: ColumnName<'a>) -> Result<FilterExpression<'a>, String> {
+        let mut parts = vec![self.parse_comparison(name, CompareOp::Equal, true)?];
+        while self.eat_symbol(",") {
+            parts.push(self.parse_comparison(name, CompareOp::Equal, true)?);
         }
-        if self.sign(")") { Ok(Expression::Any(parts)) } else { Err(self.expected("',' or ')'")) }
+        if self.eat_symbol(")") { Ok(FilterExpression::Any(parts)) } else { Err(self.expected("',' or ')'")) }
     }
 
     /// Reads the value of a comparison.
-    fn comparison(
+    fn parse_comparison(
         &mut self,
         name: ColumnName<'a>,
         compare: CompareOp,
-        is_listed: bool,
-    ) -> Result<Expression<'a>, String> {
-        self.values += 1;
-        if self.values > VALUES_MAX {
+        is_in_list: bool,
+    ) -> Result<FilterExpression<'a>, String> {
+        self.value_count += 1;
+        if self.value_count > VALUES_MAX {
             return Err(format!("at most {VALUES_MAX} comparisons and values of IN"));
         }
-        let (compare, value) = match self.value(is_listed)? {
-            Some(value) if compare == CompareOp::Equal && name.form != ColumnForm::Words => wildcard(value)?,
+        let (compare, value) = match self.parse_value(is_in_list)? {
+            Some(value) if compare == CompareOp::Equal && name.form != ColumnForm::Words => parse_wildcard(value)?,
             value => (compare, value),
         };
-        Ok(Expression::Comparison(Comparison { field: name.field, form: name.form, compare, value }))
+        Ok(FilterExpression::Comparison(FieldComparison { field: name.field, form: name.form, compare, value }))
     }
 
     /// Reads a JSON string, `null`, or everything up to the next space, or to the end of a list or of parentheses.
-    fn value(&mut self, is_listed: bool) -> Result<Option<String>, String> {
+    fn parse_value(&mut self, is_in_list: bool) -> Result<Option<String>, String> {
         let text = self.rest;
         if text.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
@@ -199,8 +200,10 @@ impl<'a> Parser<'a> {
             self.skip(strings.byte_offset());
             return Ok(Some(value));
         }
-        let is_inside = is_listed || self.open > 0;
-        let is_end = |letter: char| letter.is_whitespace() || is_inside && letter == ')' || is_listed && letter == ',';
+        let is_in_parentheses = is_in_list || self.open_parentheses > 0;
+        let is_end = |character: char| {
+            character.is_whitespace() || is_in_parentheses && character == ')' || is_in_list && character == ','
+        };
         let value = &text[..text.find(is_end).unwrap_or(text.len())];
         if value.is_empty() {
             return Err("a value is missing".into());
@@ -213,23 +216,23 @@ impl<'a> Parser<'a> {
     }
 
     /// Returns the name or keyword that comes next, which may be empty.
-    fn word(&self) -> &'a str {
-        let is_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-');
+    fn peek_word(&self) -> &'a str {
+        let is_name_char = |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | '-');
         let rest = self.rest;
-        &rest[..rest.find(|letter| !is_name(letter)).unwrap_or(rest.len())]
+        &rest[..rest.find(|character| !is_name_char(character)).unwrap_or(rest.len())]
     }
 
     /// Consumes a keyword if it comes next.
-    fn keyword(&mut self, keyword: &str) -> bool {
-        let is_next = self.word().eq_ignore_ascii_case(keyword);
+    fn eat_keyword(&mut self, keyword: &str) -> bool {
+        let is_next = self.peek_word().eq_ignore_ascii_case(keyword);
         self.skip(if is_next { keyword.len() } else { 0 });
         is_next
     }
 
     /// Consumes an operator or punctuation symbol if it comes next.
-    fn sign(&mut self, sign: &str) -> bool {
-        let is_next = self.rest.starts_with(sign);
-        self.skip(if is_next { sign.len() } else { 0 });
+    fn eat_symbol(&mut self, symbol: &str) -> bool {
+        let is_next = self.rest.starts_with(symbol);
+        self.skip(if is_next { symbol.len() } else { 0 });
         is_next
     }
 
@@ -238,8 +241,8 @@ impl<'a> Parser<'a> {
         self.rest = rest[size_bytes..].trim_start();
     }
 
-    fn expected(&self, what: &str) -> String {
-        format!("expected {what}, found '{}'", excerpt(self.rest))
+    fn expected(&self, expectation: &str) -> String {
+        format!("expected {expectation}, found '{}'", excerpt(self.rest))
     }
 }
 
@@ -257,17 +260,17 @@ fn likely_typo(value: &str) -> Option<&'static str> {
 }
 
 /// Returns the comparison that `=` stands for: a trailing `*` makes a prefix match, unless a backslash escapes it.
-fn wildcard(value: String) -> Result<(CompareOp, Option<String>), String> {
-    let Some(start) = value.strip_suffix('*') else { return Ok((CompareOp::Equal, Some(value))) };
+fn parse_wildcard(value: String) -> Result<(CompareOp, Option<String>), String> {
+    let Some(prefix) = value.strip_suffix('*') else { return Ok((CompareOp::Equal, Some(value))) };
     // Service codes such as `*21*` begin with a star too, but have no letters.
     if value.starts_with('*') && value.contains(char::is_alphabetic) {
         let advice =
             "only the beginning of a text can be matched, as in \"An*\", or of its words with words(FIELD):\"an\"";
         return Err(format!("'{}': {advice}", excerpt(&value)));
     }
-    Ok(match start.strip_suffix('\\') {
-        Some(start) => (CompareOp::Equal, Some(format!("{start}*"))),
-        None => (CompareOp::Prefix, Some(start.to_owned())),
+    Ok(match prefix.strip_suffix('\\') {
+        Some(prefix) => (CompareOp::Equal, Some(format!("{prefix}*"))),
+        None => (CompareOp::Prefix, Some(prefix.to_owned())),
     })
 }
 
@@ -280,24 +283,29 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn of<'a>(field: &'a str, compare: CompareOp, value: Option<&str>) -> Expression<'a> {
-        Expression::Comparison(Comparison { field, form: ColumnForm::Plain, compare, value: value.map(str::to_owned) })
+    fn comparison<'a>(field: &'a str, compare: CompareOp, value: Option<&str>) -> FilterExpression<'a> {
+        FilterExpression::Comparison(FieldComparison {
+            field,
+            form: ColumnForm::Plain,
+            compare,
+            value: value.map(str::to_owned),
+        })
     }
 
     #[test]
-    fn comparisons_are_read_as_people_write_them() {
-        let expected = Expression::All(vec![
-            of("city", CompareOp::Equal, Some("St. \"Gallen\"")),
-            of("age", CompareOp::GreaterOrEqual, Some("-3")),
-            of("name", CompareOp::Prefix, Some("An")),
-            of("left", CompareOp::NotEqual, None),
+    fn parse_accepts_common_spellings() {
+        let expected = FilterExpression::All(vec![
+            comparison("city", CompareOp::Equal, Some("St. \"Gallen\"")),
+            comparison("age", CompareOp::GreaterOrEqual, Some("-3")),
+            comparison("name", CompareOp::Prefix, Some("An")),
+            comparison("left", CompareOp::NotEqual, None),
         ]);
         assert_eq!(parse(r#"city = "St. \"Gallen\"" AND age>=-3 and name="An*"   AND left != null "#), Ok(expected));
-        assert_eq!(parse(r#"a="5\\*""#), Ok(of("a", CompareOp::Equal, Some("5*"))));
-        assert_eq!(parse(r#"a="*21*""#), Ok(of("a", CompareOp::Prefix, Some("*21"))));
-        assert_eq!(parse(r#"b="null""#), Ok(of("b", CompareOp::Equal, Some("null"))));
-        assert_eq!(parse("not = (030)1,2"), Ok(of("not", CompareOp::Equal, Some("(030)1,2"))));
-        let same = [
+        assert_eq!(parse(r#"a="5\\*""#), Ok(comparison("a", CompareOp::Equal, Some("5*"))));
+        assert_eq!(parse(r#"a="*21*""#), Ok(comparison("a", CompareOp::Prefix, Some("*21"))));
+        assert_eq!(parse(r#"b="null""#), Ok(comparison("b", CompareOp::Equal, Some("null"))));
+        assert_eq!(parse("not = (030)1,2"), Ok(comparison("not", CompareOp::Equal, Some("(030)1,2"))));
+        let equivalent = [
             (r#"a=="Zoe" AND b<>"Zoe""#, r#"a="Zoe" AND b!="Zoe""#),
             ("a=1 OR b=2 AND NOT c=3", "(a=1) or (b=2 and (not(c=3)))"),
             (r#"a IN (1,"x y" , null)"#, r#"a=1 OR a="x y" OR a=null"#),
@@ -305,16 +313,16 @@ mod tests {
             ("NOT in = 1", "NOT (in = 1)"),
             ("phones:+49*", r#"each( phones ) = "+49*""#),
         ];
-        for (one, other) in same {
-            assert_eq!(parse(one).unwrap(), parse(other).unwrap(), "{one}");
+        for (left, right) in equivalent {
+            assert_eq!(parse(left).unwrap(), parse(right).unwrap(), "{left}");
         }
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn syntax_errors_explain_cause() {
         let long = vec!["a=1"; VALUES_MAX + 1].join(" AND ");
         let deep = "NOT (".repeat(9_999);
-        let wrong = [
+        let cases = [
             ("", "expected the name"),
             ("city", "needs one of"),
             ("city = ", "a value is missing"),
@@ -335,9 +343,9 @@ mod tests {
             (long.as_str(), "at most 128"),
             (deep.as_str(), "levels"),
         ];
-        for (text, why) in wrong {
+        for (text, expected) in cases {
             let message = parse(text).unwrap_err();
-            assert!(message.contains(why), "{text}: {message}");
+            assert!(message.contains(expected), "{text}: {message}");
         }
     }
 

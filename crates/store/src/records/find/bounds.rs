@@ -11,17 +11,20 @@ use model::{Column, Value};
 
 /// The degree to which tests narrow an index. More is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Fit {
+pub(super) struct IndexFit {
     /// The number of leading columns with an equality.
     pub equal_count: usize,
     /// Whether the next column has a range.
     pub has_range: bool,
 }
 
-impl Fit {
-    pub fn of(columns: &[Column], tests: &[&Predicate]) -> Self {
+impl IndexFit {
+    pub fn new(columns: &[Column], tests: &[&Predicate]) -> Self {
         let equal_count = equal_prefix(columns, tests).len();
-        Self { equal_count, has_range: columns.get(equal_count).is_some_and(|next| !ranges(*next, tests).is_empty()) }
+        Self {
+            equal_count,
+            has_range: columns.get(equal_count).is_some_and(|next| !range_tests(*next, tests).is_empty()),
+        }
     }
 
     /// Returns the number of leading columns that narrow the range.
@@ -43,34 +46,35 @@ pub(super) const fn is_range(compare: CompareOp) -> bool {
 }
 
 /// Returns the tests that narrow the range of a column.
-fn ranges<'a>(column: Column, tests: &[&'a Predicate]) -> Vec<&'a Predicate> {
-    let all = tests.iter().copied().filter(|test| is_range(test.compare) && column.eq_ignore_direction(test.column()));
+fn range_tests<'a>(column: Column, tests: &[&'a Predicate]) -> Vec<&'a Predicate> {
+    let matching =
+        tests.iter().copied().filter(|test| is_range(test.compare) && column.eq_ignore_direction(test.column()));
     match column.form.is_multi_valued() {
         // Each test may hold for another value, so only one counts: the longest prefix.
-        true => all.max_by_key(|test| test.value.size_bytes()).into_iter().collect(),
-        false => all.collect(),
+        true => matching.max_by_key(|test| test.value.size_bytes()).into_iter().collect(),
+        false => matching.collect(),
     }
 }
 
 /// Returns index keys `from..to` that include all matching records, and maybe others; `None` is unbounded. In a
 /// multi-valued index, `for_overflow` selects between the records that have [`OVERFLOW_TAG`] and all others.
-pub(super) fn bounds(columns: &[Column], tests: &[&Predicate], of_overflow: bool) -> (Vec<u8>, Option<Vec<u8>>) {
-    let mut start = Vec::new();
+pub(super) fn index_bounds(columns: &[Column], tests: &[&Predicate], for_overflow: bool) -> (Vec<u8>, Option<Vec<u8>>) {
+    let mut prefix = Vec::new();
     let equal = equal_prefix(columns, tests);
-    let overflows = |column: &Column| of_overflow && column.form.is_multi_valued();
+    let overflows = |column: &Column| for_overflow && column.form.is_multi_valued();
     for (column, test) in columns.iter().zip(&equal) {
         match overflows(column) {
-            true => start.push(OVERFLOW_TAG),
-            false => append_column_value(&mut start, *column, &test.value),
+            true => prefix.push(OVERFLOW_TAG),
+            false => append_column_value(&mut prefix, *column, &test.value),
         }
     }
     let next = columns.get(equal.len());
-    start.extend(next.is_some_and(overflows).then_some(OVERFLOW_TAG));
-    let mut from = start.clone();
-    let mut to = prefix_end(start.clone());
+    prefix.extend(next.is_some_and(overflows).then_some(OVERFLOW_TAG));
+    let mut from = prefix.clone();
+    let mut to = prefix_end(prefix.clone());
     let Some(next) = next.filter(|next| !overflows(next)) else { return (from, to) };
-    for test in ranges(*next, tests) {
-        let [low, high] = ends(*next, test).map(|end| [start.as_slice(), end.as_slice()].concat());
+    for test in range_tests(*next, tests) {
+        let [low, high] = comparison_bounds(*next, test).map(|end| [prefix.as_slice(), end.as_slice()].concat());
         from = from.max(low);
         to = match (to, prefix_end(high)) {
             (Some(to), Some(high)) => Some(to.min(high)),
@@ -81,14 +85,14 @@ pub(super) fn bounds(columns: &[Column], tests: &[&Predicate], of_overflow: bool
 }
 
 /// Returns the key prefixes of the first and the last value in a column that may satisfy a comparison.
-fn ends(column: Column, test: &Predicate) -> [Vec<u8>; 2] {
+fn comparison_bounds(column: Column, test: &Predicate) -> [Vec<u8>; 2] {
     // `kind` is the prefix of all values of this type. It bounds the open side of a comparison.
     let mut kind = Vec::new();
     let mut value = Vec::new();
     append_type_tag(&mut kind, &test.value);
     match (test.compare, &test.value) {
         (CompareOp::Prefix, Value::Text(text)) => append_prefix(&mut value, text),
-        (_, found) => append_value(&mut value, found),
+        (_, operand) => append_value(&mut value, operand),
     }
     let mut ends = match test.compare {
         CompareOp::Less | CompareOp::LessOrEqual => [kind, value],
@@ -111,20 +115,20 @@ mod tests {
     use model::column::ColumnForm;
 
     #[test]
-    fn the_bounds_hold_all_values_that_fulfil_a_test_and_only_the_bound_besides() {
+    fn bounds_include_only_matches_and_operand() {
         let numbers = [Value::Null, Value::Int(i64::MIN), Value::Int(-1), Value::Int(0), Value::Int(i64::MAX)];
         let compares =
             [CompareOp::Less, CompareOp::LessOrEqual, CompareOp::Greater, CompareOp::GreaterOrEqual, CompareOp::Equal];
         for (compare, descending) in compares.into_iter().flat_map(|compare| [(compare, false), (compare, true)]) {
             let column = Column { field: FieldId::new(1), form: ColumnForm::Plain, descending };
-            for than in &numbers {
-                let test = Predicate { field: column.field, form: column.form, compare, value: than.clone() };
-                let (from, to) = bounds(&[column], &[&test], false);
+            for operand in &numbers {
+                let test = Predicate { field: column.field, form: column.form, compare, value: operand.clone() };
+                let (from, to) = index_bounds(&[column], &[&test], false);
                 for value in &numbers {
                     let mut key = Vec::new();
                     append_column_value(&mut key, column, value);
                     let is_inside = key >= from && to.as_ref().is_none_or(|to| key < *to);
-                    assert_eq!(is_inside, compare.evaluate(value, than) || value == than, "{value:?} {test:?}");
+                    assert_eq!(is_inside, compare.evaluate(value, operand) || value == operand, "{value:?} {test:?}");
                 }
             }
         }

@@ -4,41 +4,41 @@ use model::filter::Filter;
 use model::index::CompareOp;
 
 /// The inclusive first key, and the exclusive end; `None` is unbounded.
-type Range = (String, Option<String>);
+type KeyBounds = (String, Option<String>);
 
 /// Returns a range with the keys of all records that match a filter.
-pub(super) fn range(filter: &Filter) -> Range {
+pub(super) fn filter_key_bounds(filter: &Filter) -> KeyBounds {
     match filter {
         Filter::Key(compare, text) => {
-            let all = String::new();
-            let same = text.clone();
+            let start = String::new();
+            let key = text.clone();
             let next = format!("{text}\0");
             match compare {
-                CompareOp::Equal => (same, Some(next)),
-                CompareOp::NotEqual => (all, None),
-                CompareOp::Less => (all, Some(same)),
-                CompareOp::LessOrEqual => (all, Some(next)),
+                CompareOp::Equal => (key, Some(next)),
+                CompareOp::NotEqual => (start, None),
+                CompareOp::Less => (start, Some(key)),
+                CompareOp::LessOrEqual => (start, Some(next)),
                 CompareOp::Greater => (next, None),
-                CompareOp::GreaterOrEqual => (same, None),
-                CompareOp::Prefix => (same, after_prefix(text)),
+                CompareOp::GreaterOrEqual => (key, None),
+                CompareOp::Prefix => (key, prefix_end(text)),
             }
         }
-        Filter::All(parts) => parts.iter().map(range).reduce(common).unwrap_or_default(),
-        Filter::Any(parts) => parts.iter().map(range).reduce(around).unwrap_or_default(),
-        Filter::Predicate(_) | Filter::Not(_) => Range::default(),
+        Filter::All(parts) => parts.iter().map(filter_key_bounds).reduce(intersect).unwrap_or_default(),
+        Filter::Any(parts) => parts.iter().map(filter_key_bounds).reduce(enclose).unwrap_or_default(),
+        Filter::Predicate(_) | Filter::Not(_) => KeyBounds::default(),
     }
 }
 
-fn common(one: Range, other: Range) -> Range {
-    (one.0.max(other.0), one.1.into_iter().chain(other.1).min())
+fn intersect(left: KeyBounds, right: KeyBounds) -> KeyBounds {
+    (left.0.max(right.0), left.1.into_iter().chain(right.1).min())
 }
 
-fn around(one: Range, other: Range) -> Range {
-    (one.0.min(other.0), one.1.zip(other.1).map(|(one, other)| one.max(other)))
+fn enclose(left: KeyBounds, right: KeyBounds) -> KeyBounds {
+    (left.0.min(right.0), left.1.zip(right.1).map(|(left, right)| left.max(right)))
 }
 
 /// Returns the end of the range of keys that begin with `prefix`.
-pub(in crate::records) fn after_prefix(prefix: &str) -> Option<String> {
+pub(in crate::records) fn prefix_end(prefix: &str) -> Option<String> {
     let mut characters: Vec<char> = prefix.chars().collect();
     while let Some(last) = characters.pop() {
         // Skip the surrogates, which are not characters.
@@ -69,17 +69,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_matching_key_is_outside_the_range(filter in filters(), key in "[ab]{1,3}") {
-            let (from, to) = range(&filter);
+        fn bounds_contain_every_matching_key(filter in filters(), key in "[ab]{1,3}") {
+            let (from, to) = filter_key_bounds(&filter);
             let is_inside = key >= from && to.is_none_or(|to| key < to);
             prop_assert!(is_inside || !filter.matches(&key, &model::Record::default()));
         }
 
         #[test]
-        fn a_prefix_holds_exactly_the_keys_that_begin_with_it(prefix in "\\PC{1,6}", key in "\\PC{0,8}") {
-            let end = after_prefix(&prefix);
-            let inside = key.as_str() >= prefix.as_str() && end.as_ref().is_none_or(|end| key < *end);
-            prop_assert_eq!(inside, key.starts_with(&prefix));
+        fn prefix_range_contains_exactly_prefixed_keys(prefix in "\\PC{1,6}", key in "\\PC{0,8}") {
+            let end = prefix_end(&prefix);
+            let is_inside = key.as_str() >= prefix.as_str() && end.as_ref().is_none_or(|end| key < *end);
+            prop_assert_eq!(is_inside, key.starts_with(&prefix));
         }
     }
 }

@@ -4,9 +4,9 @@
 //! least one branch. Each branch gets a span of the index that fits it best. Branches only narrow the search; the
 //! filter itself decides which records match.
 
-use super::bounds::{Fit, bounds, is_range};
+use super::bounds::{IndexFit, index_bounds, is_range};
 use super::keys;
-use super::query::Order;
+use super::query::SortOrder;
 use machine::command::{IndexSpan, SearchPlan};
 use model::column::ColumnForm;
 use model::filter::{Filter, Predicate};
@@ -18,19 +18,19 @@ const BRANCHES_MAX: usize = 256;
 
 type Branch<'a> = Vec<&'a Predicate>;
 
-pub(super) struct Planner<'a> {
+pub(super) struct QueryPlanner<'a> {
     /// The table, with its visible fields.
     table: &'a Table,
     branches: Vec<Branch<'a>>,
     /// The range of keys that can match, if the filter compares the key.
-    keys: Option<(String, Option<String>)>,
+    key_bounds: Option<(String, Option<String>)>,
     /// The order, without the columns that have one value in all matching records.
-    order: Order,
+    order: SortOrder,
 }
 
 /// The properties that the spans of a plan need.
 #[derive(Default)]
-struct Need {
+struct OrderRequirement {
     /// The columns that must follow the shared ones, in their stored directions.
     columns: Vec<Column>,
     /// Whether the key must follow them.
@@ -39,9 +39,9 @@ struct Need {
     may_scan: bool,
 }
 
-impl<'a> Planner<'a> {
-    pub fn new(table: &'a Table, filter: &'a Filter, order: &Order) -> Self {
-        let branches = branches(table, filter);
+impl<'a> QueryPlanner<'a> {
+    pub fn new(table: &'a Table, filter: &'a Filter, order: &SortOrder) -> Self {
+        let branches = expand_branches(table, filter);
         let is_constant = |column: &Column| {
             let mut values = branches.iter().map(|branch| {
                 let is_equality =
@@ -55,13 +55,13 @@ impl<'a> Planner<'a> {
         Self {
             table,
             branches,
-            keys: filter.uses_key().then(|| keys::range(filter)),
-            order: Order { columns, key: order.key },
+            key_bounds: filter.uses_key().then(|| keys::filter_key_bounds(filter)),
+            order: SortOrder { columns, key_descending: order.key_descending },
         }
     }
 
     /// Returns the columns that decide the order.
-    pub fn into_columns(self) -> Vec<Column> {
+    pub fn into_order_columns(self) -> Vec<Column> {
         self.order.columns
     }
 
@@ -70,45 +70,48 @@ impl<'a> Planner<'a> {
     pub fn plans(&self, indexes: &[&Index]) -> Vec<SearchPlan> {
         let preferred = self.is_backwards();
         let has_columns = !self.order.columns.is_empty();
-        let directions = if has_columns && self.order.key.is_none() { 2 } else { 1 };
-        let merges = |may_scan: bool| -> Vec<SearchPlan> {
+        let directions = if has_columns && self.order.key_descending.is_none() { 2 } else { 1 };
+        let merge_plans = |may_scan: bool| -> Vec<SearchPlan> {
             let merge = |backwards: bool| {
-                Some(SearchPlan::Merge { spans: self.spans(indexes, &self.need(backwards, may_scan))?, backwards })
+                Some(SearchPlan::Merge {
+                    spans: self.spans(indexes, &self.order_requirement(backwards, may_scan))?,
+                    backwards,
+                })
             };
             [preferred, !preferred].into_iter().take(directions).filter_map(merge).collect()
         };
-        let mut plans = merges(false);
-        if has_columns || self.order.key.is_some() {
-            let order = self.need(preferred, false).columns;
+        let mut plans = merge_plans(false);
+        if has_columns || self.order.key_descending.is_some() {
+            let order = self.order_requirement(preferred, false).columns;
             let backwards = preferred;
-            plans.extend(self.spans(indexes, &Need::default()).map(|spans| SearchPlan::Sort {
+            plans.extend(self.spans(indexes, &OrderRequirement::default()).map(|spans| SearchPlan::Sort {
                 spans,
                 order,
                 backwards,
             }));
         }
         // Only equalities leave the entries of an index in the order of their keys.
-        let needs_table = || self.branches.iter().any(|branch| equalities(branch, &[]).is_empty());
-        let (from, to) = self.keys.clone().unwrap_or_default();
+        let needs_table = || self.branches.iter().any(|branch| equality_columns(branch, &[]).is_empty());
+        let (from, to) = self.key_bounds.clone().unwrap_or_default();
         if has_columns {
-            plans.extend(merges(true));
-        } else if self.keys.is_some() || self.order.key.is_some() && needs_table() {
+            plans.extend(merge_plans(true));
+        } else if self.key_bounds.is_some() || self.order.key_descending.is_some() && needs_table() {
             plans.push(SearchPlan::Table { from, to, backwards: preferred });
         }
         plans
     }
 
     /// Returns the columns of the indexes to add, so that a plan without a sort exists. `None` if none would help.
-    pub fn missing(&self, indexes: &[&Index]) -> Option<Vec<Vec<Column>>> {
-        let need = self.need(self.is_backwards(), !self.order.columns.is_empty());
+    pub fn missing_indexes(&self, indexes: &[&Index]) -> Option<Vec<Vec<Column>>> {
+        let requirement = self.order_requirement(self.is_backwards(), !self.order.columns.is_empty());
         let mut missing = Vec::new();
-        for branch in self.branches.iter().filter(|branch| self.best(indexes, branch, &need).is_none()) {
-            let mut columns = equalities(branch, &need.columns);
-            columns.truncate(INDEX_FIELDS_MAX - need.columns.len());
-            columns.extend(&need.columns);
-            if need.columns.is_empty() && !need.ends_with_key && columns.len() < INDEX_FIELDS_MAX {
+        for branch in self.branches.iter().filter(|branch| self.best_index(indexes, branch, &requirement).is_none()) {
+            let mut columns = equality_columns(branch, &requirement.columns);
+            columns.truncate(INDEX_FIELDS_MAX - requirement.columns.len());
+            columns.extend(&requirement.columns);
+            if requirement.columns.is_empty() && !requirement.ends_with_key && columns.len() < INDEX_FIELDS_MAX {
                 let mut ranges = branch.iter().filter(|test| is_range(test.compare)).map(|test| test.column());
-                let range = ranges.find(|column| may_follow(&columns, *column));
+                let range = ranges.find(|column| can_append_column(&columns, *column));
                 columns.extend(range);
             }
             if columns.is_empty() {
@@ -123,7 +126,7 @@ impl<'a> Planner<'a> {
 
     /// Returns the leading columns of an index that the session can use. The entries that a record has in a
     /// multi-valued index depend on the size of all its columns, so such an index is of no use with a hidden one.
-    pub fn usable<'i>(&self, index: &'i Index) -> &'i [Column] {
+    pub fn usable_columns<'i>(&self, index: &'i Index) -> &'i [Column] {
         match index.fields.iter().position(|column| self.table.field_by_id(column.field).is_none()) {
             None => &index.fields,
             Some(_) if index.is_multi_valued() => &[],
@@ -134,38 +137,43 @@ impl<'a> Planner<'a> {
     /// Returns whether an ascending index must be read backwards. The direction of the key decides, or else that of the
     /// first column.
     fn is_backwards(&self) -> bool {
-        self.order.key.or(self.order.columns.first().map(|column| column.descending)).unwrap_or(false)
+        self.order.key_descending.or(self.order.columns.first().map(|column| column.descending)).unwrap_or(false)
     }
 
-    fn need(&self, backwards: bool, may_scan: bool) -> Need {
+    fn order_requirement(&self, backwards: bool, may_scan: bool) -> OrderRequirement {
         let stored = |column: &Column| Column { descending: column.descending != backwards, ..*column };
-        Need {
+        OrderRequirement {
             columns: self.order.columns.iter().map(stored).collect(),
-            ends_with_key: self.order.key.is_some(),
+            ends_with_key: self.order.key_descending.is_some(),
             may_scan,
         }
     }
 
     /// Returns the spans of all branches, or `None` if one has no index.
-    fn spans(&self, indexes: &[&Index], need: &Need) -> Option<Vec<IndexSpan>> {
+    fn spans(&self, indexes: &[&Index], requirement: &OrderRequirement) -> Option<Vec<IndexSpan>> {
         let mut spans = Vec::new();
         for branch in &self.branches {
-            let (index, shared_count) = self.best(indexes, branch, need)?;
-            for of_overflow in [false, true].into_iter().take(1 + usize::from(index.is_multi_valued())) {
-                let (from, to) = bounds(self.usable(index), branch, of_overflow);
+            let (index, shared_count) = self.best_index(indexes, branch, requirement)?;
+            for for_overflow in [false, true].into_iter().take(1 + usize::from(index.is_multi_valued())) {
+                let (from, to) = index_bounds(self.usable_columns(index), branch, for_overflow);
                 let shared_bytes = u16::try_from(encoded_values_size(&from, shared_count)?).ok()?;
                 spans.push(IndexSpan { index: index.id, shared_bytes, from, to });
             }
         }
-        Some(coalesced(spans))
+        Some(coalesce(spans))
     }
 
     /// Returns the index that fits a branch best, with the number of its columns that the span shares.
-    fn best<'i>(&self, indexes: &[&'i Index], branch: &[&Predicate], need: &Need) -> Option<(&'i Index, usize)> {
+    fn best_index<'i>(
+        &self,
+        indexes: &[&'i Index],
+        branch: &[&Predicate],
+        requirement: &OrderRequirement,
+    ) -> Option<(&'i Index, usize)> {
         let candidates = indexes.iter().filter_map(|index| {
-            let columns = self.usable(index);
+            let columns = self.usable_columns(index);
             let index = *index;
-            let (fit, shared_count) = serve(columns, branch, need)?;
+            let (fit, shared_count) = score_index(columns, branch, requirement)?;
             // Entries with hidden fields have to be sorted again.
             Some(((fit, columns.len() == index.fields.len(), index.id), (index, shared_count)))
         });
@@ -174,24 +182,27 @@ impl<'a> Planner<'a> {
 }
 
 /// Returns how well an index fits a branch and the number of its shared columns, if it serves the branch.
-fn serve(columns: &[Column], branch: &[&Predicate], need: &Need) -> Option<(Fit, usize)> {
-    let fit = Fit::of(columns, branch);
+fn score_index(columns: &[Column], branch: &[&Predicate], requirement: &OrderRequirement) -> Option<(IndexFit, usize)> {
+    let fit = IndexFit::new(columns, branch);
     // Without an equality, no index can serve an order better than one that begins with it.
-    let helps = fit.used_count() > 0 || need.may_scan && equalities(branch, &need.columns).is_empty();
+    let is_useful =
+        fit.used_count() > 0 || requirement.may_scan && equality_columns(branch, &requirement.columns).is_empty();
     // A record without any value in a multi-valued column has no entry.
-    if !helps || columns[fit.used_count()..].iter().any(|column| column.form.is_multi_valued()) {
+    if !is_useful || columns[fit.used_count()..].iter().any(|column| column.form.is_multi_valued()) {
         return None;
     }
-    let is_in_order =
-        |rest: &[Column]| rest.starts_with(&need.columns) && (!need.ends_with_key || rest.len() == need.columns.len());
+    let is_in_order = |rest: &[Column]| {
+        rest.starts_with(&requirement.columns)
+            && (!requirement.ends_with_key || rest.len() == requirement.columns.len())
+    };
     Some((fit, (0..=fit.equal_count).rev().find(|count| is_in_order(&columns[*count..]))?))
 }
 
 /// Returns the columns with an equality that can lead one index, except for those of an order.
-fn equalities(branch: &[&Predicate], order: &[Column]) -> Vec<Column> {
+fn equality_columns(branch: &[&Predicate], order: &[Column]) -> Vec<Column> {
     let mut columns = Vec::new();
     for column in branch.iter().filter(|test| test.compare == CompareOp::Equal).map(|test| test.column()) {
-        if may_follow(&columns, column) && !order.iter().any(|one| one.eq_ignore_direction(column)) {
+        if can_append_column(&columns, column) && !order.iter().any(|ordered| ordered.eq_ignore_direction(column)) {
             columns.push(column);
         }
     }
@@ -199,13 +210,13 @@ fn equalities(branch: &[&Predicate], order: &[Column]) -> Vec<Column> {
 }
 
 /// Returns whether an index with these columns can have another one.
-fn may_follow(columns: &[Column], next: Column) -> bool {
+fn can_append_column(columns: &[Column], next: Column) -> bool {
     !columns
         .iter()
-        .any(|one| one.eq_ignore_direction(next) || one.form.is_multi_valued() && next.form.is_multi_valued())
+        .any(|column| column.eq_ignore_direction(next) || column.form.is_multi_valued() && next.form.is_multi_valued())
 }
 
-fn branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
+fn expand_branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
     let is_indexable = |test: &Predicate| {
         test.form != ColumnForm::Plain || table.field_by_id(test.field).is_some_and(|field| !field.kind.is_nested())
     };
@@ -213,17 +224,21 @@ fn branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
         Filter::Predicate(test) if test.compare != CompareOp::NotEqual && is_indexable(test) => vec![vec![test]],
         Filter::Predicate(_) | Filter::Not(_) | Filter::Key(..) => vec![Vec::new()],
         Filter::Any(parts) => {
-            let all: Vec<Branch<'a>> = parts.iter().flat_map(|part| branches(table, part)).collect();
-            if all.len() > BRANCHES_MAX || all.iter().any(Vec::is_empty) { vec![Vec::new()] } else { all }
+            let alternatives: Vec<Branch<'a>> = parts.iter().flat_map(|part| expand_branches(table, part)).collect();
+            if alternatives.len() > BRANCHES_MAX || alternatives.iter().any(Vec::is_empty) {
+                vec![Vec::new()]
+            } else {
+                alternatives
+            }
         }
         Filter::All(parts) => {
-            let mut factors: Vec<Vec<Branch<'a>>> = parts.iter().map(|part| branches(table, part)).collect();
+            let mut factors: Vec<Vec<Branch<'a>>> = parts.iter().map(|part| expand_branches(table, part)).collect();
             factors.sort_by_key(Vec::len);
             let mut product: Vec<Branch<'a>> = vec![Vec::new()];
             for factor in &factors {
                 if product.len() * factor.len() <= BRANCHES_MAX {
-                    let pairs = product.iter().flat_map(|one| factor.iter().map(move |other| (one, other)));
-                    product = pairs.map(|(one, other)| [one.as_slice(), other.as_slice()].concat()).collect();
+                    let pairs = product.iter().flat_map(|left| factor.iter().map(move |right| (left, right)));
+                    product = pairs.map(|(left, right)| [left.as_slice(), right.as_slice()].concat()).collect();
                 }
             }
             product
@@ -232,14 +247,14 @@ fn branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
 }
 
 /// Joins spans that overlap, so that no entry is read again for each branch.
-fn coalesced(mut spans: Vec<IndexSpan>) -> Vec<IndexSpan> {
+fn coalesce(mut spans: Vec<IndexSpan>) -> Vec<IndexSpan> {
     spans.sort();
     spans.dedup_by(|next, last| {
         // Spans that only touch may have other shared values.
         let overlaps = (next.index, next.shared_bytes) == (last.index, last.shared_bytes)
             && last.to.as_ref().is_none_or(|to| next.from < *to);
         if overlaps {
-            last.to = last.to.take().zip(next.to.take()).map(|(one, other)| one.max(other));
+            last.to = last.to.take().zip(next.to.take()).map(|(left, right)| left.max(right));
         }
         overlaps
     });

@@ -2,7 +2,7 @@
 
 use super::records::read_options;
 use crate::records::Records;
-use crate::types::{KeyRange, RecordCount};
+use crate::types::{RecordCount, RecordListOptions};
 use api::ApiResult;
 use api::extract::{Query, State, TablePath};
 use api::headers::{ReadHeaderDoc, ReadHeaders, SESSION};
@@ -39,14 +39,14 @@ pub(crate) struct CountQuery {
     responses((status = 200, body = RecordCount, headers(("Holdfast-Session" = String)))))]
 async fn count_records(
     topic: State<Records>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    path: TablePath,
     Query(query): Query<CountQuery>,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
     let options = read_options(None, None, None, head.token)?;
-    let range = KeyRange { filter: query.filter, ..KeyRange::default() };
-    let read = topic.count(&who, &at.tenant, &at.table, &range, &options).await?;
+    let range = RecordListOptions { filter: query.filter, ..RecordListOptions::default() };
+    let read = topic.get_count(&requester, &path.tenant, &path.table, &range, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)

@@ -47,15 +47,15 @@ pub(crate) struct DuplicatesQuery {
     params(TenantDoc, TableDoc, DuplicatesQuery), responses((status = 200, body = DuplicateList)))]
 async fn duplicates(
     topic: State<Records>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    path: TablePath,
     Query(query): Query<DuplicatesQuery>,
 ) -> ApiResult<Response> {
-    let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&query.fields)];
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "duplicates/2", &parameters);
+    let parameters = [Some(path.tenant.as_str()), Some(&path.table), Some(&query.fields)];
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "duplicates/2", &parameters);
     let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let fields: Vec<String> = query.fields.split(',').map(str::to_owned).collect();
-    let mut list = topic.duplicates(&who, &at.tenant, &at.table, &fields, &page).await?;
+    let mut list = topic.get_duplicates(&requester, &path.tenant, &path.table, &fields, &page).await?;
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }

@@ -2,7 +2,7 @@
 
 use super::records::read_options;
 use crate::records::Records;
-use crate::records::export::Wanted;
+use crate::records::export::ExportRequest;
 use crate::types::ValueForm;
 use api::ApiResult;
 use api::extract::{Query, State, TablePath, page_limit};
@@ -60,23 +60,23 @@ pub(crate) struct ExportParameters {
     responses((status = 200, body = RecordList, headers(("Holdfast-Session" = String)))))]
 async fn export_records(
     topic: State<Records>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    path: TablePath,
     Query(query): Query<ExportParameters>,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
     let options = read_options(None, query.fields.as_deref(), query.values, head.token)?;
-    let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.filter.as_deref(), query.fields.as_deref()];
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "export", &parameters);
+    let parameters = [Some(path.tenant.as_str()), Some(&path.table), query.filter.as_deref(), query.fields.as_deref()];
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "export", &parameters);
     let after = seal.open(query.page_token.as_deref())?;
     let limit = page_limit(query.limit.or(Some(PAGE_RECORDS_MAX)))?;
     if query.end == Some(true) {
         topic.end_export(after.as_deref())?;
         return record_page(&RecordList { records: Vec::new(), next_page_token: None });
     }
-    let wanted = Wanted { filter: query.filter.as_deref(), after: after.as_deref(), limit };
-    let read = topic.export_page(&who, (&at.tenant, &at.table), &wanted, &options).await?;
-    let next_page_token = read.value.more.map(|after| seal.seal(&after));
+    let request = ExportRequest { filter: query.filter.as_deref(), after: after.as_deref(), limit };
+    let read = topic.export_page(&requester, (&path.tenant, &path.table), &request, &options).await?;
+    let next_page_token = read.value.next.map(|after| seal.seal(&after));
     let mut response = record_page(&RecordList { records: read.value.records, next_page_token })?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)

@@ -2,7 +2,7 @@
 
 use super::records::read_options;
 use crate::records::Records;
-use crate::types::{ChangeList, Follow, Read, ValueForm};
+use crate::types::{ChangeList, FeedOptions, ReadResponse, ValueForm};
 use api::ApiResult;
 use api::extract::{Query, State, TablePath, page_limit};
 use api::headers::{FeedHeaderDoc, SESSION, consumer_token};
@@ -22,7 +22,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// The longest time in seconds that a request waits for changes. It is shorter than the time limit of requests.
-const WAIT_S_MAX: u64 = 20;
+const WAIT_SECONDS_MAX: u64 = 20;
 /// The media type of server-sent events.
 const EVENT_STREAM: &str = "text/event-stream";
 /// The time that a client waits before it reconnects, in milliseconds.
@@ -79,13 +79,13 @@ pub(crate) struct FollowQuery {
         content((ChangeList = "application/json"), (String = "text/event-stream")))))]
 async fn follow(
     topic: State<Records>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    path: TablePath,
     Query(query): Query<FollowQuery>,
     headers: HeaderMap,
 ) -> ApiResult<Response> {
-    let follow = Follow {
-        wait: wait_time(query.wait)?,
+    let follow = FeedOptions {
+        wait: parse_wait(query.wait)?,
         limit: page_limit(query.limit)?,
         live: query.live,
         filter: query.filter.filter(|filter| !filter.trim().is_empty()),
@@ -93,28 +93,28 @@ async fn follow(
         restrictions: query.restrictions.unwrap_or(false),
     };
     let options = read_options(None, query.fields.as_deref(), query.values, consumer_token(&headers)?)?;
-    let read = topic.changes(&who, &at.tenant, &at.table, &follow, &options).await?;
+    let read = topic.get_changes(&requester, &path.tenant, &path.table, &follow, &options).await?;
     changes_response(&headers, &read, &read.value.changes, (read.value.more, read.value.stale))
 }
 
 /// Validates the parameter `wait`.
-pub fn wait_time(seconds: Option<u64>) -> ApiResult<Duration> {
-    match seconds.unwrap_or(WAIT_S_MAX) {
-        seconds @ ..=WAIT_S_MAX => Ok(Duration::from_secs(seconds)),
-        _ => Err(Problem::invalid("wait", format!("0 to {WAIT_S_MAX} seconds"))),
+pub fn parse_wait(seconds: Option<u64>) -> ApiResult<Duration> {
+    match seconds.unwrap_or(WAIT_SECONDS_MAX) {
+        seconds @ ..=WAIT_SECONDS_MAX => Ok(Duration::from_secs(seconds)),
+        _ => Err(Problem::invalid("wait", format!("0 to {WAIT_SECONDS_MAX} seconds"))),
     }
 }
 
 /// Returns a list of changes as JSON, or its parts as server-sent events if the request accepts them.
 pub fn changes_response(
     headers: &HeaderMap,
-    read: &Read<impl Serialize>,
+    read: &ReadResponse<impl Serialize>,
     changes: &[impl Serialize],
     (more, stale): (bool, bool),
 ) -> ApiResult<Response> {
-    let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
-    let mut response = match accepted.contains(EVENT_STREAM) {
-        true => raw(StatusCode::OK, EVENT_STREAM, events(changes, &read.token, more, stale)?),
+    let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+    let mut response = match accept.contains(EVENT_STREAM) {
+        true => raw(StatusCode::OK, EVENT_STREAM, encode_events(changes, &read.token, more, stale)?),
         false => json(StatusCode::OK, &read.value)?,
     };
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
@@ -123,7 +123,7 @@ pub fn changes_response(
 
 /// Returns changes as server-sent events. Only the end has an id: a client that has not read up to there gets all of
 /// them again.
-fn events(changes: &[impl Serialize], token: &str, more: bool, stale: bool) -> Result<Bytes, Problem> {
+fn encode_events(changes: &[impl Serialize], token: &str, more: bool, stale: bool) -> Result<Bytes, Problem> {
     let mut text = format!("retry: {RETRY_MS}\n\n").into_bytes();
     for change in changes {
         // JSON has no line breaks, which would divide the data.

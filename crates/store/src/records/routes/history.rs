@@ -58,16 +58,16 @@ pub(crate) struct VersionList {
     responses((status = 200, body = VersionList, headers(("Holdfast-Session" = String)))))]
 async fn record_versions(
     topic: State<Records>,
-    who: Requester,
-    RecordPath(at): RecordPath,
+    requester: Requester,
+    RecordPath(location): RecordPath,
     Query(query): Query<VersionsQuery>,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
     let options = read_options(None, None, query.values, head.token)?;
-    let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&at.key)];
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "versions/2", &parameters);
+    let parameters = [Some(location.tenant.as_str()), Some(&location.table), Some(&location.key)];
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "versions/2", &parameters);
     let page = PageBounds { after: seal.open(query.page_token.as_deref())?, limit: page_limit(query.limit)? };
-    let read = topic.versions(&who, &at, &page, &options).await?;
+    let read = topic.list_versions(&requester, &location, &page, &options).await?;
     let next_page_token = read.value.next.map(|after| seal.seal(&after));
     let mut response = json(StatusCode::OK, &VersionList { versions: read.value.versions, next_page_token })?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);

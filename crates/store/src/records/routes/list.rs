@@ -2,7 +2,7 @@
 
 use super::records::read_options;
 use crate::records::Records;
-use crate::types::{KeyRange, Level, Lookup, LookupResult, ValueForm};
+use crate::types::{Level, Lookup, LookupResult, RecordListOptions, ValueForm};
 use api::ApiResult;
 use api::extract::{Json, Query, State, TablePath, check_key, page_limit, parse_query};
 use api::headers::{ReadHeaderDoc, ReadHeaders, SESSION};
@@ -74,16 +74,16 @@ struct RangeQuery {
 
 /// The parameters of a list of records. If a parameter is unknown, the error explains how to filter, because clients
 /// often try to use the names of fields.
-struct Range(RangeQuery);
+struct RangeQueryExtractor(RangeQuery);
 
-impl<S: Send + Sync> FromRequestParts<S> for Range {
+impl<S: Send + Sync> FromRequestParts<S> for RangeQueryExtractor {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        parse_query(&parts.uri).map(Self).map_err(|mut wrong| {
-            if wrong.is_unknown {
-                wrong.message += "; to find records by the values of their fields, use 'filter'";
+        parse_query(&parts.uri).map(Self).map_err(|mut error| {
+            if error.is_unknown {
+                error.message += "; to find records by the values of their fields, use 'filter'";
             }
-            Problem::invalid(wrong.name, wrong.message)
+            Problem::invalid(error.name, error.message)
         })
     }
 }
@@ -111,19 +111,25 @@ struct LookupQuery {
     responses((status = 200, body = RecordList, headers(("Holdfast-Session" = String)))))]
 async fn query_records(
     topic: State<Records>,
-    who: Requester,
-    at: TablePath,
-    Range(query): Range,
+    requester: Requester,
+    path: TablePath,
+    RangeQueryExtractor(query): RangeQueryExtractor,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
     for (name, bound) in [("from", &query.from), ("to", &query.to), ("prefix", &query.prefix)] {
         bound.as_deref().map_or(Ok(()), |bound| check_key(name, bound))?;
     }
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
-    let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.from.as_deref(), query.to.as_deref()];
-    let others = [query.prefix.as_deref(), query.fields.as_deref(), query.filter.as_deref(), query.order.as_deref()];
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "records/2", &[parameters, others].concat());
-    let range = KeyRange {
+    let parameters = [Some(path.tenant.as_str()), Some(&path.table), query.from.as_deref(), query.to.as_deref()];
+    let more_parameters =
+        [query.prefix.as_deref(), query.fields.as_deref(), query.filter.as_deref(), query.order.as_deref()];
+    let seal = PageSealer::new(
+        topic.node.page_secrets(),
+        &requester.session,
+        "records/2",
+        &[parameters, more_parameters].concat(),
+    );
+    let range = RecordListOptions {
         after: seal.open(query.page_token.as_deref())?,
         limit: page_limit(query.limit)?,
         from: query.from,
@@ -132,8 +138,8 @@ async fn query_records(
         filter: query.filter,
         order: query.order,
     };
-    let read = topic.query(&who, &at.tenant, &at.table, &range, &options).await?;
-    let next_page_token = read.value.more.map(|after| seal.seal(&after));
+    let read = topic.list_records(&requester, &path.tenant, &path.table, &range, &options).await?;
+    let next_page_token = read.value.next.map(|after| seal.seal(&after));
     let mut response = record_page(&RecordList { records: read.value.records, next_page_token })?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
@@ -148,8 +154,8 @@ async fn query_records(
     responses((status = 200, body = LookupResult, headers(("Holdfast-Session" = String)))))]
 async fn lookup_records(
     topic: State<Records>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    path: TablePath,
     Query(query): Query<LookupQuery>,
     head: ReadHeaders,
     body: Json<Lookup>,
@@ -160,7 +166,7 @@ async fn lookup_records(
     }
     keys.iter().try_for_each(|key| check_key("keys", key))?;
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
-    let read = topic.lookup(&who, &at.tenant, &at.table, keys, &options).await?;
+    let read = topic.lookup(&requester, &path.tenant, &path.table, keys, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)

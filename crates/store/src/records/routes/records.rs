@@ -1,7 +1,7 @@
 //! Routes for single records.
 
 use crate::records::Records;
-use crate::types::{Change, Durable, Level, Patch, PutBody, ReadOptions, ValueForm, Written};
+use crate::types::{Durable, Level, Patch, PutBody, ReadOptions, RecordChange, ValueForm, WriteResponse};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, RecordPath, State, TablePath, check_new_key};
 use api::headers::{
@@ -93,8 +93,9 @@ pub(crate) fn read_options(
     }
     let fields = fields.map(|names| {
         let names: Vec<String> = names.split(',').map(str::to_owned).collect();
-        let fits = names.len() <= FIELDS_MAX && names.iter().all(|n| !n.is_empty() && n.len() <= NAME_BYTES_MAX);
-        fits.then_some(names).ok_or_else(|| Problem::invalid("fields", "names of fields, separated by commas"))
+        let is_valid =
+            names.len() <= FIELDS_MAX && names.iter().all(|name| !name.is_empty() && name.len() <= NAME_BYTES_MAX);
+        is_valid.then_some(names).ok_or_else(|| Problem::invalid("fields", "names of fields, separated by commas"))
     });
     Ok(ReadOptions {
         level,
@@ -114,14 +115,14 @@ pub(crate) fn read_options(
         (status = 304)))]
 async fn get_record(
     topic: State<Records>,
-    who: Requester,
-    RecordPath(at): RecordPath,
+    requester: Requester,
+    RecordPath(location): RecordPath,
     Query(query): Query<ReadQuery>,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
     let options = ReadOptions { at_ms: query.at, ..options };
-    let read = topic.get_record(&who, &at, &options).await?;
+    let read = topic.get_record(&requester, &location, &options).await?;
     let etag = &read.value.etag;
     let mut response = match head.conditions.is_not_modified(etag)? {
         true => empty(StatusCode::NOT_MODIFIED),
@@ -141,15 +142,16 @@ async fn get_record(
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn insert_record(
     topic: State<Records>,
-    who: Requester,
-    at: TablePath,
+    requester: Requester,
+    location: TablePath,
     _: NoQuery,
     headers: WriteHeaders,
     body: Json<PutBody>,
 ) -> ApiResult<Response> {
-    let at = RecordAt { tenant: at.tenant, table: at.table, key: String::new() };
+    let location = RecordAt { tenant: location.tenant, table: location.table, key: String::new() };
     let head = RecordWriteHeaders { precondition: Precondition::Unstated, headers };
-    write(&topic, &who, &at, "POST", Change::Insert(body.value.fields), head, &body.bytes).await
+    handle_write(&topic, &requester, &location, "POST", RecordChange::Insert(body.value.fields), head, &body.bytes)
+        .await
 }
 
 /// Create or replace a record
@@ -161,15 +163,15 @@ async fn insert_record(
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn put_record(
     topic: State<Records>,
-    who: Requester,
-    RecordPath(at): RecordPath,
+    requester: Requester,
+    RecordPath(location): RecordPath,
     Query(query): Query<WriteQuery>,
     head: RecordWriteHeaders,
     body: Json<PutBody>,
 ) -> ApiResult<Response> {
-    check_new_key("key", &at.key, &head.precondition)?;
+    check_new_key("key", &location.key, &head.precondition)?;
     let head = RecordWriteHeaders { precondition: head.precondition.and(query.condition), ..head };
-    write(&topic, &who, &at, "PUT", Change::Put(body.value.fields), head, &body.bytes).await
+    handle_write(&topic, &requester, &location, "PUT", RecordChange::Put(body.value.fields), head, &body.bytes).await
 }
 
 /// Change fields of a record, or increment its counters
@@ -181,19 +183,19 @@ async fn put_record(
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn patch_record(
     topic: State<Records>,
-    who: Requester,
-    RecordPath(at): RecordPath,
+    requester: Requester,
+    RecordPath(location): RecordPath,
     _: NoQuery,
     head: RecordWriteHeaders,
     body: Json<Patch>,
 ) -> ApiResult<Response> {
     if body.value.create {
-        check_new_key("key", &at.key, &head.precondition)?;
+        check_new_key("key", &location.key, &head.precondition)?;
     } else if body.value.condition.is_none() {
         require_precondition(&head)?;
     }
     check_patch("body", &body.value)?;
-    write(&topic, &who, &at, "PATCH", Change::Patch(body.value), head, &body.bytes).await
+    handle_write(&topic, &requester, &location, "PATCH", RecordChange::Patch(body.value), head, &body.bytes).await
 }
 
 /// Delete a record
@@ -202,14 +204,14 @@ async fn patch_record(
     responses((status = 204), (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn delete_record(
     topic: State<Records>,
-    who: Requester,
-    RecordPath(at): RecordPath,
+    requester: Requester,
+    RecordPath(location): RecordPath,
     Query(query): Query<WriteQuery>,
     head: RecordWriteHeaders,
 ) -> ApiResult<Response> {
     let head = RecordWriteHeaders { precondition: head.precondition.and(query.condition), ..head };
     require_precondition(&head)?;
-    write(&topic, &who, &at, "DELETE", Change::Delete, head, &[]).await
+    handle_write(&topic, &requester, &location, "DELETE", RecordChange::Delete, head, &[]).await
 }
 
 /// Refuses changes without a precondition, because they could overwrite changes that the client has not seen.
@@ -221,36 +223,41 @@ fn require_precondition(head: &RecordWriteHeaders) -> Result<(), Problem> {
 }
 
 /// Refuses a patch that changes nothing, or that both sets and increments a field.
-pub(crate) fn check_patch(at: &str, patch: &Patch) -> Result<(), Problem> {
+pub(crate) fn check_patch(path: &str, patch: &Patch) -> Result<(), Problem> {
     if patch.set.is_empty() && patch.increment.is_empty() {
-        return Err(Problem::invalid(at, "'set' or 'increment' must name a field"));
+        return Err(Problem::invalid(path, "'set' or 'increment' must name a field"));
     }
     match patch.increment.keys().find(|name| patch.set.contains_key(*name)) {
-        Some(name) => Err(Problem::invalid(at, format!("'{name}' is both set and incremented"))),
+        Some(name) => Err(Problem::invalid(path, format!("'{name}' is both set and incremented"))),
         None => Ok(()),
     }
 }
 
-async fn write(
+async fn handle_write(
     topic: &Records,
-    who: &Requester,
-    at: &RecordAt,
+    requester: &Requester,
+    location: &RecordAt,
     method: &'static str,
-    change: Change,
+    change: RecordChange,
     head: RecordWriteHeaders,
     body: &[u8],
 ) -> ApiResult<Response> {
     check_integers(body)?;
-    let options = head.headers.into_options(method, &[&at.tenant, &at.table, &at.key], &head.precondition, body);
-    let deleted = change == Change::Delete;
-    let written = topic.write_record(who, at, change, head.precondition, &options).await?;
-    written_response(&at.tenant, written, deleted)
+    let options = head.headers.into_options(
+        method,
+        &[&location.tenant, &location.table, &location.key],
+        &head.precondition,
+        body,
+    );
+    let is_delete = change == RecordChange::Delete;
+    let written = topic.write_record(requester, location, change, head.precondition, &options).await?;
+    write_response(&location.tenant, written, is_delete)
 }
 
-fn written_response(tenant: &str, written: Written, deleted: bool) -> ApiResult<Response> {
+fn write_response(tenant: &str, written: WriteResponse, is_delete: bool) -> ApiResult<Response> {
     let status = match written.durable {
         Durable::Locally => StatusCode::ACCEPTED,
-        Durable::AsAsked if deleted => StatusCode::NO_CONTENT,
+        Durable::AsAsked if is_delete => StatusCode::NO_CONTENT,
         Durable::AsAsked if written.created => StatusCode::CREATED,
         Durable::AsAsked => StatusCode::OK,
     };
@@ -258,7 +265,7 @@ fn written_response(tenant: &str, written: Written, deleted: bool) -> ApiResult<
     let mut response = match status {
         StatusCode::NO_CONTENT => empty(status),
         _ => {
-            let Written { key, etag, durable, record, .. } = &written;
+            let WriteResponse { key, etag, durable, record, .. } = &written;
             json(
                 status,
                 &WriteView { key: key.clone(), etag: etag.clone(), durable: *durable, record: record.clone() },

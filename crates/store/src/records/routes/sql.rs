@@ -42,14 +42,14 @@ pub(crate) struct SqlParameters {
     responses((status = 200, body = SqlResult, headers(("Holdfast-Session" = String)))))]
 async fn run_sql(
     topic: State<Records>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     Query(query): Query<SqlParameters>,
     head: ReadHeaders,
     body: Json<SqlQuery>,
 ) -> ApiResult<Response> {
     let options = ReadOptions { token: head.token, values: query.values.unwrap_or_default(), ..ReadOptions::default() };
-    let read = topic.sql(&who, &tenant, &body.value, &options).await?;
+    let read = topic.run_sql(&requester, &tenant, &body.value, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
@@ -60,7 +60,7 @@ async fn run_sql(
 async fn run_port_sql(
     topic: State<Records>,
     headers: HeaderMap,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     head: ReadHeaders,
     body: Json<Statement>,
@@ -68,8 +68,8 @@ async fn run_port_sql(
     if !headers.contains_key(INTERNAL) {
         return Err(Problem::not_found("resource"));
     }
-    let tag = topic.port_tag(&who, &tenant).await?;
-    let result = topic.port_sql(&who, &tenant, body.value, head.token.as_deref()).await?;
+    let tag = topic.port_etag(&requester, &tenant).await?;
+    let result = topic.run_port_sql(&requester, &tenant, body.value, head.token.as_deref()).await?;
     let mut response = raw(StatusCode::OK, "application/octet-stream", result.into_body().into());
     response.headers_mut().insert(http::header::ETAG, header_value(&tag)?);
     Ok(response)

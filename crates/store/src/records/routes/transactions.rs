@@ -2,9 +2,10 @@
 
 use super::records::{add_write_headers, check_integers, check_patch};
 use crate::records::Records;
-use crate::records::comparison::Mode;
+use crate::records::comparison::TransactionMode;
 use crate::types::{
-    Change, Comparison, ConflictList, DurabilityView, Durable, Operation, OperationResult, Patch, ValueForm,
+    Comparison, ConflictList, DurabilityView, Durable, OperationResult, Patch, RecordChange, TransactionOperation,
+    ValueForm,
 };
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State, TenantPath, check_key, check_new_key};
@@ -155,23 +156,27 @@ pub(crate) struct TransactionQuery {
     dry_run: Option<bool>,
 }
 
-fn precondition(at: &str, if_match: Option<String>, if_none_match: Option<String>) -> Result<Precondition, Problem> {
+fn parse_precondition(
+    path: &str,
+    if_match: Option<String>,
+    if_none_match: Option<String>,
+) -> Result<Precondition, Problem> {
     match (if_match.as_deref(), if_none_match.as_deref()) {
         (None, None) => Ok(Precondition::Unstated),
         (Some("*"), None) => Ok(Precondition::Exists),
         (Some(tag), None) => match Etag::new(tag) {
             Some(tag) => Ok(Precondition::Matches(vec![tag])),
-            None => Err(Problem::invalid(format!("{at}.if_match"), "'*' or an entity tag without quotes")),
+            None => Err(Problem::invalid(format!("{path}.if_match"), "'*' or an entity tag without quotes")),
         },
         (None, Some("*")) => Ok(Precondition::Absent),
-        (None, Some(_)) => Err(Problem::invalid(format!("{at}.if_none_match"), "only '*'")),
-        (Some(_), Some(_)) => Err(Problem::invalid(at, "specify either if_match or if_none_match")),
+        (None, Some(_)) => Err(Problem::invalid(format!("{path}.if_none_match"), "only '*'")),
+        (Some(_), Some(_)) => Err(Problem::invalid(path, "specify either if_match or if_none_match")),
     }
 }
 
 impl OperationBody {
-    fn read(self, index: usize) -> Result<Operation, Problem> {
-        let at = format!("operations[{index}]");
+    fn into_operation(self, index: usize) -> Result<TransactionOperation, Problem> {
+        let path = format!("operations[{index}]");
         let written_ms = match self {
             Self::Put { written_ms, .. } | Self::Patch { written_ms, .. } => written_ms,
             Self::Delete { .. } | Self::Check { .. } => None,
@@ -186,10 +191,10 @@ impl OperationBody {
                 overwrite: false,
                 condition: None,
                 written_ms: _,
-            } => (table, String::new(), Precondition::Unstated, Some(Change::Insert(fields))),
+            } => (table, String::new(), Precondition::Unstated, Some(RecordChange::Insert(fields))),
             Self::Put { key: None, .. } => {
                 return Err(Problem::invalid(
-                    format!("{at}.key"),
+                    format!("{path}.key"),
                     "a put with a precondition or overwrite needs a key",
                 ));
             }
@@ -203,42 +208,42 @@ impl OperationBody {
                 condition,
                 written_ms: _,
             } => {
-                let precondition = match (precondition(&at, if_match, if_none_match)?, overwrite) {
+                let precondition = match (parse_precondition(&path, if_match, if_none_match)?, overwrite) {
                     // Differing from no tags is always true, also for a record that does not exist.
                     (Precondition::Unstated, true) => Precondition::Differs(Vec::new()),
-                    (_, true) => return Err(Problem::invalid(at, "a precondition and overwrite exclude each other")),
+                    (_, true) => return Err(Problem::invalid(path, "a precondition and overwrite exclude each other")),
                     (precondition, false) => precondition,
                 };
-                check_new_key(&format!("{at}.key"), &key, &precondition)?;
-                (table, key, precondition.and(condition), Some(Change::Put(fields)))
+                check_new_key(&format!("{path}.key"), &key, &precondition)?;
+                (table, key, precondition.and(condition), Some(RecordChange::Put(fields)))
             }
             Self::Patch { table, key, set, increment, if_match, create, condition, written_ms: _ } => {
                 let patch = Patch { set, increment, create, condition };
                 if !(create && patch.set.is_empty()) {
-                    check_patch(&at, &patch)?;
+                    check_patch(&path, &patch)?;
                 }
-                let precondition = precondition(&at, if_match, None)?;
+                let precondition = parse_precondition(&path, if_match, None)?;
                 if create {
-                    check_new_key(&format!("{at}.key"), &key, &precondition)?;
+                    check_new_key(&format!("{path}.key"), &key, &precondition)?;
                 }
-                (table, key, precondition, Some(Change::Patch(patch)))
+                (table, key, precondition, Some(RecordChange::Patch(patch)))
             }
             Self::Delete { table, key, if_match, condition } => {
-                (table, key, precondition(&at, if_match, None)?.and(condition), Some(Change::Delete))
+                (table, key, parse_precondition(&path, if_match, None)?.and(condition), Some(RecordChange::Delete))
             }
             Self::Check { table, key, if_match, if_none_match, condition } => {
-                let precondition = precondition(&at, if_match, if_none_match)?.and(condition);
+                let precondition = parse_precondition(&path, if_match, if_none_match)?.and(condition);
                 if precondition == Precondition::Unstated {
-                    return Err(Problem::invalid(at, "a check needs if_match or if_none_match, or a filter in if"));
+                    return Err(Problem::invalid(path, "a check needs if_match or if_none_match, or a filter in if"));
                 }
                 (table, key, precondition, None)
             }
         };
         model::schema::check_name(&table).map_err(|_| Problem::not_found("table"))?;
-        if !matches!(change, Some(Change::Insert(_))) {
-            check_key(&format!("{at}.key"), &key)?;
+        if !matches!(change, Some(RecordChange::Insert(_))) {
+            check_key(&format!("{path}.key"), &key)?;
         }
-        Ok(Operation { table, key, precondition, change, written_ms })
+        Ok(TransactionOperation { table, key, precondition, change, written_ms })
     }
 }
 
@@ -251,7 +256,7 @@ impl OperationBody {
         (status = 202, description = "Durable in this region only, so far", body = TransactionView)))]
 async fn transact(
     topic: State<Records>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     Query(query): Query<TransactionQuery>,
     headers: WriteHeaders,
@@ -266,25 +271,26 @@ async fn transact(
         let message = format!("1 to {TRANSACTION_OPERATIONS_MAX} operations, not {count}");
         return Err(Problem::invalid("operations", message));
     }
-    let operations = body.value.operations.into_iter().enumerate().map(|(index, operation)| operation.read(index));
+    let operations =
+        body.value.operations.into_iter().enumerate().map(|(index, operation)| operation.into_operation(index));
     let operations = operations.collect::<Result<Vec<_>, _>>()?;
     check_integers(&body.bytes)?;
     let mut options = headers.into_options("POST", &[&tenant, "transactions"], &Precondition::Unstated, &body.bytes);
     let mode = match (query.dry_run, query.compare) {
-        (Some(true), _) => Mode::DryRun,
-        (_, Some(true)) => Mode::Compared,
-        _ => Mode::Plain,
+        (Some(true), _) => TransactionMode::DryRun,
+        (_, Some(true)) => TransactionMode::Compare,
+        _ => TransactionMode::Plain,
     };
     // A dry run neither uses up its key, nor gets the result of a write with that key.
-    options.idempotency_key.take_if(|_| mode == Mode::DryRun);
-    let done = topic.transact_in(mode, &who, &tenant, operations, &options).await?;
-    let status = match done.durable {
+    options.idempotency_key.take_if(|_| mode == TransactionMode::DryRun);
+    let result = topic.transact_with_mode(mode, &requester, &tenant, operations, &options).await?;
+    let status = match result.durable {
         Durable::AsAsked => StatusCode::OK,
         Durable::Locally => StatusCode::ACCEPTED,
     };
-    let view = TransactionView { results: done.results, durable: done.durable, comparison: done.comparison };
+    let view = TransactionView { results: result.results, durable: result.durable, comparison: result.comparison };
     let mut response = json(status, &view)?;
-    add_write_headers(&mut response, &tenant, done.durable, &done.token, done.replayed)?;
+    add_write_headers(&mut response, &tenant, result.durable, &result.token, result.replayed)?;
     Ok(response)
 }
 
@@ -313,14 +319,14 @@ pub(crate) struct ConflictQuery {
     responses((status = 200, body = ConflictList)))]
 async fn conflicts(
     topic: State<Records>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     Query(query): Query<ConflictQuery>,
 ) -> ApiResult<Response> {
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "conflicts/2", &[Some(&tenant)]);
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "conflicts/2", &[Some(&tenant)]);
     let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let values = query.values.unwrap_or_default();
-    let mut list = topic.conflicts(&who, &tenant, &page, values).await?;
+    let mut list = topic.list_conflicts(&requester, &tenant, &page, values).await?;
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
@@ -332,13 +338,13 @@ async fn conflicts(
     responses((status = 200, body = DurabilityView)))]
 async fn durability(
     topic: State<Records>,
-    who: Requester,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
     let token = head.token.ok_or_else(|| Problem::invalid("Holdfast-Session", "a write's consistency token"))?;
-    let view = topic.durability(&who, &tenant, &token).await?;
+    let view = topic.get_durability(&requester, &tenant, &token).await?;
     let mut response = json(StatusCode::OK, &view)?;
     response.headers_mut().insert(SESSION, header_value(&token)?);
     Ok(response)

@@ -23,7 +23,7 @@ use std::ops::ControlFlow;
 
 /// A batch ends at this size of its cells, or after this many stored records or steps through an index. The node
 /// notices between batches that the search process has exited.
-const BATCH_BYTES: usize = 1 << 20;
+const BATCH_BYTES_MAX: usize = 1 << 20;
 pub(super) const BATCH_RECORDS_MAX: usize = 65_536;
 const BATCH_STEPS_MAX: usize = 16;
 /// The number of records up to which a table is counted for a join.
@@ -32,16 +32,16 @@ const COUNTED_ROWS_MAX: usize = 10_000;
 const LARGE_TABLE_ROWS: usize = 100_000_000;
 
 /// A table of a query, and its reads so far.
-pub(super) struct Source {
+pub(super) struct TableScanner {
     pub(super) target: AuthorizedTable,
-    pub(super) fields: BTreeSet<String>,
-    pub(super) count: u64,
+    pub(super) fields_read: BTreeSet<String>,
+    pub(super) rows_read: u64,
 }
 
-pub(super) fn schemas(reader: &PartitionReader, sources: &[Source]) -> ApiResult<Vec<TableSchema>> {
-    let schema = |source: &Source| -> ApiResult<TableSchema> {
+pub(super) fn schemas(reader: &PartitionReader, sources: &[TableScanner]) -> ApiResult<Vec<TableSchema>> {
+    let schema = |source: &TableScanner| -> ApiResult<TableSchema> {
         // The stored size is known, but hidden data must not decide the plan, and with it the order of rows.
-        let size_rows = if sources.len() > 1 { source.size_rows(reader)? } else { LARGE_TABLE_ROWS };
+        let size_rows = if sources.len() > 1 { source.estimate_rows(reader)? } else { LARGE_TABLE_ROWS };
         Ok(TableSchema { columns: columns(&source.target.table), estimated_rows: size_rows })
     };
     sources.iter().map(schema).collect()
@@ -53,38 +53,38 @@ pub(super) fn columns(table: &Table) -> Vec<(String, FieldKind)> {
     std::iter::once((key.to_owned(), FieldKind::Text)).chain(fields).collect()
 }
 
-impl Source {
+impl TableScanner {
     pub(super) const fn new(target: AuthorizedTable) -> Self {
-        Self { target, fields: BTreeSet::new(), count: 0 }
+        Self { target, fields_read: BTreeSet::new(), rows_read: 0 }
     }
 
     /// Counts rows as read. Those that were read ahead and never sent are not.
-    pub(super) fn note_sent(&mut self, scan: &Scan, batch: &RowBatch) {
+    pub(super) fn record_sent(&mut self, scan: &Scan, batch: &RowBatch) {
         let names: Vec<String> =
             scan.columns.iter().filter_map(|column| Some(self.field(*column)?.name.clone())).collect();
-        self.fields.extend(names);
-        self.count += batch.rows as u64;
+        self.fields_read.extend(names);
+        self.rows_read += batch.rows as u64;
     }
 
     /// Returns the next rows of a scan with their cells.
-    pub(super) fn read(&self, reader: &PartitionReader, scan: &Scan) -> ApiResult<(RowBatch, Vec<u8>)> {
-        let mut rows = self.no_rows(scan);
+    pub(super) fn read_batch(&self, reader: &PartitionReader, scan: &Scan) -> ApiResult<(RowBatch, Vec<u8>)> {
+        let mut rows = self.empty_rows(scan);
         let more = match self.indexed_filter(reader, &scan.conditions)? {
-            Some(filter) => self.by_index(reader, &filter, scan, &mut rows)?,
-            None => self.by_key(reader, scan, &mut rows)?,
+            Some(filter) => self.read_by_index(reader, &filter, scan, &mut rows)?,
+            None => self.read_by_key(reader, scan, &mut rows)?,
         };
 
         Ok((RowBatch { rows: rows.count, next_cursor: more }, rows.cells))
     }
 
     /// Returns an empty list for the rows of a scan.
-    pub(super) fn no_rows(&self, scan: &Scan) -> RowCollector {
+    pub(super) fn empty_rows(&self, scan: &Scan) -> RowCollector {
         let columns = scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)).collect();
         RowCollector::new(columns, visible_ids(&self.target))
     }
 
     /// Returns a hash of all that the rows of a scan depend on beside the stored records.
-    pub(super) fn projection(&self, scan: &Scan) -> [u8; 32] {
+    pub(super) fn projection_hash(&self, scan: &Scan) -> [u8; 32] {
         let target = &self.target;
         blake3::hash(&encode(&(target.tenant.id, target.table.id, &scan.columns, encode_masking(target)))).into()
     }
@@ -94,9 +94,9 @@ impl Source {
         self.target.table.fields.get(column.checked_sub(1)?)
     }
 
-    fn size_rows(&self, reader: &PartitionReader) -> ApiResult<usize> {
+    fn estimate_rows(&self, reader: &PartitionReader) -> ApiResult<usize> {
         let mut rows = RowCollector::new(Vec::new(), visible_ids(&self.target));
-        let more = self.by_key(reader, &Scan { rows_max: COUNTED_ROWS_MAX, ..Scan::default() }, &mut rows)?;
+        let more = self.read_by_key(reader, &Scan { rows_max: COUNTED_ROWS_MAX, ..Scan::default() }, &mut rows)?;
         Ok(if more.is_some() { LARGE_TABLE_ROWS } else { rows.count })
     }
 
@@ -106,13 +106,18 @@ impl Source {
     }
 
     /// Reads in the order of keys. A position is the last key.
-    fn by_key(&self, reader: &PartitionReader, scan: &Scan, rows: &mut RowCollector) -> ApiResult<Option<Vec<u8>>> {
+    fn read_by_key(
+        &self,
+        reader: &PartitionReader,
+        scan: &Scan,
+        rows: &mut RowCollector,
+    ) -> ApiResult<Option<Vec<u8>>> {
         let (from, end) = remaining_keys(scan);
-        let mut looked = 0;
+        let mut visited_count = 0;
         let mut more = None;
         self.visit(reader, (&from, end.as_deref()), None, rows, |key, rows| {
-            looked += 1;
-            if is_full(rows, scan) || looked == BATCH_RECORDS_MAX {
+            visited_count += 1;
+            if is_batch_full(rows, scan) || visited_count == BATCH_RECORDS_MAX {
                 more = Some(key.as_bytes().to_vec());
                 return ControlFlow::Break(());
             }
@@ -129,7 +134,7 @@ impl Source {
         range: (&str, Option<&str>),
         until: Option<&str>,
         rows: &mut RowCollector,
-        mut each: impl FnMut(&str, &RowCollector) -> ControlFlow<()>,
+        mut on_record: impl FnMut(&str, &RowCollector) -> ControlFlow<()>,
     ) -> ApiResult<()> {
         let target = &self.target;
         let is_plain = preserves_values(target);
@@ -140,17 +145,17 @@ impl Source {
                 return ControlFlow::Break(());
             }
             // Copying the stored values is much faster than masking a decoded record.
-            let is_done = is_plain && !restricted.contains(key) && rows.push_stored(key, stored).is_some();
-            if !is_done {
+            let is_copied = is_plain && !restricted.contains(key) && rows.push_stored(key, stored).is_some();
+            if !is_copied {
                 decoded = decode::<Record>(stored).map(|record| rows.push(key, &mask_record(target, key, &record)));
             }
-            if decoded.is_ok() { each(key, rows) } else { ControlFlow::Break(()) }
+            if decoded.is_ok() { on_record(key, rows) } else { ControlFlow::Break(()) }
         });
         visited.map_err(|error| internal_problem("records cannot be read", &error))?;
         decoded.map_err(|error| internal_problem("a record is damaged", &error))
     }
 
-    fn by_index(
+    fn read_by_index(
         &self,
         reader: &PartitionReader,
         filter: &Filter,
@@ -167,7 +172,11 @@ impl Source {
                 if rows.push_stored(key, stored).is_none() {
                     decoded = decode(stored).map(|record| rows.push(key, &mask_record(target, key, &record)));
                 }
-                if decoded.is_err() || is_full(rows, scan) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                if decoded.is_err() || is_batch_full(rows, scan) {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
             });
             decoded.map_err(|error| internal_problem("a record is damaged", &error))?;
             return more.map_err(|error| internal_problem("records cannot be read", &error));
@@ -179,7 +188,7 @@ impl Source {
                 rows.push(key, &mask_record(&self.target, key, record));
             }
             after = more;
-            if after.is_none() || is_full(rows, scan) {
+            if after.is_none() || is_batch_full(rows, scan) {
                 break;
             }
         }
@@ -191,26 +200,27 @@ impl Source {
         if conditions.is_empty() || conditions.iter().any(|condition| condition.column == 0) {
             return Ok(None);
         }
-        let spelled = conditions.iter().filter_map(|condition| {
+        let translated = conditions.iter().filter_map(|condition| {
             let field = self.field(condition.column)?;
-            Some((field.id, spell(field, condition)?))
+            Some((field.id, to_filter_text(field, condition)?))
         });
-        let (fields, texts): (Vec<_>, Vec<String>) = spelled.unzip();
+        let (fields, texts): (Vec<_>, Vec<String>) = translated.unzip();
         let indexes = reader.indexes(self.target.tenant.id, self.target.table.id);
         let indexes = indexes.map_err(|error| internal_problem("the indexes cannot be read", &error))?;
-        let helps = |state: &IndexState| {
+        let is_usable = |state: &IndexState| {
             let first = state.index.fields.first().filter(|first| first.form == ColumnForm::Plain);
-            let is_visible = state.index.fields.iter().all(|one| self.target.table.field_by_id(one.field).is_some());
+            let is_visible =
+                state.index.fields.iter().all(|column| self.target.table.field_by_id(column.field).is_some());
             state.phase == IndexPhase::Ready && is_visible && first.is_some_and(|first| fields.contains(&first.field))
         };
         // If the filter is rejected, for example as too long, the scan just runs without the index.
         let resolve = || filter::resolve(&self.target, &texts.join(" AND "), "sql").ok();
-        Ok(indexes.iter().any(helps).then(resolve).flatten())
+        Ok(indexes.iter().any(is_usable).then(resolve).flatten())
     }
 }
 
-pub(super) fn is_full(rows: &RowCollector, scan: &Scan) -> bool {
-    rows.count >= scan.rows_max || rows.cells.len() >= BATCH_BYTES
+pub(super) fn is_batch_full(rows: &RowCollector, scan: &Scan) -> bool {
+    rows.count >= scan.rows_max || rows.cells.len() >= BATCH_BYTES_MAX
 }
 
 /// Returns the least key after this one.
@@ -242,7 +252,7 @@ fn key_range(conditions: &[ScanCondition]) -> (String, Option<String>) {
 }
 
 /// Writes a condition in the language of filters, unless it would mean something else there.
-fn spell(field: &Field, condition: &ScanCondition) -> Option<String> {
+fn to_filter_text(field: &Field, condition: &ScanCondition) -> Option<String> {
     let has_star = |value: &Value| matches!(value, Value::Text(text) if text.contains('*'));
     if field.kind.is_nested() || condition.values.iter().any(has_star) {
         return None;
@@ -262,14 +272,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_on_the_key_narrow_the_range() {
-        let on = |column, compare, keys: &[&str]| ScanCondition {
+    fn key_conditions_narrow_range() {
+        let condition = |column, compare, keys: &[&str]| ScanCondition {
             column,
             compare,
             values: keys.iter().map(|key| Value::Text((*key).into())).collect(),
         };
-        assert_eq!(key_range(&[on(1, CompareOp::Equal, &["b"])]), (String::new(), None));
-        let both = [on(0, CompareOp::Equal, &["d", "b"]), on(0, CompareOp::LessOrEqual, &["c"])];
+        assert_eq!(key_range(&[condition(1, CompareOp::Equal, &["b"])]), (String::new(), None));
+        let both = [condition(0, CompareOp::Equal, &["d", "b"]), condition(0, CompareOp::LessOrEqual, &["c"])];
         assert_eq!(key_range(&both), ("b".to_owned(), Some("c\0".to_owned())));
     }
 }

@@ -11,19 +11,19 @@ use model::{Origin, RegionId, VersionVector};
 pub(super) fn erased_changes<'a>(
     residence: &Residence,
     applied: &VersionVector,
-    fence_of: impl Fn(RegionId) -> Option<&'a VersionVector>,
-    is_gone: impl Fn(RegionId) -> bool,
+    region_fence: impl Fn(RegionId) -> Option<&'a VersionVector>,
+    has_left_cluster: impl Fn(RegionId) -> bool,
 ) -> VersionVector {
-    let last = |origin: Origin| match fence_of(origin.region) {
+    let last_erased = |origin: Origin| match region_fence(origin.region) {
         // It took part in the erasure, so its later writes are of new records.
         Some(fence) => fence.get(origin),
         // A region that was forgotten has raised no barrier either.
-        None if is_gone(origin.region) => u64::MAX,
+        None if has_left_cluster(origin.region) => u64::MAX,
         // Its later changes are of other tenants, or of new records after its return.
         None => residence.cut.get(origin),
     };
     let origins = applied.iter().map(|(origin, _)| origin).filter(|origin| residence.former.contains(&origin.region));
-    origins.map(|origin| (origin, last(origin))).collect()
+    origins.map(|origin| (origin, last_erased(origin))).collect()
 }
 
 #[cfg(test)]
@@ -31,15 +31,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_erasure_covers_the_writes_of_regions_that_have_left() {
+    fn erasure_covers_writes_of_former_regions() {
         let origins = [1, 2, 3, 4].map(|region| Origin::new(RegionId::new(region), 0));
         let [_, moved, forgotten, fenced] = origins.map(|origin| origin.region);
-        let upto = |last: u64| origins.into_iter().map(|origin| (origin, last)).collect::<VersionVector>();
-        let residence = Residence { former: [moved, forgotten, fenced].into(), cut: upto(5), ..Residence::default() };
-        let fence = upto(7);
-        let fence_of = |region: RegionId| (region == fenced).then_some(&fence);
-        let is_gone = |region: RegionId| region == forgotten || region == fenced;
-        let erased = erased_changes(&residence, &upto(9), fence_of, is_gone);
+        let vector_at =
+            |last_erased: u64| origins.into_iter().map(|origin| (origin, last_erased)).collect::<VersionVector>();
+        let residence =
+            Residence { former: [moved, forgotten, fenced].into(), cut: vector_at(5), ..Residence::default() };
+        let fence = vector_at(7);
+        let region_fence = |region: RegionId| (region == fenced).then_some(&fence);
+        let has_left_cluster = |region: RegionId| region == forgotten || region == fenced;
+        let erased = erased_changes(&residence, &vector_at(9), region_fence, has_left_cluster);
         assert_eq!(origins.map(|origin| erased.get(origin)), [0, 5, u64::MAX, 7]);
     }
 }

@@ -7,14 +7,14 @@
 //! Invariant: a verification is final only once the erasure and all its continuations have ended, and a search has
 //! found nothing more that can be erased.
 
-use super::parse::Order;
-use super::replicas::lagging;
-use super::requests::{is_followed, restricted_by, table_name};
-use super::task::draft;
+use super::parse::ErasurePlan;
+use super::replicas::lagging_nodes;
+use super::requests::{needs_verification, restricting_request, table_name};
+use super::task::erasure_draft;
 use crate::defects;
 use crate::replication::home;
-use crate::retention::search::{Found, Hit, Search};
-use crate::retention::{Retention, Wanted};
+use crate::retention::search::{PersonMatch, PersonSearch, PersonSearchResult};
+use crate::retention::{RecordingSelector, Retention};
 use crate::types::MatchReason;
 use api::ApiResult;
 use machine::control::erasure::{Erasure, ErasureChange, ErasureScope};
@@ -32,83 +32,87 @@ use tokio::time::Instant;
 /// The interval at which locks are read, and the minimum backoff before a search is repeated.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// The backoff, as a multiple of the duration of the last search.
-const PAUSE_FACTOR: u32 = 4;
+const BACKOFF_FACTOR: u32 = 4;
 
 /// Returns the searches of a tenant's erasures that would have found a record written at this time. Restores use them
 /// to leave such a record out.
-pub fn covering<'a>(
+pub fn covering_searches<'a>(
     control: &'a ControlState,
     tenant: TenantId,
     table: TableId,
     key: &'a str,
-    at_ms: u64,
+    time_ms: u64,
 ) -> impl Iterator<Item = &'a Fingerprints> {
-    let own = control.erasures.values().filter(move |erasure| erasure.tenant == tenant);
-    let searches = own.filter_map(|erasure| erasure.follow_up.as_ref()).filter(|one| !one.person.hashes.is_empty());
+    let tenant_erasures = control.erasures.values().filter(move |erasure| erasure.tenant == tenant);
+    let searches = tenant_erasures
+        .filter_map(|erasure| erasure.follow_up.as_ref())
+        .filter(|search| !search.person.hashes.is_empty());
     searches
-        .filter(move |one| at_ms + SKEW_MS_MAX <= one.searched_ms && !contains_key(&one.spared, table, key))
-        .map(|one| &one.person)
+        .filter(move |search| time_ms + SKEW_MS_MAX <= search.searched_ms && !contains_key(&search.spared, table, key))
+        .map(|search| &search.person)
 }
 
 /// Runs until the node stops.
 pub async fn run(topic: Arc<Retention>) {
     let node = &*topic.node;
     let mut changes = node.control.machine.subscribe();
-    let mut pauses = BTreeMap::<u64, Instant>::new();
+    let mut retry_at = BTreeMap::<u64, Instant>::new();
     loop {
         let control = node.control();
-        pauses.retain(|_, until| *until > Instant::now());
-        for (id, erasure) in control.erasures.iter().filter(|(_, erasure)| is_followed(erasure)) {
-            let Some((owner, follow_up)) = control.tenants.get(&erasure.tenant).zip(erasure.follow_up.as_ref()) else {
+        retry_at.retain(|_, deadline| *deadline > Instant::now());
+        for (id, erasure) in control.erasures.iter().filter(|(_, erasure)| needs_verification(erasure)) {
+            let Some((tenant, follow_up)) = control.tenants.get(&erasure.tenant).zip(erasure.follow_up.as_ref()) else {
                 continue;
             };
-            let work = Work { topic: &topic, control: &control, owner, id: *id, erasure, follow_up };
-            if pauses.contains_key(id) || !work.is_turn() {
+            let job = FollowUpJob { topic: &topic, control: &control, tenant, id: *id, erasure, follow_up };
+            if retry_at.contains_key(id) || !job.should_run_here() {
                 continue;
             }
-            let began = Instant::now();
-            let waits = Box::pin(work.advance())
+            let started = Instant::now();
+            let should_back_off = Box::pin(job.advance())
                 .await
                 .inspect_err(|error| tracing::debug!(%error, id, "an erasure is not verified"));
-            if waits.unwrap_or(true) {
-                pauses.insert(*id, Instant::now() + POLL_INTERVAL.max(PAUSE_FACTOR * began.elapsed()));
+            if should_back_off.unwrap_or(true) {
+                retry_at.insert(*id, Instant::now() + POLL_INTERVAL.max(BACKOFF_FACTOR * started.elapsed()));
             }
         }
-        let next = pauses.values().copied().fold(Instant::now() + POLL_INTERVAL, Instant::min);
-        let _ = tokio::time::timeout_at(next, changes.changed()).await;
+        let wake_at = retry_at.values().copied().fold(Instant::now() + POLL_INTERVAL, Instant::min);
+        let _ = tokio::time::timeout_at(wake_at, changes.changed()).await;
     }
 }
 
-struct Work<'a> {
+struct FollowUpJob<'a> {
     topic: &'a Retention,
     control: &'a ControlState,
-    owner: &'a Arc<Tenant>,
+    tenant: &'a Arc<Tenant>,
     id: u64,
     erasure: &'a Erasure,
     follow_up: &'a ErasureFollowUp,
 }
 
-fn names(erasure: &Erasure, table: TableId, key: &str) -> bool {
+fn erasure_names_key(erasure: &Erasure, table: TableId, key: &str) -> bool {
     matches!(&erasure.subject, ErasureScope::Records(keys) if contains_key(keys, table, key))
 }
 
-impl Work<'_> {
-    fn is_turn(&self) -> bool {
+impl FollowUpJob<'_> {
+    fn should_run_here(&self) -> bool {
         let node = &self.topic.node;
-        let tenant = self.owner.id;
-        let is_over =
+        let tenant = self.tenant.id;
+        let is_verified =
             |last: &ErasureVerification| last.is_final && last.waiting.is_empty() && last.unsearched.is_empty();
-        !self.follow_up.verification.as_ref().is_some_and(is_over)
+        !self.follow_up.verification.as_ref().is_some_and(is_verified)
             && !self.control.is_deleted(tenant)
             && !self.control.retention.holds.contains_key(&tenant)
-            && self.owner.allows_region(node.region.id)
-            && home::of(node, self.owner) == node.region.id
+            && self.tenant.allows_region(node.region.id)
+            && home::home_region(node, self.tenant) == node.region.id
             && node.tenant_group(tenant).group.is_leader()
     }
 
     /// Returns the erasure and those that continue it.
-    fn family(&self) -> Vec<(u64, &Erasure)> {
-        let continues = |one: &Erasure| one.follow_up.as_ref().is_some_and(|of| of.continues == Some(self.id));
+    fn erasure_chain(&self) -> Vec<(u64, &Erasure)> {
+        let continues = |candidate: &Erasure| {
+            candidate.follow_up.as_ref().is_some_and(|follow_up| follow_up.continues == Some(self.id))
+        };
         let later = self.control.erasures.range(self.id..).map(|(id, erasure)| (*id, &**erasure));
         later.filter(|(id, erasure)| *id == self.id || continues(erasure)).collect()
     }
@@ -117,118 +121,137 @@ impl Work<'_> {
     /// control plane alone.
     async fn advance(&self) -> ApiResult<bool> {
         let node = &*self.topic.node;
-        let family = self.family();
+        let chain = self.erasure_chain();
         let last = self.follow_up.verification.as_ref();
-        let has_ended = family.iter().all(|(_, erasure)| erasure.ended_ms.is_some());
+        let has_ended = chain.iter().all(|(_, erasure)| erasure.ended_ms.is_some());
         // While only nodes are missing, another search would find nothing new.
         if let Some(last) = last.filter(|last| last.is_final || !has_ended)
-            && (last.unsearched.is_empty() || has_ended && last.unsearched == lagging(node, &family).await)
-            && self.obstacles(&last.waiting).await?.len() == iter_keys(&last.waiting).count()
+            && (last.unsearched.is_empty() || has_ended && last.unsearched == lagging_nodes(node, &chain).await)
+            && self.protected_records(&last.waiting).await?.len() == iter_keys(&last.waiting).count()
         {
             return Ok(!last.waiting.is_empty() || !last.unsearched.is_empty());
         }
         let ErasureFollowUp { person, searched_ms, .. } = self.follow_up;
         if person.has_values {
-            let draft = draft(node, self.id, self.owner.id, audit::Action::RecordErase);
-            self.topic.consumers.erase_searches(self.owner, person, *searched_ms, draft).await?;
+            let draft = erasure_draft(node, self.id, self.tenant.id, audit::Action::RecordErase);
+            self.topic.consumers.erase_searches(self.tenant, person, *searched_ms, draft).await?;
         }
-        let at_ms = node.world.clock.wall_ms();
-        let known = self.known(&family);
-        let mut found = self.search(known.clone()).await;
-        let mut due = self.sort(&mut found, &family, &known);
+        let time_ms = node.world.clock.wall_ms();
+        let known_keys = self.known_keys(&chain);
+        let mut search_result = self.search(known_keys.clone()).await;
+        let mut to_erase = self.classify_hits(&mut search_result, &chain, &known_keys);
         let mut result = ErasureVerification {
-            at_ms,
-            remains: found.remains,
-            unsearched: found.unsearched,
+            at_ms: time_ms,
+            remains: search_result.remains,
+            unsearched: search_result.unsearched,
             ..ErasureVerification::default()
         };
-        for (table, key, remains) in self.obstacles(&due).await? {
+        for (table, key, remains) in self.protected_records(&to_erase).await? {
             remains.merge_into(&mut result.remains);
             insert_key(&mut result.waiting, table, &key);
-            due.entry(table).or_default().remove(&key);
+            to_erase.entry(table).or_default().remove(&key);
         }
-        due.retain(|_, keys| !keys.is_empty() && !node.home_group().machine.has_defect(defects::ERASURE_ABANDONED));
-        result.is_final = has_ended && due.is_empty();
+        to_erase
+            .retain(|_, keys| !keys.is_empty() && !node.home_group().machine.has_defect(defects::ERASURE_ABANDONED));
+        result.is_final = has_ended && to_erase.is_empty();
         if result.is_final && !node.home_group().machine.has_defect(defects::VERIFIED_BY_MAJORITY) {
-            result.unsearched.extend(lagging(node, &family).await);
+            result.unsearched.extend(lagging_nodes(node, &chain).await);
         }
-        let waits = !result.unsearched.is_empty() || !due.is_empty();
-        if !due.is_empty() {
-            let next = ErasureFollowUp {
+        let should_back_off = !result.unsearched.is_empty() || !to_erase.is_empty();
+        if !to_erase.is_empty() {
+            let continuation = ErasureFollowUp {
                 continues: Some(self.id),
                 request: self.follow_up.request.clone(),
                 ..ErasureFollowUp::default()
             };
-            let draft = draft(node, self.id, self.owner.id, audit::Action::RecordErase);
-            self.topic.carry_out(self.owner, Order::of(self.control, self.owner, due, next), draft).await?;
+            let draft = erasure_draft(node, self.id, self.tenant.id, audit::Action::RecordErase);
+            self.topic
+                .start_erasure(
+                    self.tenant,
+                    ErasurePlan::from_keys(self.control, self.tenant, to_erase, continuation),
+                    draft,
+                )
+                .await?;
         }
         if last.is_none_or(|last| *last != ErasureVerification { at_ms: last.at_ms, ..result.clone() }) {
             let change = ErasureChange::Verified(self.id, self.erasure.ended_ms, result);
-            let draft = draft(node, self.id, self.owner.id, audit::Action::DataErased);
+            let draft = erasure_draft(node, self.id, self.tenant.id, audit::Action::DataErased);
             node.submit_control(&ControlCommand::Erase { change, draft }).await?;
         }
-        Ok(waits)
+        Ok(should_back_off)
     }
 
     /// Returns the keys that the erasures have named or retained.
-    fn known(&self, family: &[(u64, &Erasure)]) -> KeysByTable {
-        let mut known = KeysByTable::new();
-        for (_, erasure) in family {
+    fn known_keys(&self, chain: &[(u64, &Erasure)]) -> KeysByTable {
+        let mut known_keys = KeysByTable::new();
+        for (_, erasure) in chain {
             let ErasureScope::Records(keys) = &erasure.subject else { continue };
-            let retained = erasure.recordings.iter().flat_map(|found| &found.retained);
+            let retained = erasure.recordings.iter().flat_map(|recordings| &recordings.retained);
             for (table, key) in iter_keys(keys).chain(retained.map(|(table, id, _)| (*table, id.as_str()))) {
-                insert_key(&mut known, table, key);
+                insert_key(&mut known_keys, table, key);
             }
         }
-        known
+        known_keys
     }
 
-    async fn search(&self, known: KeysByTable) -> Found {
+    async fn search(&self, known_keys: KeysByTable) -> PersonSearchResult {
         let ErasureFollowUp { person, spared, searched_ms, .. } = self.follow_up.clone();
-        let mut search = Search::new(&self.topic.node, self.owner, person, (known, spared), searched_ms);
+        let mut search = PersonSearch::new(&self.topic.node, self.tenant, person, (known_keys, spared), searched_ms);
         loop {
-            if let Some(found) = search.advance(self.topic, self.owner, POLL_INTERVAL).await {
-                return found;
+            if let Some(search_result) = search.advance(self.topic, self.tenant, POLL_INTERVAL).await {
+                return search_result;
             }
         }
     }
 
     /// Returns the matches to erase, and adds those that stay to the remains.
-    fn sort(&self, found: &mut Found, family: &[(u64, &Erasure)], known: &KeysByTable) -> KeysByTable {
-        let mut due = KeysByTable::new();
-        for ((table, key), hit) in &found.hits {
-            let erasures = || family.iter().filter(|(_, erasure)| names(erasure, *table, key));
+    fn classify_hits(
+        &self,
+        search_result: &mut PersonSearchResult,
+        chain: &[(u64, &Erasure)],
+        known_keys: &KeysByTable,
+    ) -> KeysByTable {
+        let mut to_erase = KeysByTable::new();
+        for ((table, key), hit) in &search_result.hits {
+            let erasures = || chain.iter().filter(|(_, erasure)| erasure_names_key(erasure, *table, key));
             let is_new_record = hit.evidence.is_later
-                && !self.control.is_bucket(self.owner.id, *table)
+                && !self.control.is_bucket(self.tenant.id, *table)
                 && matches!(hit.evidence.reason, MatchReason::Named | MatchReason::Copy);
             if is_new_record || erasures().any(|(_, erasure)| erasure.ended_ms.is_none()) {
                 continue;
             }
-            let why = if erasures().any(|(id, _)| *id != self.id && !self.control.pre_restore_progress.contains_key(id))
+            let reason = if erasures()
+                .any(|(id, _)| *id != self.id && !self.control.pre_restore_progress.contains_key(id))
                 && !hit.evidence.is_later
             {
                 "erasing them again has not removed them"
-            } else if self.may_erase(*table, hit, contains_key(known, *table, key), found.unsearched.is_empty()) {
-                insert_key(&mut due, *table, key);
+            } else if self.may_erase(
+                *table,
+                hit,
+                contains_key(known_keys, *table, key),
+                search_result.unsearched.is_empty(),
+            ) {
+                insert_key(&mut to_erase, *table, key);
                 continue;
             } else {
                 "they are newer than the search, or may be somebody else's: find and erase again"
             };
-            self.remains(*table, why, None).merge_into(&mut found.remains);
+            self.describe_remains(*table, reason, None).merge_into(&mut search_result.remains);
         }
         for (table, _) in iter_keys(&self.follow_up.spared) {
-            self.remains(table, "they were removed from the request", None).merge_into(&mut found.remains);
+            self.describe_remains(table, "they were removed from the request", None)
+                .merge_into(&mut search_result.remains);
         }
-        due
+        to_erase
     }
 
     /// Returns whether a match may be erased. Nobody reviews these matches, so they are limited to those that the first
     /// search has seen, or could not see.
-    fn may_erase(&self, table: TableId, hit: &Hit, is_known: bool, is_complete: bool) -> bool {
+    fn may_erase(&self, table: TableId, hit: &PersonMatch, is_known: bool, is_complete: bool) -> bool {
         let is_certain = !hit.evidence.is_doubtful && !hit.evidence.is_later;
         let is_earlier = is_certain && hit.evidence.at_ms + SKEW_MS_MAX <= self.follow_up.searched_ms;
         let is_restored = self.control.pre_restore_progress.contains_key(&self.id);
-        if !self.control.is_bucket(self.owner.id, table) {
+        if !self.control.is_bucket(self.tenant.id, table) {
             return is_earlier && !hit.has_later && (is_known || is_restored);
         }
         let was_partial = self.erasure.recordings.as_ref().is_some_and(|first| {
@@ -238,35 +261,35 @@ impl Work<'_> {
     }
 
     /// Returns the records and recordings among `keys` that a restriction or a lock protects.
-    async fn obstacles(&self, keys: &KeysByTable) -> ApiResult<Vec<(TableId, String, ResidualData)>> {
-        let mut kept = Vec::new();
-        let own = self.follow_up.request.as_deref();
+    async fn protected_records(&self, keys: &KeysByTable) -> ApiResult<Vec<(TableId, String, ResidualData)>> {
+        let mut protected = Vec::new();
+        let own_request = self.follow_up.request.as_deref();
         for (table, keys) in keys {
-            let mut free = Wanted::default();
+            let mut unrestricted = RecordingSelector::default();
             for key in keys {
-                match restricted_by(self.control, self.owner.id, (*table, key), own) {
+                match restricting_request(self.control, self.tenant.id, (*table, key), own_request) {
                     Some(request) => {
-                        kept.push((
+                        protected.push((
                             *table,
                             key.clone(),
-                            self.remains(*table, &format!("the request {request} restricts them"), None),
+                            self.describe_remains(*table, &format!("the request {request} restricts them"), None),
                         ));
                     }
-                    None => drop(free.versions.insert(key.clone())),
+                    None => drop(unrestricted.versions.insert(key.clone())),
                 }
             }
-            if self.control.is_bucket(self.owner.id, *table) {
-                for version in self.topic.buckets.locate(self.owner, *table, &free, usize::MAX).await? {
-                    kept.extend(
-                        version.lock.map(|(why, until_ms)| (*table, version.id, self.remains(*table, why, until_ms))),
-                    );
+            if self.control.is_bucket(self.tenant.id, *table) {
+                for version in self.topic.buckets.locate(self.tenant, *table, &unrestricted, usize::MAX).await? {
+                    protected.extend(version.lock.map(|(reason, until_ms)| {
+                        (*table, version.id, self.describe_remains(*table, reason, until_ms))
+                    }));
                 }
             }
         }
-        Ok(kept)
+        Ok(protected)
     }
 
-    fn remains(&self, table: TableId, why: &str, until_ms: Option<u64>) -> ResidualData {
-        ResidualData::new(format!("matches in {}", table_name(self.control, self.owner.id, table)), why, until_ms)
+    fn describe_remains(&self, table: TableId, reason: &str, until_ms: Option<u64>) -> ResidualData {
+        ResidualData::new(format!("matches in {}", table_name(self.control, self.tenant.id, table)), reason, until_ms)
     }
 }

@@ -2,7 +2,7 @@
 
 mod departed;
 pub mod follow_up;
-mod former;
+mod former_groups;
 mod parse;
 mod recordings;
 mod records;
@@ -13,11 +13,11 @@ pub mod task;
 mod values;
 mod watch;
 
-pub use parse::Order;
+pub use parse::ErasurePlan;
 
 /// Registers the handlers of the requests of other nodes.
 pub fn register(calls: &mut replica::call::CallRegistry, topic: &std::sync::Arc<super::Retention>) {
-    former::register(calls, &topic.node);
+    former_groups::register(calls, &topic.node);
     replicas::register(calls, &topic.node);
     super::search::scan::register(calls, topic);
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: names and subjects stay in the tenant's regions. The control plane gets only ids and keyed hashes.
 
-use crate::retention::{Located, Retention, Wanted};
+use crate::retention::{LocatedVersion, RecordingSelector, Retention};
 use crate::types::{ErasedRecordings as RecordingsView, RetainedVersion};
 use api::ApiResult;
 use api::problem::Problem;
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The number of buckets that are searched at once. Each search waits for the regions that do not respond.
-const BUCKETS_AT_ONCE: usize = 128;
+const CONCURRENT_BUCKETS_MAX: usize = 128;
 /// The number of keys after which an erasure takes no further bucket.
 const KEYS_MAX: usize = 5_000;
 /// The highest number of retained versions that an erasure lists.
@@ -27,65 +27,66 @@ impl Retention {
     /// Returns at most `limit` of the wanted versions in a bucket that the session may read, and audits them as a list.
     pub async fn find_recordings(
         &self,
-        who: &Requester,
+        requester: &Requester,
         (tenant, name): (&str, &str),
-        wanted: &Wanted,
+        selector: &RecordingSelector,
         limit: usize,
-    ) -> ApiResult<Vec<Located>> {
-        let target = self.node.authorize_table_with(Tenant::bucket, who, Action::RecordRead, tenant, name).await?;
+    ) -> ApiResult<Vec<LocatedVersion>> {
+        let target =
+            self.node.authorize_table_with(Tenant::bucket, requester, Action::RecordRead, tenant, name).await?;
         if !target.table.is_bucket() {
             return Err(Problem::forbidden("the grant covers no field of the bucket"));
         }
-        let found = self.buckets.locate(&target.tenant, target.table.id, wanted, limit).await?;
-        let seen: Vec<String> = found.iter().map(|one| format!("{}@", one.id)).collect();
+        let versions = self.buckets.locate(&target.tenant, target.table.id, selector, limit).await?;
+        let labels: Vec<String> = versions.iter().map(|version| format!("{}@", version.id)).collect();
         let draft = AuditDraft {
             resource: Some(target.record_resource("*")),
             fields: vec![bucket::field().name],
-            values: Some((None, serde_json::to_string(&seen).ok())),
-            ..self.node.caller_draft(who, audit::Action::RecordingList)
+            values: Some((None, serde_json::to_string(&labels).ok())),
+            ..self.node.caller_draft(requester, audit::Action::RecordingList)
         };
         self.node.write_audit(target.tenant.id, draft).await?;
-        Ok(found)
+        Ok(versions)
     }
 
     /// Hides the wanted versions that no lock keeps, and adds the keys of their rows to `records`. If no erasure names
     /// a hidden version, a repetition of the request or the collector of its bucket begins one.
-    pub(super) async fn withdraw(
+    pub(super) async fn withdraw_recordings(
         &self,
         draft: &AuditDraft,
-        owner: &Arc<Tenant>,
-        wanted: BTreeMap<TableId, Wanted>,
+        tenant: &Arc<Tenant>,
+        selectors: BTreeMap<TableId, RecordingSelector>,
         records: &mut BTreeMap<TableId, BTreeSet<String>>,
     ) -> ApiResult<ErasedRecordings> {
-        self.node.check_residency(owner)?;
-        wanted.keys().try_for_each(|bucket| self.node.require_data(Action::RecordDelete, owner, *bucket))?;
+        self.node.check_residency(tenant)?;
+        selectors.keys().try_for_each(|bucket| self.node.require_data(Action::RecordDelete, tenant, *bucket))?;
         let action = audit::Action::RecordingPurge;
         let fields = vec![bucket::field().name];
         let draft = AuditDraft { action, fields, ..draft.clone() };
-        let wanted = Vec::from_iter(wanted);
+        let selectors = Vec::from_iter(selectors);
         let mut results = Vec::new();
-        for some in wanted.chunks(BUCKETS_AT_ONCE) {
-            let mut calls = Vec::with_capacity(some.len());
-            for (id, one) in some {
-                calls.push(self.buckets.withdraw(owner, *id, one.clone(), draft.clone()));
+        for chunk in selectors.chunks(CONCURRENT_BUCKETS_MAX) {
+            let mut calls = Vec::with_capacity(chunk.len());
+            for (id, selector) in chunk {
+                calls.push(self.buckets.withdraw(tenant, *id, selector.clone(), draft.clone()));
             }
             results.extend(try_join_all(calls).await?);
         }
-        let mut all = ErasedRecordings::default();
-        let mut count = 0;
-        for ((table, _), done) in wanted.iter().zip(results) {
-            all.retained_count += done.retained_count;
-            all.retained.extend(done.retained.into_iter().map(|(id, reason)| (*table, id, reason)));
-            all.unreached.extend(done.unreached);
-            all.has_more |= done.has_more || count >= KEYS_MAX && !done.keys.is_empty();
-            if count < KEYS_MAX && !done.keys.is_empty() {
-                count += done.keys.len();
-                all.versions += done.versions;
-                records.insert(*table, done.keys);
+        let mut total = ErasedRecordings::default();
+        let mut key_count = 0;
+        for ((table, _), result) in selectors.iter().zip(results) {
+            total.retained_count += result.retained_count;
+            total.retained.extend(result.retained.into_iter().map(|(id, reason)| (*table, id, reason)));
+            total.unreached.extend(result.unreached);
+            total.has_more |= result.has_more || key_count >= KEYS_MAX && !result.keys.is_empty();
+            if key_count < KEYS_MAX && !result.keys.is_empty() {
+                key_count += result.keys.len();
+                total.versions += result.versions;
+                records.insert(*table, result.keys);
             }
         }
-        all.retained.truncate(RETAINED_MAX);
-        Ok(all)
+        total.retained.truncate(RETAINED_MAX);
+        Ok(total)
     }
 
     pub(super) fn recordings_view(
@@ -94,18 +95,18 @@ impl Retention {
         erasure: &Erasure,
         with_ids: bool,
     ) -> Option<RecordingsView> {
-        let found = erasure.recordings.as_ref()?;
+        let recordings = erasure.recordings.as_ref()?;
         let retained = |(table, id, reason): &(TableId, String, String)| {
-            let known = control.all_tables(erasure.tenant).find(|known| known.id == *table);
-            let bucket = known.map_or_else(|| table.to_string(), |known| known.name.clone());
+            let candidate = control.all_tables(erasure.tenant).find(|candidate| candidate.id == *table);
+            let bucket = candidate.map_or_else(|| table.to_string(), |candidate| candidate.name.clone());
             RetainedVersion { bucket, id: id.clone(), reason: reason.clone() }
         };
         Some(RecordingsView {
-            erased: found.versions,
-            retained: found.retained_count,
-            retained_versions: found.retained.iter().filter(|_| with_ids).map(retained).collect(),
-            more: found.has_more,
-            unreached_regions: found.unreached.iter().map(|region| self.node.region_name(*region)).collect(),
+            erased: recordings.versions,
+            retained: recordings.retained_count,
+            retained_versions: recordings.retained.iter().filter(|_| with_ids).map(retained).collect(),
+            more: recordings.has_more,
+            unreached_regions: recordings.unreached.iter().map(|region| self.node.region_name(*region)).collect(),
         })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a version of an erased key survives only if all its values are plain ones, written after the erasure.
 
-use super::task::{ErasureError, Work};
+use super::task::{ErasureError, ErasureJob};
 use machine::command::Command;
 use machine::keys;
 use machine::retention::cleanup::PurgeCommand;
@@ -17,14 +17,14 @@ use std::ops::Bound;
 use storage::Keyspace;
 
 /// The maximum number of rows in one scan.
-const ROWS: usize = 1_000;
+const SCAN_ROWS_MAX: usize = 1_000;
 /// The maximum size of one scan, in bytes.
-const ROWS_BYTES: usize = 1 << 20;
+const SCAN_BYTES_MAX: usize = 1 << 20;
 
-type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+type StorageRows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// A range of rows that is read in batches.
-struct Range {
+struct RowScan {
     keyspace: Keyspace,
     from: Bound<Vec<u8>>,
     to: Vec<u8>,
@@ -34,33 +34,40 @@ fn decode_row<T: DeserializeOwned>(row: &[u8]) -> io::Result<T> {
     decode(row).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-impl Work<'_> {
+impl ErasureJob<'_> {
     /// Returns the rows of a keyspace that belong to the tenant.
-    fn tenant_range(&self, keyspace: Keyspace) -> Range {
-        let id = self.owner.id.get();
-        Range { keyspace, from: Bound::Included(id.to_be_bytes().into()), to: (id + 1).to_be_bytes().into() }
+    fn tenant_range(&self, keyspace: Keyspace) -> RowScan {
+        let id = self.tenant.id.get();
+        RowScan { keyspace, from: Bound::Included(id.to_be_bytes().into()), to: (id + 1).to_be_bytes().into() }
     }
 
     /// Reads the next rows; none at the end.
-    async fn next_rows(&self, range: &mut Range) -> io::Result<Rows> {
+    async fn next_rows(&self, range: &mut RowScan) -> io::Result<StorageRows> {
         tokio::task::yield_now().await;
         let from = range.from.as_ref().map(Vec::as_slice);
         let to = Bound::Excluded(range.to.as_slice());
-        let rows = self.data.machine.read_store().scan_bounded(range.keyspace, from, to, false, ROWS, ROWS_BYTES)?;
+        let rows = self.data.machine.read_store().scan_bounded(
+            range.keyspace,
+            from,
+            to,
+            false,
+            SCAN_ROWS_MAX,
+            SCAN_BYTES_MAX,
+        )?;
         if let Some((last, _)) = rows.last() {
             range.from = Bound::Excluded(last.clone());
         }
         Ok(rows)
     }
 
-    pub async fn erase(&self, command: EraseCommand) -> Result<(), ErasureError> {
+    pub async fn commit_erase(&self, command: EraseCommand) -> Result<(), ErasureError> {
         let command = Command::Purge(PurgeCommand::Erase(command));
         self.node.propose_and_apply(self.data.group.id(), &command).await?;
         Ok(())
     }
 
     /// Removes the rows of a tenant's deleted records. Returns `true` if there were none.
-    pub(super) async fn purge_remains(&self) -> Result<bool, ErasureError> {
+    pub(super) async fn purge_tombstones(&self) -> Result<bool, ErasureError> {
         let mut range = self.tenant_range(keys::DATA);
         let mut is_empty = true;
         loop {
@@ -69,7 +76,7 @@ impl Work<'_> {
                 return Ok(is_empty);
             }
             is_empty = false;
-            self.erase(EraseCommand::DeletedRecords(rows.into_iter().map(|(row, _)| row).collect())).await?;
+            self.commit_erase(EraseCommand::DeletedRecords(rows.into_iter().map(|(row, _)| row).collect())).await?;
         }
     }
 
@@ -84,7 +91,9 @@ impl Work<'_> {
         // `cuts` keeps by region: a write is erased if it precedes its region's first fence, or the erasure's request.
         let cut = self.node.control().pre_restore_progress.get(&self.id).cloned().unwrap_or_default();
         let is_erased = |stamp: Stamp| match cut.fences.get(&stamp.origin.region) {
-            Some(first) => stamp.sequence <= first.get(stamp.origin) || stamp.hlc.wall_ms() < self.erasure.at_ms,
+            Some(first_fence) => {
+                stamp.sequence <= first_fence.get(stamp.origin) || stamp.hlc.wall_ms() < self.erasure.at_ms
+            }
             None => stamp.sequence <= deleted.get(stamp.origin),
         };
         // A version stays only if the record exists and has just plain values (registers) written after the erasure.
@@ -96,10 +105,10 @@ impl Work<'_> {
         };
         for (table, keys) in records {
             for key in keys {
-                let from = keys::versions(self.owner.id, *table, key);
+                let from = keys::versions(self.tenant.id, *table, key);
                 // Versions sort newest first, so the range ends just after that of time zero.
                 let to = [keys::version(&from, Hlc::ZERO), vec![0]].concat();
-                let versions = Range { keyspace: keys::HISTORY, from: Bound::Included(from), to };
+                let versions = RowScan { keyspace: keys::HISTORY, from: Bound::Included(from), to };
                 self.purge_rows(versions, |_, row| decode_row(row).map(has_erased_data)).await?;
             }
         }
@@ -115,22 +124,22 @@ impl Work<'_> {
 
     async fn purge_rows(
         &self,
-        mut range: Range,
-        is_wanted: impl Fn(&[u8], &[u8]) -> io::Result<bool>,
+        mut range: RowScan,
+        should_purge: impl Fn(&[u8], &[u8]) -> io::Result<bool>,
     ) -> Result<(), ErasureError> {
         loop {
             let rows = self.next_rows(&mut range).await?;
             if rows.is_empty() {
                 return Ok(());
             }
-            let mut found = Vec::new();
+            let mut to_purge = Vec::new();
             for (key, row) in rows {
-                if is_wanted(&key, &row)? {
-                    found.push((range.keyspace.0, key));
+                if should_purge(&key, &row)? {
+                    to_purge.push((range.keyspace.0, key));
                 }
             }
-            if !found.is_empty() {
-                self.erase(EraseCommand::Rows(found)).await?;
+            if !to_purge.is_empty() {
+                self.commit_erase(EraseCommand::Rows(to_purge)).await?;
             }
         }
     }

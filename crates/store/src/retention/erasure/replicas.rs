@@ -35,17 +35,17 @@ pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
 }
 
 /// Describes the nodes that may not have applied erasures which have ended. After a move, their regions differ.
-pub(super) async fn lagging(node: &Node, erasures: &[(u64, &Erasure)]) -> BTreeSet<String> {
+pub(super) async fn lagging_nodes(node: &Node, erasures: &[(u64, &Erasure)]) -> BTreeSet<String> {
     let topology = node.topology();
-    let ask = |id| async move {
-        let why = match node.call(id, &IsCurrent).await {
+    let check_node = |id| async move {
+        let reason = match node.call(id, &IsCurrent).await {
             Ok(true) => return None,
             Ok(false) => "has not caught up",
             Err(_) => "does not respond: start it, or remove it",
         };
-        Some(format!("the disk of node {}, which {why}", node.node_name(id)))
+        Some(format!("the disk of node {}, which {reason}", node.node_name(id)))
     };
     let regions: BTreeSet<_> = erasures.iter().flat_map(|(_, erasure)| erasure.regions.keys().copied()).collect();
     let nodes = regions.into_iter().flat_map(|region| topology.nodes_in(region));
-    join_all(nodes.map(ask)).await.into_iter().flatten().collect()
+    join_all(nodes.map(check_node)).await.into_iter().flatten().collect()
 }

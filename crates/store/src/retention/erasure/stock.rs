@@ -7,17 +7,18 @@
 //!
 //! Invariant: stock is written off only after this region has applied the fences of all regions.
 
-use super::task::{ErasureError, Work, draft};
-use super::watch::Watch;
+use super::task::{ErasureError, ErasureJob, erasure_draft};
+use super::watch::StockWatch;
 use machine::command::{Command, RecordSelection};
 use machine::control::erasure::ErasureScope;
 use machine::retention::cleanup::{OverdrawnStock, PurgeCommand};
 
-impl Work<'_> {
-    pub(super) async fn watch_stock(&self, watch: &mut Watch) -> Result<(), ErasureError> {
-        let here = self.vector();
+impl ErasureJob<'_> {
+    pub(super) async fn watch_stock(&self, watch: &mut StockWatch) -> Result<(), ErasureError> {
+        let applied = self.applied_vector();
         let is_empty = self.write_off_stock().await?;
-        *watch = watch.next((&self.erasure.deleted.clone().unwrap_or_default(), &self.reports()), &here, is_empty);
+        *watch =
+            watch.next((&self.erasure.deleted.clone().unwrap_or_default(), &self.remote_vectors()), &applied, is_empty);
         Ok(())
     }
 
@@ -25,23 +26,23 @@ impl Work<'_> {
     /// correct it. Returns whether the keys of tables with stock are known to have no record.
     pub(super) async fn write_off_stock(&self) -> Result<bool, ErasureError> {
         let control = self.node.control();
-        let tenant = self.owner.id;
+        let tenant = self.tenant.id;
         let ErasureScope::Records(records) = &self.erasure.subject else { return Ok(true) };
-        let has_fences = self.erasure.deleted.as_ref().is_some_and(|deleted| self.vector().covers(deleted));
+        let has_fences = self.erasure.deleted.as_ref().is_some_and(|deleted| self.applied_vector().covers(deleted));
         if !has_fences {
             return Ok(false);
         }
         let mut is_empty = true;
         for table in control.all_tables(tenant) {
             let Some((keys, details)) = records.get(&table.id).zip(control.details(tenant, table.id)) else { continue };
-            let floors = details.stock_fields(table).filter(|field| details.was_stock_at(*field, self.id));
-            for field in floors.collect::<Vec<_>>() {
+            let stock_fields = details.stock_fields(table).filter(|field| details.was_stock_at(*field, self.id));
+            for field in stock_fields.collect::<Vec<_>>() {
                 for key in keys {
                     tokio::task::yield_now().await;
-                    let found = self.data.machine.read_local(tenant, table.id, &RecordSelection::Key(key.clone()))?;
-                    let Some((key, record)) = found.records.into_iter().next() else { continue };
+                    let page = self.data.machine.read_local(tenant, table.id, &RecordSelection::Key(key.clone()))?;
+                    let Some((key, record)) = page.records.into_iter().next() else { continue };
                     is_empty = false;
-                    let draft = draft(self.node, self.id, tenant, audit::Action::RecordErase);
+                    let draft = erasure_draft(self.node, self.id, tenant, audit::Action::RecordErase);
                     let evolved = details.evolved.clone();
                     let stock = OverdrawnStock { tenant, table: table.id, key, field, evolved, draft };
                     if stock.applies_to(&record) {

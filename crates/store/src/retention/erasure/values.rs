@@ -2,7 +2,7 @@
 //!
 //! Invariant: the entries themselves never change. They keep the digests of the values, so proofs still verify.
 
-use super::task::{ErasureError, Work};
+use super::task::{ErasureError, ErasureJob};
 use audit::{AuditEvent, Detail};
 use machine::compat::since;
 use machine::control::ControlState;
@@ -17,49 +17,50 @@ use std::ops::Bound;
 use storage::StateStore;
 
 /// The number of entries that are read at once.
-const ENTRIES: usize = 1_000;
+const SCAN_ENTRIES_MAX: usize = 1_000;
 /// The maximum size of the values that one command removes, in bytes. Each replica reads them to find their chunks.
-const VALUES_BYTES: usize = 4 << 20;
+const VALUES_BYTES_MAX: usize = 4 << 20;
 /// The factor by which a redacted list counts towards that size. Unlike a removed value, it is part of the command.
 const LIST_WEIGHT: usize = 16;
 
 /// Matches the audit entries whose values must be erased.
 #[derive(Default)]
-pub(super) struct Matcher {
+pub(super) struct AuditEntryMatcher {
     tenant: String,
     /// The resource names of the erased records; `None` if the whole tenant is erased.
     records: Option<BTreeSet<String>>,
     /// Pairs of a table's resource name and the text `"KEY@`, by which entries of reads list an erased record.
-    listed: Vec<(String, String)>,
+    key_patterns: Vec<(String, String)>,
     /// The accounts of a deleted tenant, which administrators of the platform may have created.
     users: BTreeSet<String>,
     /// The time at which the erasure of the records had ended before a restore. Later entries are about new records.
     until_ms: Option<u64>,
     /// The number of the erasure, if lists of keys are redacted rather than removed as a whole.
-    shortens: Option<u64>,
+    redacting_erasure: Option<u64>,
 }
 
 /// The indices of the entries whose values are removed, each with the redacted list that replaces them, if any.
 pub(super) type Removals = Vec<(u64, Option<Vec<u8>>)>;
 
-impl Matcher {
-    pub(super) fn of(control: &ControlState, id: u64, erasure: &Erasure, owner: &Tenant) -> Self {
-        let tenant = owner.name.clone();
+impl AuditEntryMatcher {
+    pub(super) fn new(control: &ControlState, id: u64, erasure: &Erasure, tenant_info: &Tenant) -> Self {
+        let tenant = tenant_info.name.clone();
         let ErasureScope::Records(records) = &erasure.subject else {
-            let users = control.users.values().filter(|account| account.tenant == owner.id);
+            let users = control.users.values().filter(|account| account.tenant == tenant_info.id);
             let users = users.map(|account| format!("users/{}", account.login)).collect();
             return Self { tenant, records: None, users, ..Self::default() };
         };
-        let mut named = BTreeSet::new();
-        let mut listed = Vec::new();
+        let mut resources = BTreeSet::new();
+        let mut key_patterns = Vec::new();
         let mut add = |table: &str, key: &str| {
             let location = format!("tenants/{tenant}/tables/{table}");
-            named.insert(format!("{location}/records/{key}"));
+            resources.insert(format!("{location}/records/{key}"));
             // Reads list what was seen as `KEY@VERSION`.
-            listed.push((location, serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned()));
+            key_patterns
+                .push((location, serde_json::json!(format!("{key}@")).to_string().trim_end_matches('"').to_owned()));
         };
-        for table in control.all_tables(owner.id) {
-            let former = control.former_names.get(&(owner.id, table.id)).into_iter().flatten();
+        for table in control.all_tables(tenant_info.id) {
+            let former = control.former_names.get(&(tenant_info.id, table.id)).into_iter().flatten();
             for name in former.chain([&table.name]) {
                 records.get(&table.id).into_iter().flatten().for_each(|key| add(name, key));
             }
@@ -68,66 +69,67 @@ impl Matcher {
         undone.for_each(|(name, key)| add(name, key));
         // Only an erasure that a restore has restarted is in `cuts`.
         let until_ms = control.pre_restore_progress.get(&id).and_then(|cut| cut.ended_ms);
-        let shortens = (control.feature_version >= since::SHORTENED_LISTS).then_some(id);
-        Self { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms, shortens }
+        let redacting_erasure = (control.feature_version >= since::SHORTENED_LISTS).then_some(id);
+        Self { tenant, records: Some(resources), key_patterns, users: BTreeSet::new(), until_ms, redacting_erasure }
     }
 
     /// Returns what is left of the values of a matching entry: the other records of a list.
-    fn rest(&self, event: &AuditEvent, values: &[u8]) -> Option<Vec<u8>> {
+    fn redacted_values(&self, event: &AuditEvent, values: &[u8]) -> Option<Vec<u8>> {
         let records = self.records.as_ref()?;
         let resource = event.resource.as_deref()?;
         let table = resource.split('/').take(4).collect::<Vec<_>>().join("/");
         let is_erased = |key: &str| records.contains(&format!("{table}/records/{key}"));
-        let rest = Detail::decode(values).ok()?.redact(self.shortens?, is_erased)?.encode();
-        Detail::is_redacted(&rest, &event.action).then_some(rest)
+        let redacted = Detail::decode(values).ok()?.redact(self.redacting_erasure?, is_erased)?.encode();
+        Detail::is_redacted(&redacted, &event.action).then_some(redacted)
     }
 
     /// Returns whether an entry is about the erased data. `detail` reads its old and new values.
     fn matches(&self, event: &AuditEvent, detail: impl FnOnce() -> io::Result<Option<Vec<u8>>>) -> io::Result<bool> {
         let resource = event.resource.as_deref().unwrap_or_default();
-        let is_of_tenant = event.tenant.as_deref() == Some(&self.tenant);
+        let is_same_tenant = event.tenant.as_deref() == Some(&self.tenant);
         let Some(records) = &self.records else {
-            let of_tenant = || resource.strip_prefix("tenants/")?.split('/').next();
-            return Ok(is_of_tenant || of_tenant() == Some(&self.tenant) || self.users.contains(resource));
+            let resource_tenant = || resource.strip_prefix("tenants/")?.split('/').next();
+            return Ok(is_same_tenant || resource_tenant() == Some(&self.tenant) || self.users.contains(resource));
         };
         if self.until_ms.is_some_and(|until_ms| event.time_ms > until_ms) {
             return Ok(false);
         }
         // Another tenant's entry never matches, and one that names an erased record does. Other entries match only if
         // they are about its table, and their values list its key.
-        if !is_of_tenant || records.contains(resource) {
-            return Ok(is_of_tenant);
+        if !is_same_tenant || records.contains(resource) {
+            return Ok(is_same_tenant);
         }
-        let is_name = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
-        let is_about = |table: &str| resource.strip_prefix(table).is_some_and(|rest| !rest.starts_with(is_name));
-        let mut listed = self.listed.iter().filter(|(table, _)| is_about(table)).peekable();
-        if listed.peek().is_none() {
+        let is_name_char = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
+        let is_about =
+            |table: &str| resource.strip_prefix(table).is_some_and(|suffix| !suffix.starts_with(is_name_char));
+        let mut key_patterns = self.key_patterns.iter().filter(|(table, _)| is_about(table)).peekable();
+        if key_patterns.peek().is_none() {
             return Ok(false);
         }
         let values = detail()?.unwrap_or_default();
         let values = String::from_utf8_lossy(&values);
-        Ok(values.contains('@') && listed.any(|(_, key)| values.contains(key)))
+        Ok(values.contains('@') && key_patterns.any(|(_, key)| values.contains(key)))
     }
 }
 
-impl Work<'_> {
-    fn matcher(&self) -> Matcher {
-        Matcher::of(&self.node.control(), self.id, self.erasure, self.owner)
+impl ErasureJob<'_> {
+    fn matcher(&self) -> AuditEntryMatcher {
+        AuditEntryMatcher::new(&self.node.control(), self.id, self.erasure, self.tenant)
     }
 
     /// Removes the values from the log of the tenant's group. Returns how many there were.
     pub(super) async fn purge_values(&self) -> Result<u64, ErasureError> {
-        let space = self.data.machine.read_store();
+        let state_store = self.data.machine.read_store();
         let matcher = self.matcher();
         let size = self.data.machine.audit_head().0;
         let mut next = 0;
         let mut count = 0;
         while next < size {
-            let found = find(&*space, &matcher, &mut next, size)?;
-            if !found.is_empty() {
-                count += found.len() as u64;
-                for command in removal(found) {
-                    self.erase(command).await?;
+            let removals = find_removals(&*state_store, &matcher, &mut next, size)?;
+            if !removals.is_empty() {
+                count += removals.len() as u64;
+                for command in removal_commands(removals) {
+                    self.commit_erase(command).await?;
                 }
             }
             tokio::task::yield_now().await;
@@ -136,19 +138,19 @@ impl Work<'_> {
     }
 
     /// Removes the values from the control plane's audit log, whose entries describe tables and accounts.
-    pub(super) async fn purge_values_of_control(&self) -> Result<(), ErasureError> {
+    pub(super) async fn purge_control_values(&self) -> Result<(), ErasureError> {
         let machine = &self.node.control.machine;
-        let space = machine.read_store();
+        let state_store = machine.read_store();
         let matcher = self.matcher();
         let size = machine.audit_head().0;
         let mut next = 0;
         loop {
-            let found = find(&*space, &matcher, &mut next, size)?;
+            let removals = find_removals(&*state_store, &matcher, &mut next, size)?;
             let is_end = next >= size;
-            if is_end || !found.is_empty() {
-                self.report(ErasureChange::AuditValuesRemoved(
+            if is_end || !removals.is_empty() {
+                self.report_progress(ErasureChange::AuditValuesRemoved(
                     self.id,
-                    found.into_iter().map(|(index, _)| index).collect(),
+                    removals.into_iter().map(|(index, _)| index).collect(),
                     is_end,
                 ))
                 .await?;
@@ -162,11 +164,11 @@ impl Work<'_> {
 }
 
 /// Returns the commands that remove the values of these entries.
-pub(super) fn removal(entries: Removals) -> Vec<EraseCommand> {
+pub(super) fn removal_commands(entries: Removals) -> Vec<EraseCommand> {
     let mut rows = Vec::new();
     let mut lists = Vec::new();
-    for (index, rest) in entries {
-        match rest {
+    for (index, redacted) in entries {
+        match redacted {
             Some(list) => lists.push((index, list)),
             None => rows.push((keys::AUDIT_DETAIL.0, keys::number(index).to_vec())),
         }
@@ -176,35 +178,40 @@ pub(super) fn removal(entries: Removals) -> Vec<EraseCommand> {
 }
 
 /// Scans one batch of entries from `next`, which it advances. Returns those with values to erase.
-pub(super) fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, size: u64) -> io::Result<Removals> {
+pub(super) fn find_removals(
+    state_store: &dyn StateStore,
+    matcher: &AuditEntryMatcher,
+    next: &mut u64,
+    size: u64,
+) -> io::Result<Removals> {
     let from = keys::number(*next);
     let to = keys::number(size);
     let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
-    let leaves = space.scan(keys::AUDIT_LEAF, range.0, range.1, false, ENTRIES)?;
-    let mut found = Vec::new();
-    let mut last = size;
+    let leaves = state_store.scan(keys::AUDIT_LEAF, range.0, range.1, false, SCAN_ENTRIES_MAX)?;
+    let mut removals = Vec::new();
+    let mut next_index = size;
     let mut size_bytes = 0;
     for (key, leaf) in leaves {
-        let detail = || space.get(keys::AUDIT_DETAIL, &key);
+        let detail = || state_store.get(keys::AUDIT_DETAIL, &key);
         let event = AuditEvent::decode(&leaf).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let index = key.as_slice().try_into().map_or(size, u64::from_be_bytes);
         if event.detail_digest.is_some()
             && matcher.matches(&event, detail)?
             && let Some(values) = detail()?
         {
-            let rest = matcher.rest(&event, &values);
-            size_bytes += values.len() + LIST_WEIGHT * rest.as_ref().map_or(0, Vec::len);
-            if rest.as_ref() != Some(&values) {
-                found.push((index, rest));
+            let redacted = matcher.redacted_values(&event, &values);
+            size_bytes += values.len() + LIST_WEIGHT * redacted.as_ref().map_or(0, Vec::len);
+            if redacted.as_ref() != Some(&values) {
+                removals.push((index, redacted));
             }
         }
-        last = index + 1;
-        if size_bytes >= VALUES_BYTES {
+        next_index = index + 1;
+        if size_bytes >= VALUES_BYTES_MAX {
             break;
         }
     }
-    *next = last;
-    Ok(found)
+    *next = next_index;
+    Ok(removals)
 }
 
 #[cfg(test)]
@@ -214,9 +221,14 @@ mod tests {
     use storage::{Batch, Engine as _, MemoryEngine};
 
     #[test]
-    fn reads_of_a_table_with_a_longer_name_keep_their_values() {
-        let listed = vec![("tenants/acme/tables/calls".into(), "\"k@".into())];
-        let matcher = Matcher { tenant: "acme".into(), records: Some(BTreeSet::new()), listed, ..Matcher::default() };
+    fn table_name_prefix_does_not_match() {
+        let key_patterns = vec![("tenants/acme/tables/calls".into(), "\"k@".into())];
+        let matcher = AuditEntryMatcher {
+            tenant: "acme".into(),
+            records: Some(BTreeSet::new()),
+            key_patterns,
+            ..AuditEntryMatcher::default()
+        };
         let matches = |table: &str| {
             let event = AuditEvent::new(1, "eu", "eu-1", 0, audit::Action::RecordQuery, audit::Outcome::Success);
             let resource = Some(format!("tenants/acme/tables/{table}"));
@@ -227,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    fn large_values_are_found_a_few_at_a_time() {
-        let space = MemoryEngine::new().state_store("data", &keys::KEYSPACES).unwrap();
+    fn large_values_split_into_batches() {
+        let state_store = MemoryEngine::new().state_store("data", &keys::KEYSPACES).unwrap();
         let mut batch = Batch::default();
         let event = AuditEvent {
             tenant: Some("acme".into()),
@@ -237,13 +249,13 @@ mod tests {
         };
         for index in 0..3 {
             batch.put(keys::AUDIT_LEAF, keys::number(index), event.encode());
-            batch.put(keys::AUDIT_DETAIL, keys::number(index), vec![0; VALUES_BYTES / 2]);
+            batch.put(keys::AUDIT_DETAIL, keys::number(index), vec![0; VALUES_BYTES_MAX / 2]);
         }
-        space.write(batch).unwrap();
-        let matcher = Matcher { tenant: "acme".into(), ..Matcher::default() };
+        state_store.write(batch).unwrap();
+        let matcher = AuditEntryMatcher { tenant: "acme".into(), ..AuditEntryMatcher::default() };
         let mut next = 0;
         assert_eq!(
-            [(); 2].map(|()| find(&*space, &matcher, &mut next, 3).unwrap()),
+            [(); 2].map(|()| find_removals(&*state_store, &matcher, &mut next, 3).unwrap()),
             [vec![(0, None), (1, None)], vec![(2, None)]]
         );
         assert_eq!(next, 3);

@@ -10,17 +10,18 @@ use std::collections::BTreeSet;
 const DIGITS_MIN: usize = 7;
 
 /// The declared fields of a table and of its copies and restores; `None` while its tenant has declared none at all.
-pub struct Identifiers<'a>(Option<BTreeSet<&'a str>>);
+pub struct IdentifyingFields<'a>(Option<BTreeSet<&'a str>>);
 
-impl<'a> Identifiers<'a> {
-    pub fn of(control: &'a ControlState, tenant: TenantId, table: TableId) -> Self {
+impl<'a> IdentifyingFields<'a> {
+    pub fn for_table(control: &'a ControlState, tenant: TenantId, table: TableId) -> Self {
         let register = control.register(tenant);
         let relatives = control.related_tables(tenant, table);
-        let is_related =
-            |name: &str| control.all_tables(tenant).any(|one| one.name == name && relatives.contains(&one.id));
-        let own = register.open_entries(kind::IDENTIFIERS).filter(|entry| is_related(&entry.content.id));
-        let mut names: BTreeSet<&str> = own.flat_map(|entry| entry.list("fields")).collect();
-        for table in control.all_tables(tenant).filter(|one| relatives.contains(&one.id)) {
+        let is_related = |name: &str| {
+            control.all_tables(tenant).any(|candidate| candidate.name == name && relatives.contains(&candidate.id))
+        };
+        let entries = register.open_entries(kind::IDENTIFIERS).filter(|entry| is_related(&entry.content.id));
+        let mut names: BTreeSet<&str> = entries.flat_map(|entry| entry.list("fields")).collect();
+        for table in control.all_tables(tenant).filter(|candidate| relatives.contains(&candidate.id)) {
             let renamed = Vec::from_iter(names.iter().flat_map(|name| control.renamed_from(tenant, table, name)));
             names.extend(renamed);
         }
@@ -29,18 +30,18 @@ impl<'a> Identifiers<'a> {
 
     /// Returns whether a match in a field is certain. Applications of earlier releases declare no fields; for them, a
     /// mail address or a long number in any text counts.
-    pub fn has(&self, field: &str, value: &Value) -> bool {
+    pub fn identifies(&self, field: &str, value: &Value) -> bool {
         match (&self.0, value) {
             (Some(declared), _) => declared.contains(field),
-            (None, Value::Text(text) | Value::List(text) | Value::Map(text)) => is_unmistakable(text),
+            (None, Value::Text(text) | Value::List(text) | Value::Map(text)) => is_distinctive(text),
             (None, _) => false,
         }
     }
 }
 
 /// Returns whether a text has a mail address or a long number.
-pub(super) fn is_unmistakable(text: &str) -> bool {
+pub(super) fn is_distinctive(text: &str) -> bool {
     text.contains('@')
         || text.contains("%40")
-        || text.matches(|letter: char| letter.is_ascii_digit()).count() >= DIGITS_MIN
+        || text.matches(|character: char| character.is_ascii_digit()).count() >= DIGITS_MIN
 }

@@ -5,15 +5,15 @@
 //!
 //! Invariant: no stored value leaves the node that has read it; a match names only the record and the field.
 
-mod described;
-mod found;
 mod identifiers;
-mod judge;
+mod matcher;
 mod passes;
+mod recording;
+mod result;
 pub(super) mod scan;
 pub mod terms;
 
-pub use described::Described;
-pub use found::{Evidence, Found, Hit, MATCHES_MAX};
-pub use identifiers::Identifiers;
-pub use passes::Search;
+pub use identifiers::IdentifyingFields;
+pub use passes::PersonSearch;
+pub use recording::RecordingTexts;
+pub use result::{MATCHES_MAX, MatchEvidence, PersonMatch, PersonSearchResult};

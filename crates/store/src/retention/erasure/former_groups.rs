@@ -2,8 +2,8 @@
 //!
 //! Invariant: a scan counts only if the replica had applied the group's commit index, and was not deleted meanwhile.
 
-use super::task::{ErasureError, Work};
-use super::values::{Matcher, find, removal};
+use super::task::{ErasureError, ErasureJob};
+use super::values::{AuditEntryMatcher, find_removals, removal_commands};
 use machine::command::Command;
 use machine::control::erasure::ErasureScope;
 use machine::retention::cleanup::PurgeCommand;
@@ -17,9 +17,9 @@ use tokio::time::Instant;
 use transport::Peer;
 
 /// The time after which a request starts no further batch. The next request continues.
-const STEP_TIME: Duration = Duration::from_secs(1);
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 /// The highest number of batches of one request.
-const STEP_BATCHES: usize = 64;
+const REQUEST_BATCHES_MAX: usize = 64;
 
 /// Asks a holder of a group to erase the values of an erasure, from the entry `next` on.
 #[derive(Serialize, Deserialize)]
@@ -30,7 +30,7 @@ struct PurgeValues {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Purged {
+struct PurgeProgress {
     count: u64,
     /// The entry to continue with; `None` at the end of the log.
     next: Option<u64>,
@@ -40,24 +40,24 @@ impl Call for PurgeValues {
     const NAME: &'static str = "erasure.values";
     const TIMEOUT: Duration = Duration::from_secs(20);
     /// `None` if it has to be tried again later.
-    type Response = Option<Purged>;
+    type Response = Option<PurgeProgress>;
 }
 
 /// Registers the handler of the requests of other nodes.
 pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, answer);
+    calls.register(node, handle_purge_values);
 }
 
-async fn answer(node: Arc<Node>, _: Peer, request: PurgeValues) -> Option<Option<Purged>> {
-    Some(step(&node, request).await)
+async fn handle_purge_values(node: Arc<Node>, _: Peer, request: PurgeValues) -> Option<Option<PurgeProgress>> {
+    Some(purge_batches(&node, request).await)
 }
 
-impl Work<'_> {
+impl ErasureJob<'_> {
     /// Removes the values from all former groups of the tenant's partition. Returns how many there were.
     pub(super) async fn purge_former_values(&self) -> Result<u64, ErasureError> {
         let node = self.node;
         let mut count = 0;
-        let mut groups = node.home_group().machine.former_groups(node.tenant_partition(self.owner.id));
+        let mut groups = node.home_group().machine.former_groups(node.tenant_partition(self.tenant.id));
         // The platform's group has the entries of a tenant's blocks and saved searches.
         groups.extend((self.erasure.subject == ErasureScope::Tenant).then(|| node.home_group_id()));
         groups.remove(&self.data.group.id());
@@ -65,39 +65,39 @@ impl Work<'_> {
             let mut position = Some(0);
             while let Some(next) = position {
                 let response = node.call_holder(group, &PurgeValues { erasure: self.id, group, next }).await;
-                let purged = response.ok().flatten().ok_or(ErasureError::Former(group))?;
-                count += purged.count;
-                position = purged.next;
+                let progress = response.ok().flatten().ok_or(ErasureError::FormerGroupPending(group))?;
+                count += progress.count;
+                position = progress.next;
             }
         }
         Ok(count)
     }
 }
 
-async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
+async fn purge_batches(node: &Node, request: PurgeValues) -> Option<PurgeProgress> {
     let PurgeValues { erasure: id, group, mut next } = request;
     let control = node.control();
     let data = node.data_groups.get(&group).filter(|_| node.holds(group))?;
     let erasure = control.erasures.get(&id).filter(|_| !control.is_erasure_held(id))?;
-    let matcher = Matcher::of(&control, id, erasure, control.tenants.get(&erasure.tenant)?);
+    let matcher = AuditEntryMatcher::new(&control, id, erasure, control.tenants.get(&erasure.tenant)?);
     // A replica that lags or is deleted meanwhile would miss entries.
     let deletions = data.group.deletion_count();
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
-    let space = data.machine.read_store();
+    let state_store = data.machine.read_store();
     let size = data.machine.audit_head().0;
-    let until = Instant::now() + STEP_TIME;
+    let deadline = Instant::now() + REQUEST_TIME_MAX;
     let mut count = 0;
-    for _ in 0..STEP_BATCHES {
-        if next >= size || Instant::now() >= until {
+    for _ in 0..REQUEST_BATCHES_MAX {
+        if next >= size || Instant::now() >= deadline {
             break;
         }
-        let found = find(&*space, &matcher, &mut next, size).ok()?;
-        count += found.len() as u64;
-        for command in removal(found) {
+        let removals = find_removals(&*state_store, &matcher, &mut next, size).ok()?;
+        count += removals.len() as u64;
+        for command in removal_commands(removals) {
             node.propose_and_apply(group, &Command::Purge(PurgeCommand::Erase(command))).await.ok()?;
         }
         tokio::task::yield_now().await;
     }
     let is_intact = node.holds(group) && data.group.deletion_count() == deletions;
-    is_intact.then_some(Purged { count, next: (next < size).then_some(next) })
+    is_intact.then_some(PurgeProgress { count, next: (next < size).then_some(next) })
 }

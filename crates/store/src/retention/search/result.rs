@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const MATCHES_MAX: usize = 5_000;
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Sought {
+pub(super) struct SearchCriteria {
     pub tenant: TenantId,
     pub person: Fingerprints,
     /// The person's records and recordings so far.
     pub known: KeysByTable,
     /// The hashes of the names of the recordings to which those refer.
-    pub linked: BTreeSet<u128>,
+    pub linked_names: BTreeSet<u128>,
     /// The records that are not the person's.
     pub spared: KeysByTable,
     /// The time after which data is reported as later, and not followed, in Unix milliseconds.
@@ -25,7 +25,7 @@ pub(super) struct Sought {
 
 /// One reason to take a record for the person's. The strongest sorts first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Evidence {
+pub struct MatchEvidence {
     pub is_later: bool,
     /// Whether the record may well be somebody else's, so that a person has to decide.
     pub is_doubtful: bool,
@@ -36,8 +36,8 @@ pub struct Evidence {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Hit {
-    pub evidence: Evidence,
+pub struct PersonMatch {
+    pub evidence: MatchEvidence,
     /// Whether any evidence is in a present record.
     pub exists: bool,
     /// Whether any evidence is later.
@@ -47,27 +47,27 @@ pub struct Hit {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub struct Found {
-    pub hits: BTreeMap<(TableId, String), Hit>,
+pub struct PersonSearchResult {
+    pub hits: BTreeMap<(TableId, String), PersonMatch>,
     /// The matches outside tables and buckets, which no erasure removes.
     pub remains: Vec<ResidualData>,
     /// The places that could not be searched, each with the reason.
     pub unsearched: BTreeSet<String>,
-    pub(super) linked: BTreeSet<u128>,
+    pub(super) linked_names: BTreeSet<u128>,
     /// Whether any recording is a copy, so that found ones have to be followed too.
     pub(super) has_copies: bool,
     /// The keys of the person's records that records of unrelated tables have too.
-    pub(super) namesakes: BTreeSet<String>,
+    pub(super) ambiguous_keys: BTreeSet<String>,
 }
 
-impl Found {
-    pub(super) fn add(&mut self, record: (TableId, String), new: Hit) {
-        let known = self.hits.entry(record).or_insert_with(|| new.clone());
-        known.exists = known.exists || new.exists;
-        known.has_later = known.has_later || new.has_later;
-        if new.evidence < known.evidence {
-            known.evidence = new.evidence;
-            known.subject = new.subject;
+impl PersonSearchResult {
+    pub(super) fn add(&mut self, record: (TableId, String), new: PersonMatch) {
+        let existing = self.hits.entry(record).or_insert_with(|| new.clone());
+        existing.exists = existing.exists || new.exists;
+        existing.has_later = existing.has_later || new.has_later;
+        if new.evidence < existing.evidence {
+            existing.evidence = new.evidence;
+            existing.subject = new.subject;
         }
     }
 
@@ -76,7 +76,7 @@ impl Found {
         page.remains.into_iter().for_each(|remains| remains.merge_into(&mut self.remains));
         self.unsearched.extend(page.unsearched);
         self.has_copies |= page.has_copies;
-        self.linked.extend(page.linked);
-        self.namesakes.extend(page.namesakes);
+        self.linked_names.extend(page.linked_names);
+        self.ambiguous_keys.extend(page.ambiguous_keys);
     }
 }

@@ -20,52 +20,58 @@ use storage::StateStore;
 pub(super) async fn purge(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
     let control = node.control();
     // An entry may be about any tenant that is or was in the group.
-    if control.retention.holds.keys().any(|tenant| has_entries(node, data, node.tenant_partition(*tenant))) {
+    if control.retention.holds.keys().any(|tenant| may_have_entries(node, data, node.tenant_partition(*tenant))) {
         return Ok(());
     }
     let size = data.machine.audit_head().0;
-    if let Some(before) = first_kept(node, &*data.machine.read_store(), size, now_ms)? {
-        crate::retention::round::purge(node, data, PurgeCommand::AuditEntries(before, draft(node))).await?;
+    if let Some(first_retained) = first_unexpired_entry(node, &*data.machine.read_store(), size, now_ms)? {
+        crate::retention::round::propose_purge(
+            node,
+            data,
+            PurgeCommand::AuditEntries(first_retained, truncate_draft(node)),
+        )
+        .await?;
     }
     Ok(())
 }
 
 /// Returns whether a group has or had a partition. The home group learns of a move after the new group has opened it.
-fn has_entries(node: &Node, data: &DataGroup, partition: PartitionId) -> bool {
+fn may_have_entries(node: &Node, data: &DataGroup, partition: PartitionId) -> bool {
     let group = data.group.id();
     data.machine.owns(partition)
         || node.partition_group_id(partition) == group
         || node.home_group().machine.former_groups(partition).contains(&group)
 }
 
-pub(super) async fn purge_of_control(node: &Node, now_ms: u64) -> Result<(), RetentionError> {
+pub(super) async fn purge_control_log(node: &Node, now_ms: u64) -> Result<(), RetentionError> {
     let machine = &node.control.machine;
     if !node.control().retention.holds.is_empty() {
         return Ok(());
     }
-    if let Some(before) = first_kept(node, &*machine.read_store(), machine.audit_head().0, now_ms)? {
-        node.propose_control(&ControlCommand::TruncateAuditLog { before, draft: draft(node) }).await?;
+    if let Some(first_retained) = first_unexpired_entry(node, &*machine.read_store(), machine.audit_head().0, now_ms)? {
+        node.propose_control(&ControlCommand::TruncateAuditLog { before: first_retained, draft: truncate_draft(node) })
+            .await?;
     }
     Ok(())
 }
 
 /// Returns the first unexpired entry, if at least a whole tile precedes it. A binary search is good enough, because
 /// entries are nearly in time order.
-fn first_kept(node: &Node, space: &dyn StateStore, size: u64, now_ms: u64) -> io::Result<Option<u64>> {
-    let since_ms = cutoff_at(node, RetentionKind::AuditLog, now_ms).wall_ms();
-    let first = first_audit_entry(space)?;
+fn first_unexpired_entry(node: &Node, state_store: &dyn StateStore, size: u64, now_ms: u64) -> io::Result<Option<u64>> {
+    let cutoff_ms = cutoff_at(node, RetentionKind::AuditLog, now_ms).wall_ms();
+    let first = first_audit_entry(state_store)?;
     let mut low = first;
     let mut high = size.saturating_sub(1);
     while low < high {
         let middle = low + (high - low) / 2;
-        let leaf = space.get(keys::AUDIT_LEAF, &keys::number(middle))?;
+        let leaf = state_store.get(keys::AUDIT_LEAF, &keys::number(middle))?;
         // An entry that is missing or cannot be read stays for the verification to find.
         let time_ms = leaf.and_then(|leaf| AuditEvent::decode(&leaf).ok()).map_or(u64::MAX, |event| event.time_ms);
-        if time_ms < since_ms { low = middle + 1 } else { high = middle }
+        if time_ms < cutoff_ms { low = middle + 1 } else { high = middle }
     }
     Ok(Some(low).filter(|low| low - first >= u64::from(TILE_WIDTH)))
 }
 
-fn draft(node: &Node) -> AuditDraft {
+fn truncate_draft(node: &Node) -> AuditDraft {
     AuditDraft { node: node.local.id, ..AuditDraft::new(audit::Action::AuditTruncate) }
 }

@@ -13,9 +13,9 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 impl Records {
     /// Returns a snapshot with the changes in `token` and all writes that this region has acknowledged. `resource` is
     /// for the audit entry that takes the place of a read index while there is none.
-    pub(super) async fn report_snapshot(
+    pub(super) async fn bulk_read_snapshot(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &Tenant,
         token: Option<&str>,
         resource: String,
@@ -25,7 +25,7 @@ impl Records {
         match data.group.read_index().await {
             Some(index) => wait_for_index(data, index).await?,
             None => {
-                let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &[]);
+                let draft = self.read_draft(requester, audit::Action::RecordQuery, resource, &[]);
                 self.audit_and_sync(tenant.id, draft).await?;
             }
         }
@@ -37,7 +37,7 @@ impl Records {
 
     /// Runs blocking work on a thread of low priority; a child process that it starts inherits the priority. In the
     /// simulator it runs inline, to stay deterministic.
-    pub(super) async fn in_background<T: Send + 'static>(
+    pub(super) async fn run_low_priority<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> ApiResult<T> {
@@ -54,7 +54,7 @@ impl Records {
 }
 
 /// Copies a target for another thread.
-pub(super) fn copy_target(target: &AuthorizedTable) -> AuthorizedTable {
+pub(super) fn clone_target(target: &AuthorizedTable) -> AuthorizedTable {
     let AuthorizedTable { tenant, table, mask, details, restricted, control } = target;
     AuthorizedTable {
         tenant: tenant.clone(),

@@ -1,7 +1,7 @@
 //! Purges the old and new values of records from the audit log before their entries: when an agreement says so, and
 //! when another tenant's legal hold keeps the entries. The lists of who read which record stay.
 
-use super::round::{RetentionError, purge};
+use super::round::{RetentionError, propose_purge};
 use super::scan::TIME_BUDGET;
 use audit::AuditEvent;
 use machine::control::ControlState;
@@ -18,29 +18,29 @@ use std::ops::Bound;
 use tokio::time::Instant;
 
 /// The most entries, and bytes of their values, that are read at once.
-const ROWS: usize = 1_000;
-const BYTES: usize = 4 << 20;
+const SCAN_ROWS_MAX: usize = 1_000;
+const SCAN_BYTES_MAX: usize = 4 << 20;
 
 /// The passes through a log, one for each period in milliseconds.
-pub(super) type Passes = BTreeMap<u64, Pass>;
+pub(super) type ValuePasses = BTreeMap<u64, ValuePass>;
 
 #[derive(Default)]
-pub(super) struct Pass {
+pub(super) struct ValuePass {
     tenants: BTreeSet<TenantId>,
     next: u64,
     /// The first entry that was skipped because of a restriction or its timestamp, and the time at which to revisit it.
-    kept: Option<(u64, u64)>,
+    revisit: Option<(u64, u64)>,
 }
 
 /// Returns whether the time ran out before the end.
 pub(super) async fn sweep(
     node: &Node,
     data: &DataGroup,
-    passes: &mut Passes,
+    passes: &mut ValuePasses,
     now_ms: u64,
 ) -> Result<bool, RetentionError> {
     let control = node.control();
-    let until = Instant::now() + TIME_BUDGET;
+    let deadline = Instant::now() + TIME_BUDGET;
     let holds = &control.retention.holds;
     let mut due = BTreeMap::<u64, BTreeSet<TenantId>>::new();
     for tenant in control.tenants.keys().filter(|id| **id != TenantId::PLATFORM && !holds.contains_key(id)) {
@@ -53,17 +53,17 @@ pub(super) async fn sweep(
     for (period_ms, tenants) in due {
         let pass = passes.entry(period_ms).or_default();
         pass.tenants = tenants;
-        pass.next = pass.kept.take_if(|(_, at_ms)| *at_ms <= now_ms).map_or(pass.next, |(first, _)| first);
+        pass.next = pass.revisit.take_if(|(_, revisit_ms)| *revisit_ms <= now_ms).map_or(pass.next, |(first, _)| first);
         // A hold or another period may have come since.
         while node.control().version == control.version {
-            let (found, next) = pass.expired(&control, data, now_ms.saturating_sub(period_ms), now_ms)?;
-            if !found.is_empty() {
-                purge(node, data, PurgeCommand::Erase(EraseCommand::Rows(found))).await?;
+            let (expired, next) = pass.next_expired(&control, data, now_ms.saturating_sub(period_ms), now_ms)?;
+            if !expired.is_empty() {
+                propose_purge(node, data, PurgeCommand::Erase(EraseCommand::Rows(expired))).await?;
             }
             if std::mem::replace(&mut pass.next, next) == next {
                 break;
             }
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 return Ok(true);
             }
             tokio::task::yield_now().await;
@@ -72,56 +72,64 @@ pub(super) async fn sweep(
     Ok(false)
 }
 
-type Rows = Vec<(u8, Vec<u8>)>;
+type RowKeys = Vec<(u8, Vec<u8>)>;
 
-impl Pass {
+impl ValuePass {
     /// Returns the next rows of values from before a time, and the entry to continue with.
-    fn expired(
+    fn next_expired(
         &mut self,
         control: &ControlState,
         data: &DataGroup,
-        before_ms: u64,
+        cutoff_ms: u64,
         now_ms: u64,
-    ) -> io::Result<(Rows, u64)> {
-        let space = data.machine.read_store();
+    ) -> io::Result<(RowKeys, u64)> {
+        let state_store = data.machine.read_store();
         let from = keys::number(self.next);
-        let rows =
-            space.scan_bounded(keys::AUDIT_DETAIL, Bound::Included(&from), Bound::Unbounded, false, ROWS, BYTES)?;
-        let mut found = Vec::new();
+        let rows = state_store.scan_bounded(
+            keys::AUDIT_DETAIL,
+            Bound::Included(&from),
+            Bound::Unbounded,
+            false,
+            SCAN_ROWS_MAX,
+            SCAN_BYTES_MAX,
+        )?;
+        let mut expired = Vec::new();
         let mut next = self.next;
         for (number, values) in rows {
-            let Some(leaf) = space.get(keys::AUDIT_LEAF, &number)? else { break };
+            let Some(leaf) = state_store.get(keys::AUDIT_LEAF, &number)? else { break };
             let event = AuditEvent::decode(&leaf).map_err(io::Error::other)?;
             // Stops at the first unexpired entry, unless a wrong clock has dated it far into the future.
-            if (before_ms..now_ms + DAY_MS).contains(&event.time_ms) {
+            if (cutoff_ms..now_ms + DAY_MS).contains(&event.time_ms) {
                 break;
             }
             let index = number.first_chunk().copied().map_or(next, u64::from_be_bytes);
             next = index + 1;
-            let owner = event.tenant.as_ref().and_then(|name| control.tenants.get(control.tenant_ids.get(name)?));
-            let Some(owner) = owner.filter(|owner| self.tenants.contains(&owner.id)) else { continue };
+            let tenant = event.tenant.as_ref().and_then(|name| control.tenants.get(control.tenant_ids.get(name)?));
+            let Some(tenant) = tenant.filter(|tenant| self.tenants.contains(&tenant.id)) else { continue };
             // The values of a read are lists, without an object inside.
-            let Some(record) = record_of(&event).filter(|_| values.iter().skip(1).any(|byte| *byte == b'{')) else {
+            let Some(record) =
+                parse_record_resource(&event).filter(|_| values.iter().skip(1).any(|byte| *byte == b'{'))
+            else {
                 continue;
             };
-            if event.time_ms >= before_ms || is_restricted(control, owner, record) {
-                self.kept.get_or_insert((index, now_ms + DAY_MS));
+            if event.time_ms >= cutoff_ms || is_restricted(control, tenant, record) {
+                self.revisit.get_or_insert((index, now_ms + DAY_MS));
             } else {
-                found.push((keys::AUDIT_DETAIL.0, number));
+                expired.push((keys::AUDIT_DETAIL.0, number));
             }
         }
-        Ok((found, next))
+        Ok((expired, next))
     }
 }
 
 /// Returns the name of the table and the key that an entry is about.
-fn record_of(event: &AuditEvent) -> Option<(&str, &str)> {
+fn parse_record_resource(event: &AuditEvent) -> Option<(&str, &str)> {
     let (_, rest) = event.resource.as_ref()?.strip_prefix("tenants/")?.split_once('/')?;
     rest.strip_prefix("tables/")?.split_once("/records/")
 }
 
-fn is_restricted(control: &ControlState, owner: &Tenant, (name, key): (&str, &str)) -> bool {
-    let had_name = |id| control.former_names.get(&(owner.id, id)).is_some_and(|names| names.contains(name));
-    let mut tables = control.all_tables(owner.id).filter(|table| table.name == name || had_name(table.id));
-    tables.any(|table| control.restrictions(owner.id, table.id).contains(key))
+fn is_restricted(control: &ControlState, tenant: &Tenant, (name, key): (&str, &str)) -> bool {
+    let had_name = |id| control.former_names.get(&(tenant.id, id)).is_some_and(|names| names.contains(name));
+    let mut tables = control.all_tables(tenant.id).filter(|table| table.name == name || had_name(table.id));
+    tables.any(|table| control.restrictions(tenant.id, table.id).contains(key))
 }
