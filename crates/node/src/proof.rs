@@ -67,7 +67,7 @@ async fn prove(
     if node.control().tenants.get(&tenant).is_some_and(|owner| owner.allows_region(node.region.id)) {
         recordings
             .repair
-            .read_all(tenant, &count)
+            .verify_tenant(tenant, &count)
             .await
             .map_err(|error| format!("cannot read its recordings: {error}"))?;
     }

@@ -23,7 +23,7 @@ use iam::audit::Auditor;
 use pipeline::sink::Sink;
 use pipeline::transform::enrich::CountryLookup;
 use recordings::Recordings;
-use recordings::feed::Feed;
+use recordings::feed::BucketFeed;
 use replica::Node;
 use replica::call::CallRegistry;
 use replica::leases::assign::LeasedTasks;
@@ -75,7 +75,7 @@ pub struct Topics {
     pub records: Arc<Records>,
     pub catalog: Arc<Catalog>,
     pub recordings: Arc<Recordings>,
-    pub bucket_feed: Arc<Feed>,
+    pub bucket_feed: Arc<BucketFeed>,
     pub retention: Arc<Retention>,
     pub accounts: Arc<Accounts>,
     pub workflow: Arc<Workflow>,
@@ -178,7 +178,7 @@ impl Topics {
         let records = Arc::new(Records::new(node()));
         let processing = Arc::new(Processing::new(node()));
         records.set_search_binary_locator(archive::searcher::find_binary);
-        let bucket_feed = Arc::new(Feed { recordings: Arc::clone(&recordings), records: Arc::clone(&records) });
+        let bucket_feed = Arc::new(BucketFeed { recordings: Arc::clone(&recordings), records: Arc::clone(&records) });
         let detection = Arc::new(Detection::new(node(), rules));
         let assessor =
             Arc::new(Assessor::new(node(), Arc::clone(&backups), Arc::clone(&detection), Arc::clone(&incidents)));

@@ -9,13 +9,12 @@
 //!
 //! Invariant: only ciphertext passes between nodes here, and no key does.
 
+mod copy_writer;
 mod fetch;
-mod give_way;
-mod pinned;
+mod pin_table;
 mod pins;
 mod queues;
 mod read;
-mod receiving;
 mod serve;
 mod shared;
 mod sources;
@@ -23,11 +22,12 @@ mod tier;
 mod transfer;
 mod wire;
 mod write;
+mod yielding;
 
-pub use give_way::THREAD_NAME;
-pub use tier::{ObjectStorage, Policy};
+pub use tier::{ObjectStorage, OffloadPolicy};
 pub(crate) use wire::HasStubs;
-pub use write::Writer;
+pub use write::BlobWriter;
+pub use yielding::THREAD_NAME;
 
 use crate::row::Blob;
 use blobs::BlobName;
@@ -36,7 +36,7 @@ use blobs::format::sealed_size;
 use model::NodeId;
 use parking_lot::Mutex;
 use replica::Node;
-use shared::{Shared, blocking};
+use shared::{SharedCopyState, run_blocking_io};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -49,9 +49,9 @@ const FETCHES_MAX: usize = 8;
 
 /// The result of checking a local copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum VerifyOutcome {
     Intact,
-    Absent,
+    Missing,
     Damaged,
     /// It is a stub, and its object is missing or damaged.
     ObjectLost,
@@ -61,24 +61,24 @@ pub(crate) enum Verdict {
 
 /// The copies of blobs on this node, and its access to those on others.
 pub struct Copies {
-    shared: Arc<Shared>,
+    shared: Arc<SharedCopyState>,
     /// Transfers and reports that outlive their requests. They end with this object.
     tasks: Mutex<JoinSet<()>>,
-    fetches: Semaphore,
+    fetch_permits: Semaphore,
     /// The monotonic time until which fetches have used up their rate.
-    paced_until: Mutex<Duration>,
+    throttled_until: Mutex<Duration>,
     /// The nodes whose bytes of a blob did not match its hash, the latest last.
-    distrusted: Mutex<BTreeMap<BlobName, Vec<NodeId>>>,
+    distrusted_sources: Mutex<BTreeMap<BlobName, Vec<NodeId>>>,
 }
 
 impl Copies {
     pub fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>, has_root_key: bool) -> Self {
         Self {
-            shared: Arc::new(Shared::new(node, files, has_root_key)),
+            shared: Arc::new(SharedCopyState::new(node, files, has_root_key)),
             tasks: Mutex::default(),
-            fetches: Semaphore::new(FETCHES_MAX),
-            paced_until: Mutex::default(),
-            distrusted: Mutex::default(),
+            fetch_permits: Semaphore::new(FETCHES_MAX),
+            throttled_until: Mutex::default(),
+            distrusted_sources: Mutex::default(),
         }
     }
 
@@ -91,30 +91,30 @@ impl Copies {
     }
 
     pub fn object_storage(&self) -> Option<Arc<ObjectStorage>> {
-        self.shared.storage.borrow().clone()
+        self.shared.object_storage.borrow().clone()
     }
 
     pub fn set_object_storage(&self, storage: Option<ObjectStorage>) {
-        self.shared.storage.send_replace(storage.map(Arc::new));
+        self.shared.object_storage.send_replace(storage.map(Arc::new));
     }
 
     pub(crate) fn object_storage_changes(&self) -> watch::Receiver<Option<Arc<ObjectStorage>>> {
-        self.shared.storage.subscribe()
+        self.shared.object_storage.subscribe()
     }
 
     /// Asks a node to check its copy.
-    pub(crate) async fn report(&self, holder: NodeId, name: BlobName) {
-        let _ = self.shared.node.call(holder, &wire::Suspect(name)).await;
+    pub(crate) async fn report_suspect(&self, holder: NodeId, name: BlobName) {
+        let _ = self.shared.node.call(holder, &wire::ReportSuspect(name)).await;
     }
 
     /// Returns whether a file is being written on this node, for an upload or a fetch.
     pub fn is_receiving(&self) -> bool {
-        !self.shared.arriving.lock().is_empty()
+        !self.shared.pending_writes.lock().is_empty()
     }
 
     /// Waits for local copies that a reader has found damaged or missing. Cancel-safe.
-    pub async fn suspects(&self) -> Vec<BlobName> {
-        self.shared.suspects().await
+    pub async fn wait_for_suspects(&self) -> Vec<BlobName> {
+        self.shared.wait_for_suspects().await
     }
 
     /// Removes blobs that have no row from all nodes of this region that respond in time.
@@ -123,31 +123,31 @@ impl Copies {
     }
 
     /// Compares the local copy, or the object of its stub, with the blob's size and hash.
-    pub(crate) async fn verify(&self, name: BlobName, blob: &Blob) -> io::Result<Verdict> {
-        let Some(files) = self.shared.files.clone() else { return Ok(Verdict::Absent) };
-        let Some(file) = blocking(move || files.open(name)).await? else { return Ok(Verdict::Absent) };
+    pub(crate) async fn verify(&self, name: BlobName, blob: &Blob) -> io::Result<VerifyOutcome> {
+        let Some(files) = self.shared.files.clone() else { return Ok(VerifyOutcome::Missing) };
+        let Some(file) = run_blocking_io(move || files.open(name)).await? else { return Ok(VerifyOutcome::Missing) };
         let file = Arc::<dyn File>::from(file);
         let mut hasher = Box::new(blake3::Hasher::new());
         if file.size() != sealed_size(blob.size) {
-            return Ok(Verdict::Damaged);
+            return Ok(VerifyOutcome::Damaged);
         }
         if file.is_stub() {
-            let Some(storage) = self.object_storage() else { return Ok(Verdict::Unknown) };
+            let Some(storage) = self.object_storage() else { return Ok(VerifyOutcome::Unknown) };
             return Ok(match storage.verify(name, blob).await {
-                Ok(true) => Verdict::Intact,
-                Ok(false) => Verdict::ObjectLost,
-                Err(_) => Verdict::Unknown,
+                Ok(true) => VerifyOutcome::Intact,
+                Ok(false) => VerifyOutcome::ObjectLost,
+                Err(_) => VerifyOutcome::Unknown,
             });
         }
         for range in wire::segments(0..file.size(), wire::SEGMENT_BYTES) {
             let file = Arc::clone(&file);
-            let hash = move || {
+            let hash_segment = move || {
                 hasher.update(&file.read_at(range.start, (range.end - range.start) as usize)?);
                 Ok(hasher)
             };
-            hasher = blocking(hash).await?;
+            hasher = run_blocking_io(hash_segment).await?;
         }
-        Ok(if hasher.finalize() == blob.hash { Verdict::Intact } else { Verdict::Damaged })
+        Ok(if hasher.finalize() == blob.hash { VerifyOutcome::Intact } else { VerifyOutcome::Damaged })
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

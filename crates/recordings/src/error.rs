@@ -29,10 +29,10 @@ pub enum Error {
     #[error("the bucket is not empty: delete its versions and delete markers first")]
     BucketNotEmpty,
     #[error("{0}")]
-    BucketName(&'static str),
+    InvalidBucketName(&'static str),
     /// The settings of the bucket do not allow the change.
     #[error("{0}")]
-    BucketState(String),
+    InvalidBucketState(String),
     #[error("the name of a recording must have at most 1,024 bytes")]
     NameTooLong,
     #[error("the metadata of a recording must have at most 8 KiB")]
@@ -42,15 +42,15 @@ pub enum Error {
     #[error("part {0} was not uploaded, or has another entity tag")]
     InvalidPart(u16),
     #[error("the parts must be listed in ascending order")]
-    PartOrder,
+    InvalidPartOrder,
     #[error("part {0} has less than 5 MiB, which only the last part may")]
     PartTooSmall(u16),
     #[error("one request uploads at most 5 GiB: upload the recording in parts")]
     TooLarge,
     #[error("the precondition does not hold")]
-    Precondition,
+    PreconditionFailed,
     #[error("the bucket has no object lock")]
-    NoLock,
+    ObjectLockDisabled,
     /// A legal hold or a retention forbids it.
     #[error("{0}")]
     Locked(String),
@@ -77,20 +77,20 @@ impl From<Error> for Problem {
             Error::NoSuchBucket => Self::not_found("bucket"),
             Error::NoSuchKey { .. } | Error::NoSuchVersion | Error::DeleteMarker(_) => Self::not_found("recording"),
             Error::NoSuchUpload => Self::not_found("upload"),
-            Error::BucketName(_) | Error::NameTooLong => Self::invalid("name", text),
+            Error::InvalidBucketName(_) | Error::NameTooLong => Self::invalid("name", text),
             Error::MetadataTooLarge
             | Error::Invalid(_)
             | Error::InvalidPart(_)
-            | Error::PartOrder
+            | Error::InvalidPartOrder
             | Error::PartTooSmall(_)
             | Error::TooLarge => Self::invalid("body", text),
             Error::InvalidTag => Self::invalid("tags", text),
-            Error::Precondition => Self::PreconditionFailed { operation: None },
+            Error::PreconditionFailed => Self::PreconditionFailed { operation: None },
             Error::BucketExists
             | Error::NameTaken
             | Error::BucketNotEmpty
-            | Error::BucketState(_)
-            | Error::NoLock
+            | Error::InvalidBucketState(_)
+            | Error::ObjectLockDisabled
             | Error::OverQuota
             | Error::Locked(_) => Self::conflict(text),
             Error::DiskFull => Self::unavailable(UnavailableReason::NoQuorum, text, RETRY_AFTER),

@@ -14,7 +14,6 @@
 pub mod archive;
 pub mod copies;
 pub mod defects;
-pub mod encrypted;
 mod error;
 pub mod feed;
 pub mod keys;
@@ -24,6 +23,7 @@ mod metadata;
 pub mod objects;
 mod quota;
 pub mod repair;
+pub mod root_key;
 pub mod routes;
 pub mod row;
 pub mod rows;
@@ -41,38 +41,38 @@ use std::sync::Arc;
 /// The result of the scanner's last test with large files.
 struct ScannerTest {
     /// The creation time of the daemon's socket, and the day. The test is repeated when either changes.
-    run: (Option<std::time::SystemTime>, u64),
-    unread_mib: Option<usize>,
+    cache_key: (Option<std::time::SystemTime>, u64),
+    unscanned_mib: Option<usize>,
 }
 
 /// The handlers and tasks of recordings.
 pub struct Recordings {
     pub node: Arc<Node>,
     pub copies: Arc<copies::Copies>,
-    pub repair: Arc<repair::Repair>,
+    pub repair: Arc<repair::BlobRepair>,
     /// The socket of the scanner that uploads have to pass.
-    pub scanner: std::sync::OnceLock<std::path::PathBuf>,
+    pub scanner_socket: std::sync::OnceLock<std::path::PathBuf>,
     scanner_test: tokio::sync::Mutex<Option<ScannerTest>>,
-    replaced: lifecycle::collect::Replaced,
-    quotas: Arc<quota::Quotas>,
+    replaced_names: lifecycle::collector::ReplacedNames,
+    quotas: Arc<quota::StorageQuotas>,
     lock_searches: lifecycle::home::LockSearches,
 }
 
 impl Recordings {
     /// A node without a root key takes no uploads, and keeps only files of the archive.
     pub fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>, has_root_key: bool) -> Self {
-        let counted = files.map(CountingFiles::new);
-        let files = counted.clone().map(|files| Arc::new(files) as Arc<dyn Files>);
+        let counting_files = files.map(CountingFiles::new);
+        let files = counting_files.clone().map(|files| Arc::new(files) as Arc<dyn Files>);
         let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files, has_root_key));
-        let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies), counted.clone()));
+        let repair = Arc::new(repair::BlobRepair::new(Arc::clone(&node), Arc::clone(&copies), counting_files.clone()));
         Self {
-            quotas: Arc::new(quota::Quotas::new(Arc::clone(&node), counted)),
+            quotas: Arc::new(quota::StorageQuotas::new(Arc::clone(&node), counting_files)),
             node,
             copies,
             repair,
-            scanner: Default::default(),
+            scanner_socket: Default::default(),
             scanner_test: Default::default(),
-            replaced: Default::default(),
+            replaced_names: Default::default(),
 
             lock_searches: Default::default(),
         }
@@ -89,7 +89,7 @@ impl Recordings {
         lifecycle::abort::register(calls, &self.node);
         lifecycle::home::register(calls, &self.node);
         routes::register(calls, &self.node);
-        encrypted::register(calls, &self.node, &self.copies);
+        root_key::register(calls, &self.node, &self.copies);
         quota::register(calls, &self.quotas);
         self.copies.register(calls);
         self.repair.register(calls);
@@ -97,9 +97,9 @@ impl Recordings {
 
     /// Runs the background tasks until the node stops. The node starts them once it may have blobs.
     pub async fn run(self: Arc<Self>) {
-        encrypted::report_missing_root_key(&self.node, &self.copies);
+        root_key::report_missing_root_key(&self.node, &self.copies);
         futures::join!(
-            lifecycle::collect::run(&self.node, &self.replaced),
+            lifecycle::collector::run(&self.node, &self.replaced_names),
             Arc::clone(&self.repair).run(),
             routes::index_listens(&self.node)
         );

@@ -5,7 +5,7 @@
 //! the tenant's legal hold, the version's legal hold, and its retention, in this order.
 
 pub(crate) mod abort;
-pub(crate) mod collect;
+pub(crate) mod collector;
 pub(crate) mod home;
 pub mod lock;
 pub(crate) mod purge;

@@ -1,7 +1,7 @@
 //! The protections that a copy inherits: the subjects and the age of its sources, and their ids, by which their
 //! restrictions and categories cover it.
 
-use crate::row::{Body, Metadata, Version};
+use crate::row::{Metadata, Version, VersionBody};
 use machine::control::ControlState;
 use machine::control::register::restriction_id;
 use machine::control::restriction::parse_id;
@@ -9,9 +9,9 @@ use model::register::split_list;
 use model::{TableId, TenantId};
 
 /// The stored header that lists a copy's sources, the nearest first. No request sets it, and no response shows it.
-pub(crate) const SOURCES: &str = "holdfast-sources";
-/// The stored header with the time at which the oldest source was uploaded. It is as hidden as [`SOURCES`].
-pub(crate) const UPLOADED: &str = "holdfast-uploaded";
+pub(crate) const SOURCES_HEADER: &str = "holdfast-sources";
+/// The stored header with the time at which the oldest source was uploaded. It is as hidden as [`SOURCES_HEADER`].
+pub(crate) const UPLOADED_HEADER: &str = "holdfast-uploaded";
 /// The number of sources that a copy remembers.
 const SOURCES_MAX: usize = 64;
 
@@ -21,27 +21,27 @@ impl Metadata {
         let Some(original) = source.content().map(|content| &content.metadata) else { return };
         self.add_subjects(&original.subjects().collect::<Vec<_>>());
         let nearest = restriction_id(bucket, &source.id.to_string());
-        let mut all = distinct([nearest.as_str()].into_iter().chain(self.sources()).chain(original.sources()));
-        all.truncate(SOURCES_MAX);
-        self.headers.insert(SOURCES.into(), all.join(","));
+        let mut sources = distinct([nearest.as_str()].into_iter().chain(self.sources()).chain(original.sources()));
+        sources.truncate(SOURCES_MAX);
+        self.headers.insert(SOURCES_HEADER.into(), sources.join(","));
         let uploaded_ms = source.uploaded_ms().min(self.uploaded_ms().unwrap_or(u64::MAX));
-        self.headers.insert(UPLOADED.into(), uploaded_ms.to_string());
+        self.headers.insert(UPLOADED_HEADER.into(), uploaded_ms.to_string());
     }
 
     fn uploaded_ms(&self) -> Option<u64> {
-        self.headers.get(UPLOADED)?.parse().ok()
+        self.headers.get(UPLOADED_HEADER)?.parse().ok()
     }
 
     pub(crate) fn add_subjects(&mut self, added: &[impl AsRef<str>]) {
         let added = || added.iter().map(|subject| subject.as_ref().trim());
-        if added().any(|subject| self.subjects().all(|own| own != subject)) {
-            let all = distinct(self.subjects().chain(added())).join(",");
-            self.user.insert(Self::SUBJECT.into(), all);
+        if added().any(|subject| self.subjects().all(|existing| existing != subject)) {
+            let subjects = distinct(self.subjects().chain(added())).join(",");
+            self.user.insert(Self::SUBJECT.into(), subjects);
         }
     }
 
     pub(crate) fn sources(&self) -> impl Iterator<Item = &str> {
-        self.headers.get(SOURCES).into_iter().flat_map(|list| split_list(list))
+        self.headers.get(SOURCES_HEADER).into_iter().flat_map(|list| split_list(list))
     }
 }
 
@@ -52,9 +52,9 @@ impl Version {
     }
 
     /// Marks this version as a copy from `bucket`, for a restore into another bucket.
-    pub fn leave(&mut self, bucket: TableId) {
+    pub fn mark_as_copy_from(&mut self, bucket: TableId) {
         let source = self.clone();
-        if let Body::Content(content) = &mut self.body {
+        if let VersionBody::Content(content) = &mut self.body {
             content.metadata.inherit(bucket, &source);
         }
     }
@@ -71,7 +71,7 @@ impl Version {
     }
 }
 
-fn distinct<'a>(all: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+fn distinct<'a>(values: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut seen = std::collections::BTreeSet::new();
-    all.filter(|one| seen.insert(*one)).collect()
+    values.filter(|value| seen.insert(*value)).collect()
 }

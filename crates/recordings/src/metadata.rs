@@ -22,18 +22,19 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
 
 pub(crate) fn check_metadata(metadata: &Metadata) -> Result<()> {
     crate::tags::check(&metadata.tags())?;
-    let given = metadata
+    let client_entries = metadata
         .headers
         .iter()
         .filter(|(name, _)| {
-            ![lineage::SOURCES, lineage::UPLOADED].contains(&name.as_str()) && !name.starts_with(crate::tags::PREFIX)
+            ![lineage::SOURCES_HEADER, lineage::UPLOADED_HEADER].contains(&name.as_str())
+                && !name.starts_with(crate::tags::PREFIX)
         })
         .chain(&metadata.user);
-    if given.map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
+    if client_entries.map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
         return Err(Error::MetadataTooLarge);
     }
-    let is_bad = |subject: &str| subject.len() > SUBJECT_BYTES_MAX || subject.contains('\0');
-    if metadata.subjects().count() > SUBJECTS_MAX || metadata.subjects().any(is_bad) {
+    let is_invalid = |subject: &str| subject.len() > SUBJECT_BYTES_MAX || subject.contains('\0');
+    if metadata.subjects().count() > SUBJECTS_MAX || metadata.subjects().any(is_invalid) {
         let limits = format!("at most {SUBJECTS_MAX} people, each in at most {SUBJECT_BYTES_MAX} bytes");
         return Err(Error::Invalid(format!("the metadata `subject` names {limits}; those of a copy's sources count")));
     }

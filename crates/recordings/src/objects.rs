@@ -1,6 +1,6 @@
 //! The handlers of requests about buckets and their objects.
 //!
-//! Each begins with [`Recordings::bucket`](crate::Recordings::bucket), which checks the session's rights, and audits
+//! Each begins with [`Recordings::authorize_bucket`](crate::Recordings::authorize_bucket), which checks the session's rights, and audits
 //! what it shows or changes.
 
 mod buckets;
@@ -10,21 +10,21 @@ mod incoming;
 mod list;
 mod listen;
 mod lock;
+mod malware;
 mod multipart;
 mod put;
 mod restore;
 mod restriction;
 mod rotate;
-mod scan;
 mod tags;
 
 pub use crate::tags::Tags;
 pub use buckets::Bucket;
-pub use delete::Deleted;
-pub use incoming::{BLOB_BYTES_MAX, Incoming};
-pub use list::{Listed, Listing, Page};
-pub(crate) use listen::resolve;
-pub use listen::{Download, pace};
-pub use multipart::Assembly;
+pub use delete::DeleteOutcome;
+pub use incoming::{BLOB_BYTES_MAX, UploadWriter};
+pub use list::{ListPage, ListRequest, ListedVersion};
+pub(crate) use listen::resolve_version;
+pub use listen::{Download, throttle};
+pub use multipart::UploadCompletion;
 pub use put::{NewObject, Precondition};
 pub use restore::{RestoreStep, RestoredPart};

@@ -17,62 +17,62 @@ use std::time::Duration;
 use transport::Peer;
 
 /// The delays after which an upload that exceeds the quota counts again.
-const PAUSES_MS: [u64; 4] = [200, 400, 800, 1_600];
+const RETRY_DELAYS_MS: [u64; 4] = [200, 400, 800, 1_600];
 
 /// The bytes of this node's running uploads.
-type Reserved = Arc<Mutex<BTreeMap<TenantId, u64>>>;
+type ReservedBytes = Arc<Mutex<BTreeMap<TenantId, u64>>>;
 
 /// The share of the quota that one upload holds until its files count.
-pub(crate) struct Reservation {
-    all: Reserved,
+pub(crate) struct QuotaReservation {
+    reserved: ReservedBytes,
     tenant: TenantId,
     bytes: u64,
     /// The bytes that the quota had left for all running uploads.
-    room: u64,
+    available_bytes: u64,
 }
 
-impl Reservation {
+impl QuotaReservation {
     /// Grows with an upload whose size was not announced.
     pub(crate) fn extend_to(&mut self, bytes: u64) -> Result<()> {
-        let Some(more @ 1..) = bytes.checked_sub(self.bytes) else { return Ok(()) };
+        let Some(extra @ 1..) = bytes.checked_sub(self.bytes) else { return Ok(()) };
         self.bytes = bytes;
-        let all = *self.all.lock().entry(self.tenant).and_modify(|all| *all += more).or_default();
-        if all > self.room { Err(Error::OverQuota) } else { Ok(()) }
+        let total = *self.reserved.lock().entry(self.tenant).and_modify(|total| *total += extra).or_default();
+        if total > self.available_bytes { Err(Error::OverQuota) } else { Ok(()) }
     }
 }
 
-impl Drop for Reservation {
+impl Drop for QuotaReservation {
     fn drop(&mut self) {
-        self.all.lock().entry(self.tenant).and_modify(|all| *all -= self.bytes);
+        self.reserved.lock().entry(self.tenant).and_modify(|total| *total -= self.bytes);
     }
 }
 
 /// Asks for a tenant's bytes in each slot.
 #[derive(Serialize, Deserialize)]
-struct Count(TenantId);
+struct CountBytes(TenantId);
 
-impl Call for Count {
+impl Call for CountBytes {
     const NAME: &'static str = "recordings.count";
     const TIMEOUT: Duration = Duration::from_secs(3);
     type Response = Vec<u64>;
 }
 
-pub(crate) fn register(calls: &mut CallRegistry, topic: &Arc<Quotas>) {
-    calls.register(topic, |topic, _: Peer, Count(tenant)| async move {
-        let files = topic.counted.clone()?;
+pub(crate) fn register(calls: &mut CallRegistry, quotas: &Arc<StorageQuotas>) {
+    calls.register(quotas, |quotas, _: Peer, CountBytes(tenant)| async move {
+        let files = quotas.files.clone()?;
         replica::wait::run_blocking(move || files.tenant_bytes(tenant)).await.ok()?.ok()
     });
 }
 
-pub(crate) struct Quotas {
+pub(crate) struct StorageQuotas {
     node: Arc<Node>,
-    counted: Option<CountingFiles>,
-    reserved: Reserved,
+    files: Option<CountingFiles>,
+    reserved: ReservedBytes,
 }
 
-impl Quotas {
-    pub(crate) fn new(node: Arc<Node>, counted: Option<CountingFiles>) -> Self {
-        Self { node, counted, reserved: Reserved::default() }
+impl StorageQuotas {
+    pub(crate) fn new(node: Arc<Node>, files: Option<CountingFiles>) -> Self {
+        Self { node, files, reserved: ReservedBytes::default() }
     }
 
     pub(crate) fn quota(&self, tenant: TenantId) -> Option<u64> {
@@ -82,43 +82,49 @@ impl Quotas {
     /// Returns the size of one copy of a tenant's files in this region.
     pub(crate) async fn stored_bytes(&self, tenant: TenantId) -> Result<u64> {
         let nodes = self.node.topology().nodes_in(self.node.region.id);
-        let request = Count(tenant);
+        let request = CountBytes(tenant);
         let mut calls = FuturesUnordered::new();
         for node in &nodes {
             calls.push(self.node.call(*node, &request));
         }
         // Each file has a second copy, so the slowest node is not waited for.
-        let mut slots = [0; 256];
+        let mut slot_bytes = [0; 256];
         let mut responses = 0;
         while responses < nodes.len().max(2) - 1
             && let Some(response) = calls.next().await
         {
             responses += usize::from(response.is_ok());
-            slots.iter_mut().zip(response.unwrap_or_default()).for_each(|(most, bytes)| *most = bytes.max(*most));
+            slot_bytes
+                .iter_mut()
+                .zip(response.unwrap_or_default())
+                .for_each(|(largest, bytes)| *largest = bytes.max(*largest));
         }
         (2 * responses >= nodes.len())
-            .then(|| slots.iter().sum())
+            .then(|| slot_bytes.iter().sum())
             .ok_or_else(|| Error::unavailable("too few nodes have counted the tenant's recordings"))
     }
 
     /// Reserves bytes of the quota. It retries briefly, because files are removed only after their deletion was
     /// acknowledged.
-    pub(crate) async fn reserve(&self, tenant: TenantId, bytes: u64) -> Result<Option<Reservation>> {
-        for pause_ms in PAUSES_MS {
+    pub(crate) async fn reserve(&self, tenant: TenantId, bytes: u64) -> Result<Option<QuotaReservation>> {
+        for delay_ms in RETRY_DELAYS_MS {
             match self.try_reserve(tenant, bytes).await {
-                Err(Error::OverQuota) => tokio::time::sleep(Duration::from_millis(pause_ms)).await,
+                Err(Error::OverQuota) => tokio::time::sleep(Duration::from_millis(delay_ms)).await,
                 other => return other,
             }
         }
         self.try_reserve(tenant, bytes).await
     }
 
-    async fn try_reserve(&self, tenant: TenantId, bytes: u64) -> Result<Option<Reservation>> {
+    async fn try_reserve(&self, tenant: TenantId, bytes: u64) -> Result<Option<QuotaReservation>> {
         let Some(quota) = self.quota(tenant) else { return Ok(None) };
-        let others = *self.reserved.lock().entry(tenant).and_modify(|all| *all += bytes).or_insert(bytes) - bytes;
-        let mut reservation = Reservation { all: Arc::clone(&self.reserved), tenant, bytes, room: 0 };
-        let room = quota.checked_sub(self.stored_bytes(tenant).await?);
-        reservation.room = room.filter(|room| *room >= others + bytes).ok_or(Error::OverQuota)?;
+        let other_uploads =
+            *self.reserved.lock().entry(tenant).and_modify(|total| *total += bytes).or_insert(bytes) - bytes;
+        let mut reservation =
+            QuotaReservation { reserved: Arc::clone(&self.reserved), tenant, bytes, available_bytes: 0 };
+        let available = quota.checked_sub(self.stored_bytes(tenant).await?);
+        reservation.available_bytes =
+            available.filter(|available| *available >= other_uploads + bytes).ok_or(Error::OverQuota)?;
         Ok(Some(reservation))
     }
 }

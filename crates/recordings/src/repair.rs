@@ -10,37 +10,38 @@
 //! Invariant: the rows are the durable queue. The work that is pending here is only in memory, and a pass over rows or
 //! files finds it again.
 
-mod chores;
-mod fate;
+mod drift;
 mod holder;
 mod leader;
-mod mend;
 mod offload;
+mod outbox;
 mod placement;
 mod queue;
+mod reconcile;
 mod replacement;
 mod replicate;
+mod row_status;
 mod scrub;
-mod stock;
 mod sweep;
 
-pub use offload::{Backups, ObjectsReport};
-pub(crate) use replacement::Replacement;
+pub use drift::LocalFilesReport;
+pub use offload::{BackupIndex, ObjectStorageReport};
+pub(crate) use replacement::ReplacementWriter;
 pub use replica::backlog::RepairBacklog;
-pub use stock::OwnFiles;
 
 use crate::copies::Copies;
 use crate::row::{Blob, Row};
-use crate::rows::Rows;
+use crate::rows::BucketRows;
 use blobs::BlobName;
 use blobs::files::CountingFiles;
-use chores::{Chores, Tidy};
-use holder::Holder;
-use leader::Leader;
-use mend::Mender;
+use drift::DriftMonitor;
+use holder::BlobHolder;
+use leader::RepairLeader;
 use model::TenantId;
 use model::{NodeId, Tenant, VersionVector};
-use offload::Offload;
+use offload::BlobOffloader;
+use outbox::{RepairMessage, RepairOutbox};
+use reconcile::BlobReconciler;
 use replica::Node;
 use replica::backlog::{self, BacklogRequest, BacklogScope, LeftoversRequest};
 use replica::call::CallRegistry;
@@ -51,85 +52,85 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use stock::Stock;
 use sweep::Sweeper;
 use tokio::time::Instant;
 use transport::Peer;
 
 /// The interval at which drift is checked, the metrics are set, and the files of one slot are counted.
-const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
-const SECURE_ATTEMPTS_MAX: usize = 3;
+const MONITOR_INTERVAL: Duration = Duration::from_secs(10);
+const REPAIR_ATTEMPTS_MAX: usize = 3;
 const SAMPLE_FILES: usize = 20_000;
-const REJOIN_POLL: Duration = Duration::from_millis(500);
+const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time without progress after which a rejoin stops waiting, as with a full disk or a tenant's stalled move.
-const REJOIN_STALL: Duration = Duration::from_secs(600);
+const REJOIN_STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-pub struct Repair {
+pub struct BlobRepair {
     node: Arc<Node>,
-    holder: Arc<Holder>,
-    mender: Arc<Mender>,
-    chores: Arc<Chores>,
-    leader: Leader,
+    holder: Arc<BlobHolder>,
+    reconciler: Arc<BlobReconciler>,
+    outbox: Arc<RepairOutbox>,
+    leader: RepairLeader,
     sweeper: Arc<Sweeper>,
-    offload: Offload,
-    stock: Stock,
+    offload: BlobOffloader,
+    drift_monitor: DriftMonitor,
 }
 
-impl Repair {
+impl BlobRepair {
     pub fn new(node: Arc<Node>, copies: Arc<Copies>, files: Option<CountingFiles>) -> Self {
-        let holder = Arc::new(Holder::new(Arc::clone(&node), copies));
-        let mender = Arc::new(Mender::new(Arc::clone(&node)));
-        let chores = Arc::new(Chores::new(Arc::clone(&node)));
-        let leader = Leader::new(Arc::clone(&mender), Arc::clone(&chores));
-        let sweeper = Arc::new(Sweeper::new(Arc::clone(&holder), Arc::clone(&mender)));
-        let offload = Offload::new(Arc::clone(&holder), Arc::clone(&mender), Arc::clone(&chores), Arc::clone(&sweeper));
-        Self { node, holder, mender, chores, leader, sweeper, offload, stock: Stock::new(files) }
+        let holder = Arc::new(BlobHolder::new(Arc::clone(&node), copies));
+        let reconciler = Arc::new(BlobReconciler::new(Arc::clone(&node)));
+        let outbox = Arc::new(RepairOutbox::new(Arc::clone(&node)));
+        let leader = RepairLeader::new(Arc::clone(&reconciler), Arc::clone(&outbox));
+        let sweeper = Arc::new(Sweeper::new(Arc::clone(&holder), Arc::clone(&reconciler)));
+        let offload =
+            BlobOffloader::new(Arc::clone(&holder), Arc::clone(&reconciler), Arc::clone(&outbox), Arc::clone(&sweeper));
+        Self { node, holder, reconciler, outbox, leader, sweeper, offload, drift_monitor: DriftMonitor::new(files) }
     }
 
     /// Lets the backups count as the second copy that a blob needs before it moves to object storage.
-    pub fn set_backups(&self, backups: Box<dyn Backups>) {
+    pub fn set_backups(&self, backups: Box<dyn BackupIndex>) {
         self.offload.backups.get_or_init(|| backups);
     }
 
     /// Returns the state of the object store, or `None` if this node has nothing to do with one.
-    pub fn objects(&self) -> Option<ObjectsReport> {
+    pub fn object_storage_report(&self) -> Option<ObjectStorageReport> {
         self.offload.report().filter(|_| self.holder.is_running())
     }
 
     /// Registers the handlers of other nodes' requests.
     pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
         holder::register(calls, &self.holder);
-        fate::register(calls, &self.node);
+        row_status::register(calls, &self.node);
         offload::register(calls, &self.holder);
-        replicate::register(calls, &self.mender);
+        replicate::register(calls, &self.reconciler);
         calls.register(self, |repair, _: Peer, request: BacklogRequest| async move {
-            repair.leader.backlog(&request).await
+            repair.leader.serve_backlog(&request).await
         });
         calls.register(self, |repair, _: Peer, AbsentFilesRequest(tenant)| async move {
-            Some(repair.leader.absent_files(tenant))
+            Some(repair.leader.missing_files(tenant))
         });
-        calls.register(self, |repair, _: Peer, RecordingUsageRequest| async move { repair.volume().await });
-        calls.register(self, |repair, _: Peer, LeftoversRequest(epoch)| async move { repair.sweeper.left(epoch) });
-        calls.register(self, |repair, peer: Peer, tidy: Tidy| async move {
-            if tidy.has_restarted {
-                repair.mender.heard(peer.node);
-                repair.leader.check_again();
+        calls.register(self, |repair, _: Peer, RecordingUsageRequest| async move { repair.estimate_usage().await });
+        calls.register(self, |repair, _: Peer, LeftoversRequest(epoch)| async move { repair.sweeper.leftovers(epoch) });
+        calls.register(self, |repair, peer: Peer, message: RepairMessage| async move {
+            if message.has_restarted {
+                repair.reconciler.mark_responsive(peer.node);
+                repair.leader.recheck();
             }
-            repair.sweeper.visit(tidy.slots);
-            repair.holder.delete(tidy.deleted).await.ok()
+            repair.sweeper.request_sweep(message.slots);
+            repair.holder.delete_or_defer(message.deleted).await.ok()
         });
     }
 
     /// Runs until the node stops.
     pub async fn run(self: Arc<Self>) {
-        self.chores.announce_restart();
+        self.outbox.announce_restart();
         futures::join!(
             self.holder.run(),
-            self.chores.run(),
+            self.outbox.run(),
             self.leader.run(),
             self.sweeper.run(),
             scrub::run(&self.holder),
-            self.measure(),
+            self.run_monitor(),
             Box::pin(self.offload.run()),
         );
     }
@@ -137,88 +138,98 @@ impl Repair {
     /// Returns whether this node has a file. It may, although the last bucket was erased while the node was down.
     pub async fn has_files(&self) -> bool {
         let Some(files) = self.holder.copies.files().cloned() else { return false };
-        let has_any = move || (0..=u8::MAX).any(|slot| files.list(slot).is_ok_and(|all| !all.is_empty()));
+        let has_any = move || (0..=u8::MAX).any(|slot| files.list(slot).is_ok_and(|entries| !entries.is_empty()));
         replica::wait::run_blocking(has_any).await.unwrap_or(false)
     }
 
     /// Returns the state of this node's files, or `None` if it has no reason to have any.
-    pub fn own_files(&self) -> Option<OwnFiles> {
+    pub fn local_files_report(&self) -> Option<LocalFilesReport> {
         let has_bucket = !backlog::stored_buckets(&self.node.control(), self.node.region.id).is_empty();
-        (has_bucket || self.holder.is_running())
-            .then(|| self.stock.report(self.holder.damaged_count().saturating_sub(self.holder.lost_objects())))
+        (has_bucket || self.holder.is_running()).then(|| {
+            self.drift_monitor.report(self.holder.damaged_count().saturating_sub(self.holder.lost_object_count()))
+        })
     }
 
     /// Waits for a bounded time until `required_regions` other regions have a version's row and a majority of all its
     /// blobs.
-    pub async fn replicate(&self, tenant: &Tenant, version: BlobName, changes: VersionVector, wanted: usize) -> bool {
-        replicate::ask(&self.node, tenant, version, changes, wanted).await
+    pub async fn replicate(
+        &self,
+        tenant: &Tenant,
+        version: BlobName,
+        changes: VersionVector,
+        required_regions: usize,
+    ) -> bool {
+        replicate::replicate_to_regions(&self.node, tenant, version, changes, required_regions).await
     }
 
     /// Makes the holders in this region verify these blobs, and replace bad copies. Returns for each whether a majority
     /// of its copies is intact afterwards.
-    pub(crate) async fn secure(&self, blobs: Vec<(BlobName, Blob)>) -> Vec<bool> {
-        let mut needs: Vec<_> = blobs.into_iter().map(|(name, blob)| mend::Need::new(name, blob, true)).collect();
-        for some in needs.chunks_mut(mend::BATCH) {
-            self.mender.verify(some).await;
+    pub(crate) async fn verify_and_repair(&self, blobs: Vec<(BlobName, Blob)>) -> Vec<bool> {
+        let mut tasks: Vec<_> =
+            blobs.into_iter().map(|(name, blob)| reconcile::RepairTask::new(name, blob, true)).collect();
+        for batch in tasks.chunks_mut(reconcile::BATCH_BLOBS_MAX) {
+            self.reconciler.verify(batch).await;
             // A holder may first report a fetch that failed before a restore had brought the file back.
-            for _ in 0..SECURE_ATTEMPTS_MAX {
-                self.mender.persist(some).await;
-                if some.iter().all(|need| need.found.has_majority || need.found.is_absent) {
+            for _ in 0..REPAIR_ATTEMPTS_MAX {
+                self.reconciler.reconcile_until_idle(batch).await;
+                if batch.iter().all(|task| task.health.has_majority || task.health.is_unavailable) {
                     break;
                 }
             }
         }
-        needs.iter().map(|need| need.found.has_majority).collect()
+        tasks.iter().map(|task| task.health.has_majority).collect()
     }
 
     /// Verifies a file that a restore has written on this node, and starts copying it to its holders.
-    pub(crate) async fn adopt(&self, name: BlobName, blob: &Blob) {
-        self.holder.inspect(name, blob).await;
-        self.sweeper.visit([name.slot()]);
-        self.chores.announce_restart();
+    pub(crate) async fn adopt_restored_file(&self, name: BlobName, blob: &Blob) {
+        self.holder.verify_copy(name, blob).await;
+        self.sweeper.request_sweep([name.slot()]);
+        self.outbox.announce_restart();
     }
 
     /// Tells all nodes of the region to remove files whose rows are deleted for good.
-    pub fn delete(&self, names: Vec<BlobName>) {
-        self.chores.tell_all(&Tidy { deleted: names, ..Tidy::default() });
+    pub fn delete_files(&self, names: Vec<BlobName>) {
+        self.outbox.broadcast(&RepairMessage { deleted: names, ..RepairMessage::default() });
     }
 
     /// Tells all nodes of the region to compare rows with files again.
-    pub async fn check_again(&self) {
-        let request = Tidy { has_restarted: true, ..Tidy::default() };
+    pub async fn recheck_region(&self) {
+        let request = RepairMessage { has_restarted: true, ..RepairMessage::default() };
         let mut calls = Vec::new();
-        for to in self.node.topology().nodes_in(self.node.region.id) {
-            calls.push(self.node.call(to, &request));
+        for peer in self.node.topology().nodes_in(self.node.region.id) {
+            calls.push(self.node.call(peer, &request));
         }
         futures::future::join_all(calls).await;
     }
 
     /// Verifies all files of a tenant in this region. Those without an intact majority are in the backlog afterwards.
-    pub async fn read_all(&self, tenant: TenantId, count: &AtomicU64) -> crate::Result<()> {
+    pub async fn verify_tenant(&self, tenant: TenantId, count: &AtomicU64) -> crate::Result<()> {
         let buckets = backlog::stored_buckets(&self.node.control(), self.node.region.id);
-        let mut is_whole = true;
+        let mut are_all_intact = true;
         for (_, bucket) in buckets.into_iter().filter(|(owner, _)| *owner == tenant) {
-            let (Some(rows), mut after) = (Rows::of(&self.node, tenant, bucket), None) else { continue };
+            let (Some(rows), mut after) = (BucketRows::for_tenant_id(&self.node, tenant, bucket), None) else {
+                continue;
+            };
             loop {
-                let (page, next) = rows.by_key(after, mend::BATCH).await?;
+                let (page, next) = rows.page_by_key(after, reconcile::BATCH_BLOBS_MAX).await?;
                 let blobs: Vec<_> =
                     page.iter().filter_map(Row::blob).map(|(id, blob)| (rows.blob_name(id), blob.clone())).collect();
                 count.fetch_add(blobs.len() as u64, Ordering::Relaxed);
-                is_whole &= !self.secure(blobs).await.contains(&false);
+                are_all_intact &= !self.verify_and_repair(blobs).await.contains(&false);
                 after = next;
                 if after.is_none() {
                     break;
                 }
             }
         }
-        if !is_whole {
-            self.leader.check_again();
+        if !are_all_intact {
+            self.leader.recheck();
         }
         Ok(())
     }
 
     /// Estimates the bytes of this node's files by tenant, from as many slots as it takes for a good sample.
-    async fn volume(&self) -> Option<RecordingUsage> {
+    async fn estimate_usage(&self) -> Option<RecordingUsage> {
         let mut bytes = BTreeMap::<TenantId, u64>::new();
         let mut files = 0;
         let mut slots = 0;
@@ -230,22 +241,22 @@ impl Repair {
             slots += 1;
         }
         bytes.values_mut().for_each(|sum| *sum = *sum * 256 / slots);
-        Some(RecordingUsage { bytes, free_bytes: self.holder.room().await.unwrap_or(0) })
+        Some(RecordingUsage { bytes, free_bytes: self.holder.free_bytes().await.unwrap_or(0) })
     }
 
     /// Returns the backlog of this region. It is partial if the leader of a tenant does not respond.
-    pub async fn arrears(&self) -> RepairBacklog {
-        self.arrears_at(self.node.topology().nodes_in(self.node.region.id), BacklogScope::All).await
+    pub async fn region_backlog(&self) -> RepairBacklog {
+        self.collect_backlog(self.node.topology().nodes_in(self.node.region.id), BacklogScope::All).await
     }
 
-    async fn arrears_at(&self, nodes: Vec<NodeId>, scope: BacklogScope) -> RepairBacklog {
+    async fn collect_backlog(&self, nodes: Vec<NodeId>, scope: BacklogScope) -> RepairBacklog {
         let control = self.node.control();
         let mut sum = RepairBacklog::default();
         let tenants = backlog::tenants_with_blobs(&control, self.node.region.id);
         if !tenants.is_empty() {
-            let found = BacklogRequest { epoch: control.topology.epoch, scope }.send(&self.node, nodes).await;
-            sum.is_partial = tenants.iter().any(|tenant| !found.contains_key(tenant));
-            found.values().for_each(|arrears| sum.add(arrears));
+            let by_tenant = BacklogRequest { epoch: control.topology.epoch, scope }.send(&self.node, nodes).await;
+            sum.is_partial = tenants.iter().any(|tenant| !by_tenant.contains_key(tenant));
+            by_tenant.values().for_each(|backlog| sum.add(backlog));
         }
         sum
     }
@@ -255,88 +266,90 @@ impl Repair {
         if !backlog::has_blobs(&self.node.control()) && !self.holder.is_running() {
             return true;
         }
-        !self.arrears().await.is_partial
+        !self.region_backlog().await.is_partial
             && self.leader.is_settled()
-            && self.chores.is_idle()
+            && self.outbox.is_idle()
             && self.holder.is_idle()
             && self.sweeper.is_settled()
     }
 
     /// Waits, on a node that has lost its disk, until the region has a majority of each blob that can be repaired.
-    pub async fn await_majorities(&self) {
+    pub async fn wait_for_majorities(&self) {
         let node = &self.node;
-        let restarted = Tidy { has_restarted: true, ..Tidy::default() };
+        let restarted = RepairMessage { has_restarted: true, ..RepairMessage::default() };
         if backlog::stored_buckets(&node.control(), node.region.id).is_empty() {
             return;
         }
         tracing::info!("waiting until the recordings of this region are back on a majority of their nodes");
         // The other nodes' passes may be from before the loss.
-        let mut told = BTreeSet::new();
+        let mut notified = BTreeSet::new();
         let mut progress = (0_u64, 0_u64);
-        let mut deadline = Instant::now() + REJOIN_STALL;
+        let mut deadline = Instant::now() + REJOIN_STALL_TIMEOUT;
         loop {
-            for to in node.topology().nodes_in(node.region.id) {
-                if !told.contains(&to) && node.call(to, &restarted).await.is_ok() {
-                    told.insert(to);
+            for peer in node.topology().nodes_in(node.region.id) {
+                if !notified.contains(&peer) && node.call(peer, &restarted).await.is_ok() {
+                    notified.insert(peer);
                 }
             }
-            let nodes: Vec<NodeId> = told.iter().copied().collect();
-            let arrears = self.arrears_at(nodes, BacklogScope::FullScan).await;
-            if !arrears.is_partial && arrears.repairable.files == 0 {
-                if arrears.absent > 0 {
-                    tracing::error!(files = arrears.absent, "no node that responds has a copy of some recordings");
+            let nodes: Vec<NodeId> = notified.iter().copied().collect();
+            let backlog = self.collect_backlog(nodes, BacklogScope::FullScan).await;
+            if !backlog.is_partial && backlog.repairable.files == 0 {
+                if backlog.absent > 0 {
+                    tracing::error!(files = backlog.absent, "no node that responds has a copy of some recordings");
                 }
                 return;
             }
-            let counts = (arrears.checked_rows, arrears.repairable.files);
+            let counts = (backlog.checked_rows, backlog.repairable.files);
             if counts != progress {
                 progress = counts;
-                deadline = Instant::now() + REJOIN_STALL;
+                deadline = Instant::now() + REJOIN_STALL_TIMEOUT;
             } else if Instant::now() >= deadline {
                 tracing::error!(files = counts.1, "the repair of recordings makes no progress; starting without it");
                 return;
             }
-            tokio::time::sleep(REJOIN_POLL).await;
+            tokio::time::sleep(REJOIN_POLL_INTERVAL).await;
         }
     }
 
-    async fn measure(&self) {
+    async fn run_monitor(&self) {
         let metrics = &self.node.metrics;
         let mut slot = 0_u8;
         loop {
-            let has_drifted = self.stock.check().await;
+            let has_drifted = self.drift_monitor.check().await;
             if has_drifted {
                 // A damaged copy may have been replaced.
-                self.holder.has_suspect.notify_one();
+                self.holder.suspect_added.notify_one();
             }
-            if self.holder.take_news() || has_drifted {
-                self.chores.announce_restart();
+            if self.holder.take_needs_recheck() || has_drifted {
+                self.outbox.announce_restart();
             }
-            tokio::time::sleep(self.node.world.until_next_tick(MEASURE_INTERVAL)).await;
+            tokio::time::sleep(self.node.world.until_next_tick(MONITOR_INTERVAL)).await;
             slot = slot.wrapping_add(1);
-            let stock = self.sweeper.count(slot).await;
-            let room = self.holder.room().await;
-            let arrears = self.leader.own_arrears();
+            let local_files = self.sweeper.recount(slot).await;
+            let free_bytes = self.holder.free_bytes().await;
+            let backlog = self.leader.total_backlog();
             let now_ms = self.node.world.clock.wall_ms();
-            let lacking_ms =
-                arrears.below_majority_since_ms.values().min().map_or(0, |since_ms| now_ms.saturating_sub(*since_ms));
+            let below_majority_ms =
+                backlog.below_majority_since_ms.values().min().map_or(0, |since_ms| now_ms.saturating_sub(*since_ms));
             let counts = [
-                ("files", stock.files),
-                ("bytes", stock.bytes),
+                ("files", local_files.files),
+                ("bytes", local_files.bytes),
                 ("damaged", self.holder.damaged_count()),
-                ("incomplete", self.leader.incomplete()),
-                ("below_majority", arrears.below_majority.files),
-                ("below_majority_seconds", lacking_ms / 1_000),
-                ("absent", arrears.absent),
-                ("uncounted", arrears.is_partial.into()),
-                ("unreplicated", arrears.unreplicated),
+                ("incomplete", self.leader.incomplete_count()),
+                ("below_majority", backlog.below_majority.files),
+                ("below_majority_seconds", below_majority_ms / 1_000),
+                ("absent", backlog.absent),
+                ("uncounted", backlog.is_partial.into()),
+                ("unreplicated", backlog.unreplicated),
             ];
             let stubs = self.sweeper.stubs();
-            let moved = [("moved_files", stubs.files), ("moved_bytes", stubs.bytes)];
-            for (what, count) in counts.into_iter().chain(moved).chain(room.map(|bytes| ("room_bytes", bytes))) {
-                metrics.recordings.with_label_values(&[what]).set(count as f64);
+            let offloaded = [("moved_files", stubs.files), ("moved_bytes", stubs.bytes)];
+            for (label, count) in
+                counts.into_iter().chain(offloaded).chain(free_bytes.map(|bytes| ("room_bytes", bytes)))
+            {
+                metrics.recordings.with_label_values(&[label]).set(count as f64);
             }
-            let exposed_ms = arrears.unreplicated_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
+            let exposed_ms = backlog.unreplicated_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
             metrics.recordings_exposure_seconds.set(exposed_ms as f64 / 1e3);
         }
     }

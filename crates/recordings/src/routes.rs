@@ -4,7 +4,7 @@
 
 mod buckets;
 mod feed;
-mod indexed;
+mod listen_index;
 mod listeners;
 mod objects;
 mod parameters;
@@ -15,8 +15,8 @@ mod search;
 mod views;
 
 pub use feed::router as feed_router;
-pub(crate) use indexed::index_listens;
-pub use player::{PLAYER_POLICY, playable};
+pub(crate) use listen_index::index_listens;
+pub use player::{PLAYER_CSP, playable_type};
 pub(crate) use search::register;
 
 use crate::Recordings;

@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The version id of an object that was written without versioning.
-pub const NULL: &str = "null";
+pub const NULL_VERSION_ID: &str = "null";
 
 /// The field that a rewrite of a version sets to null, which distinguishes it from an upload in the change log. No row
 /// is large enough to use this field.
-const REWRITTEN: FieldId = FieldId::new(255);
+const REWRITE_MARKER_FIELD: FieldId = FieldId::new(255);
 
 /// New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub enum Row {
     Version(Version),
     /// An upload in parts. Its completion replaces this row by the version.
     Upload(Upload),
-    Part(Part),
+    Part(UploadedPart),
     /// The entry by which an erasure finds a version: the `number`th of its subjects.
     Subject {
         subject: String,
@@ -52,13 +52,13 @@ pub struct Version {
     pub region: RegionId,
     /// Whether it was written without versioning, and so replaces the earlier versions that were.
     pub is_null: bool,
-    pub body: Body,
+    pub body: VersionBody,
     pub lock: Lock,
 }
 
 /// New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Body {
+pub enum VersionBody {
     Content(Content),
     Marker,
     /// The marker of a deletion in a bucket without versioning. No list shows it.
@@ -148,7 +148,7 @@ pub struct Upload {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Part {
+pub struct UploadedPart {
     pub id: Id,
     pub upload: Id,
     pub number: u16,
@@ -162,7 +162,7 @@ pub struct Part {
 
 impl Blob {
     /// Describes a blob whose key is elsewhere, or is not needed.
-    pub fn unkeyed(size: u64, hash: [u8; 32]) -> Self {
+    pub fn without_key(size: u64, hash: [u8; 32]) -> Self {
         Self { size, hash, tenant_key: Id::default(), wrapped_key: Vec::new() }
     }
 }
@@ -172,22 +172,22 @@ impl Metadata {
     pub const SUBJECT: &'static str = "subject";
 
     pub fn subjects(&self) -> impl Iterator<Item = &str> {
-        let all = self.user.get(Self::SUBJECT).into_iter().flat_map(|list| list.split(','));
-        all.map(str::trim).filter(|subject| !subject.is_empty())
+        let names = self.user.get(Self::SUBJECT).into_iter().flat_map(|list| list.split(','));
+        names.map(str::trim).filter(|subject| !subject.is_empty())
     }
 }
 
 impl Version {
     /// Returns the id by which S3 knows it.
     pub fn version_id(&self) -> String {
-        if self.is_null { NULL.into() } else { self.id.to_string() }
+        if self.is_null { NULL_VERSION_ID.into() } else { self.id.to_string() }
     }
 
     /// Returns `None` for a marker.
     pub const fn content(&self) -> Option<&Content> {
         match &self.body {
-            Body::Content(content) => Some(content),
-            Body::Marker | Body::Deletion => None,
+            VersionBody::Content(content) => Some(content),
+            VersionBody::Marker | VersionBody::Deletion => None,
         }
     }
 
@@ -207,39 +207,39 @@ impl Version {
 /// The first byte of a sort key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
+pub enum RowKind {
     Version = 1,
     Upload = 2,
     Part = 3,
     Subject = 4,
     /// Rows that are being removed: discarded, or being erased.
-    Leaving = 5,
+    Removing = 5,
 }
 
 /// A range of sort keys, without its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct KeySpan {
     pub from: Vec<u8>,
     pub to: Vec<u8>,
 }
 
-impl Kind {
+impl RowKind {
     /// Returns the rows whose names begin with `prefix`. No text has the byte `0xff`.
-    pub fn with_prefix(self, prefix: &str) -> Span {
+    pub fn prefix_span(self, prefix: &str) -> KeySpan {
         let from = [&[self as u8], prefix.as_bytes()].concat();
-        Span { to: [&from[..], &[0xff]].concat(), from }
+        KeySpan { to: [&from[..], &[0xff]].concat(), from }
     }
 
     /// Returns the rows of one name. No name has a zero byte.
-    pub fn named(self, name: &str) -> Span {
-        let with = |end: u8| [&[self as u8], name.as_bytes(), &[end]].concat();
-        Span { from: with(0), to: with(1) }
+    pub fn name_span(self, name: &str) -> KeySpan {
+        let key_ending_in = |end: u8| [&[self as u8], name.as_bytes(), &[end]].concat();
+        KeySpan { from: key_ending_in(0), to: key_ending_in(1) }
     }
 }
 
-impl Part {
+impl UploadedPart {
     /// Returns the name under which the uploads of one part are sorted.
-    pub fn name(upload: Id, number: u16) -> String {
+    pub fn sort_name(upload: Id, number: u16) -> String {
         format!("{upload}{number:05}")
     }
 }
@@ -261,7 +261,7 @@ impl Row {
             Self::Version(Version { id, .. })
             | Self::Erasing(Version { id, .. }, _)
             | Self::Upload(Upload { id, .. })
-            | Self::Part(Part { id, .. })
+            | Self::Part(UploadedPart { id, .. })
             | Self::Discarded(id) => id.to_string(),
             Self::Subject { version, number, .. } => Self::subject_key(*version, *number),
         }
@@ -281,11 +281,13 @@ impl Row {
 
     pub fn sort_key(&self) -> Vec<u8> {
         let (span, rank) = match self {
-            Self::Version(version) => (Kind::Version.named(&version.name), !version.order),
-            Self::Upload(upload) => (Kind::Upload.named(&upload.name), upload.created_ms),
-            Self::Part(part) => (Kind::Part.named(&Part::name(part.upload, part.number)), !part.order),
-            Self::Subject { subject, .. } => (Kind::Subject.named(subject), 0),
-            Self::Discarded(_) | Self::Erasing(..) => (Kind::Leaving.named(""), 0),
+            Self::Version(version) => (RowKind::Version.name_span(&version.name), !version.order),
+            Self::Upload(upload) => (RowKind::Upload.name_span(&upload.name), upload.created_ms),
+            Self::Part(part) => {
+                (RowKind::Part.name_span(&UploadedPart::sort_name(part.upload, part.number)), !part.order)
+            }
+            Self::Subject { subject, .. } => (RowKind::Subject.name_span(subject), 0),
+            Self::Discarded(_) | Self::Erasing(..) => (RowKind::Removing.name_span(""), 0),
         };
         [&span.from[..], &rank.to_be_bytes()].concat()
     }
@@ -300,13 +302,13 @@ impl Row {
     }
 
     /// Returns the operation that writes this row, and clears the remaining fields of `old` if it replaces one.
-    pub fn write(&self, table: TableId, old: Option<&Self>) -> Op {
+    pub fn to_op(&self, table: TableId, old: Option<&Self>) -> Op {
         let mut fields = self.fields();
         for id in old.into_iter().flat_map(|old| old.fields().into_keys()) {
             fields.entry(id).or_insert(Value::Null);
         }
         if let (Self::Version(_), Some(Self::Version(_))) = (self, old) {
-            fields.insert(REWRITTEN, Value::Null);
+            fields.insert(REWRITE_MARKER_FIELD, Value::Null);
         }
         let set = |(id, value)| (id, FieldWrite::Set { value, merge: MergeRule::Lww });
         Op::upsert(table, self.key(), fields.into_iter().map(set).collect())
@@ -314,7 +316,7 @@ impl Row {
 
     /// Returns whether an operation writes a version that existed, as for a lock, tags or a new key.
     pub fn is_rewrite(op: &Op) -> bool {
-        matches!(&op.kind, OpKind::Upsert { fields } if fields.iter().any(|(id, _)| *id == REWRITTEN))
+        matches!(&op.kind, OpKind::Upsert { fields } if fields.iter().any(|(id, _)| *id == REWRITE_MARKER_FIELD))
     }
 
     /// Returns the key of the row for a version's subject with this number.
@@ -323,21 +325,21 @@ impl Row {
     }
 
     /// Decodes a record of a bucket that exists.
-    pub fn of_record(record: &Record) -> Result<Self, CodecError> {
-        Self::of_fields(|id| field_value(record, id))
+    pub fn from_record(record: &Record) -> Result<Self, CodecError> {
+        Self::from_fields(|id| field_value(record, id))
     }
 
     /// Decodes the row that an operation on a bucket writes. Returns `None` for a deletion.
-    pub fn of_op(op: &Op) -> Option<Self> {
+    pub fn from_op(op: &Op) -> Option<Self> {
         let OpKind::Upsert { fields } = &op.kind else { return None };
-        let value = |id| match fields.iter().find(|(written, _)| *written == id) {
+        let value = |id| match fields.iter().find(|(field_id, _)| *field_id == id) {
             Some((_, FieldWrite::Set { value, .. })) => value.clone(),
             _ => Value::Null,
         };
-        Self::of_fields(value).ok()
+        Self::from_fields(value).ok()
     }
 
-    fn of_fields(value: impl Fn(FieldId) -> Value) -> Result<Self, CodecError> {
+    fn from_fields(value: impl Fn(FieldId) -> Value) -> Result<Self, CodecError> {
         let piece = |id| if let Value::Bytes(piece) = value(FieldId::new(id)) { Some(piece) } else { None };
         decode(&(SORT_FIELDS + 1..).map_while(piece).collect::<Vec<_>>().concat())
     }
@@ -352,41 +354,41 @@ mod tests {
         let id = Id::default();
         let name = name.to_owned();
         let region = RegionId::new(1);
-        let body = Body::Marker;
+        let body = VersionBody::Marker;
         let lock = Lock::default();
         Row::Version(Version { id, name, order, created_ms: 0, region, is_null: false, body, lock })
     }
 
     proptest! {
         #[test]
-        fn the_index_sorts_long_names_as_s3_does(
-            shared in 0..1_020_usize, one in "[\u{1}a/é]{0,2}", other in "[\u{1}a/é]{0,2}", orders: (u64, u64),
+        fn index_sorts_long_names_like_s3(
+            prefix_length in 0..1_020_usize, left in "[\u{1}a/é]{0,2}", right in "[\u{1}a/é]{0,2}", orders: (u64, u64),
         ) {
-            let one = "x".repeat(shared) + &one;
-            let other = "x".repeat(shared) + &other;
+            let left = "x".repeat(prefix_length) + &left;
+            let right = "x".repeat(prefix_length) + &right;
             let position = |name: &str, order| index_key(&marker(name, order).sort_key());
-            let expected = (&one, !orders.0).cmp(&(&other, !orders.1));
-            prop_assert_eq!(position(&one, orders.0).cmp(&position(&other, orders.1)), expected);
-            let is_in = |span: Span| (index_key(&span.from)..index_key(&span.to)).contains(&position(&one, orders.0));
-            prop_assert_eq!(is_in(Kind::Version.named(&other)), one == other);
-            prop_assert_eq!(is_in(Kind::Version.with_prefix(&other)), one.starts_with(&other));
+            let expected = (&left, !orders.0).cmp(&(&right, !orders.1));
+            prop_assert_eq!(position(&left, orders.0).cmp(&position(&right, orders.1)), expected);
+            let contains_left = |span: KeySpan| (index_key(&span.from)..index_key(&span.to)).contains(&position(&left, orders.0));
+            prop_assert_eq!(contains_left(RowKind::Version.name_span(&right)), left == right);
+            prop_assert_eq!(contains_left(RowKind::Version.prefix_span(&right)), left.starts_with(&right));
         }
     }
 
     #[test]
-    fn a_version_of_ten_thousand_parts_fits_one_change_and_leaves_nothing_when_it_is_replaced() {
+    fn largest_version_fits_one_transaction_and_overwrites_cleanly() {
         let parts = (1..=10_000).map(|number| PartRef { id: Id([9; 16]), number, size: 5 << 30 }).collect();
         let Row::Version(version) = marker(&"x".repeat(1_024), 1) else { unreachable!() };
         let metadata = Metadata::default();
         let layout = Layout::Parts(parts);
-        let body = Body::Content(Content { size: 1, etag: String::new(), checksum: None, metadata, layout });
+        let body = VersionBody::Content(Content { size: 1, etag: String::new(), checksum: None, metadata, layout });
         let row = Row::Version(Version { body, ..version });
         let table = TableId::new(1);
-        let written = row.write(table, None);
-        assert_eq!(replication::op::validate_ops(std::slice::from_ref(&written)), Ok(()));
-        assert!(written.weight() < model::limit::TRANSACTION_BYTES_MAX / 2);
-        assert_eq!(Row::of_op(&written).as_ref(), Some(&row));
+        let op = row.to_op(table, None);
+        assert_eq!(replication::op::validate_ops(std::slice::from_ref(&op)), Ok(()));
+        assert!(op.weight() < model::limit::TRANSACTION_BYTES_MAX / 2);
+        assert_eq!(Row::from_op(&op).as_ref(), Some(&row));
         let discarded = Row::Discarded(Id::default());
-        assert_eq!(Row::of_op(&discarded.write(table, Some(&row))), Some(discarded));
+        assert_eq!(Row::from_op(&discarded.to_op(table, Some(&row))), Some(discarded));
     }
 }

@@ -25,7 +25,7 @@ impl Metadata {
 
 /// The limits are those of S3.
 pub(crate) fn check(tags: &Tags) -> Result<()> {
-    let fits = |text: &str, most| text.chars().count() <= most && !text.contains(char::is_control);
+    let fits = |text: &str, chars_max| text.chars().count() <= chars_max && !text.contains(char::is_control);
     let is_valid =
         tags.len() <= 10 && tags.iter().all(|(key, value)| !key.is_empty() && fits(key, 128) && fits(value, 256));
     is_valid.then_some(()).ok_or(Error::InvalidTag)

@@ -11,7 +11,7 @@ use crate::manifest::{Manifest, ManifestError};
 use crate::segment::{self, Segment};
 use blobs::BlobName;
 use model::duration::HOUR_MS;
-use recordings::archive::Label;
+use recordings::archive::FileLabel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -148,7 +148,8 @@ pub fn remove_unneeded(catalog: &Catalog, first: u64, own: Tag) -> Result<usize,
     let mut count = 0;
     // Archive files are copied before their manifest is stored, so recent ones are spared. An older one that the last
     // full backup does not reference will not be in the next one either.
-    let may_be_named = |name: &BlobName| name.is_archive() && Label(name.id).written_ms() + HOUR_MS > full.moment_ms;
+    let may_be_named =
+        |name: &BlobName| name.is_archive() && FileLabel(name.id).written_ms() + HOUR_MS > full.moment_ms;
     for slots in passes(&full) {
         // A file is written after a manifest that references it. Listing the files before the manifests thus ensures
         // that a file which some node has just copied does not look unreferenced.

@@ -62,15 +62,16 @@ impl<'a> ListWriter<'a> {
             let (tenant, table, key) = keys::parse_record(key);
             if let Some(name) = blob_name(control, tenant, table, key) {
                 let record: Record = decode(value).map_err(invalid)?;
-                self.push_blob(name, Row::of_record(&record).ok().filter(|_| record.exists()))?;
+                self.push_blob(name, Row::from_record(&record).ok().filter(|_| record.exists()))?;
             }
         } else if keyspace == keys::AUXILIARY {
-            FileRow::of_stored(key, value)?.map_or(Ok(()), |row| self.push(&Entry::new(row.name(), &row.blob())))?;
+            FileRow::from_stored(key, value)?
+                .map_or(Ok(()), |row| self.push(&Entry::new(row.blob_name(), &row.blob())))?;
         } else if keyspace == keys::CHANGE {
             let change: Change = decode(value).map_err(invalid)?;
             for op in change.body().into_iter().flat_map(|body| &body.ops) {
                 if let Some(name) = blob_name(control, change.header.tenant, op.table, &op.key) {
-                    self.push_blob(name, Row::of_op(op))?;
+                    self.push_blob(name, Row::from_op(op))?;
                 }
             }
         }

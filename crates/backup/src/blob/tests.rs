@@ -117,11 +117,19 @@ fn an_increment_names_the_blobs_that_its_changes_write_also_in_a_bucket_that_is_
     let entry = blob(1).0;
     let BlobName { id, tenant, bucket } = entry.name;
     let described = row::Blob { size: entry.size, hash: entry.hash, tenant_key: id, wrapped_key: vec![9; 48] };
-    let part =
-        row::Part { id, upload: id, number: 1, order: 0, created_ms: 0, md5: [0; 16], checksum: None, blob: described };
+    let part = row::UploadedPart {
+        id,
+        upload: id,
+        number: 1,
+        order: 0,
+        created_ms: 0,
+        md5: [0; 16],
+        checksum: None,
+        blob: described,
+    };
     let ops = vec![
-        Row::Part(part).write(bucket, None),
-        Row::Discarded(Id([2; 16])).write(bucket, None),
+        Row::Part(part).to_op(bucket, None),
+        Row::Discarded(Id([2; 16])).to_op(bucket, None),
         Op::delete(bucket, Id([3; 16]).to_string()),
     ];
     let origin = Origin::new(RegionId::new(1), 1);

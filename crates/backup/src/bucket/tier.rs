@@ -17,7 +17,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::{GetOptions, ObjectStore as _};
 use parking_lot::Mutex;
-use recordings::copies::{ObjectStorage, Policy};
+use recordings::copies::{ObjectStorage, OffloadPolicy};
 use serde::Deserialize;
 use std::io::{self, Write as _};
 use std::ops::Range;
@@ -70,12 +70,12 @@ impl TierConfig {
         BucketStore::open(&self.location(cluster, region), &self.bucket.access()?)
     }
 
-    pub fn policy(&self) -> Policy {
-        Policy {
+    pub fn policy(&self) -> OffloadPolicy {
+        OffloadPolicy {
             recipient: self.recipient.clone(),
-            is_exposed: self.bucket.is_exposed(),
+            is_insecure: self.bucket.is_exposed(),
             archive_days: self.archive_move_out_days,
-            brings_back: self.bring_back,
+            recalls_all: self.bring_back,
             is_read_only: false,
         }
     }
@@ -85,7 +85,7 @@ impl TierConfig {
         let location = self.location(cluster, region);
         let bucket = self.bucket.clone();
         let tier = BucketTier { location, bucket, clients: Mutex::default() };
-        ObjectStorage::new(Arc::new(tier), Policy { is_read_only, ..self.policy() })
+        ObjectStorage::new(Arc::new(tier), OffloadPolicy { is_read_only, ..self.policy() })
     }
 
     fn location(&self, cluster: &str, region: &str) -> String {

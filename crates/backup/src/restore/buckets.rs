@@ -116,7 +116,7 @@ impl<'a> Buckets<'a> {
             all.push(Bucket { space: engine.state_store(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
         }
         let home = engine.state_store(&part_name(cluster.home_group()), &KEYSPACES)?;
-        if !FileRow::page(&*home, Bound::Unbounded, 1)?.is_empty() {
+        if !FileRow::read_page(&*home, Bound::Unbounded, 1)?.is_empty() {
             all.push(Bucket { space: home, tenant: ARCHIVE_BUCKET.0, table: ARCHIVE_BUCKET.1, has_keys: true });
         }
         Ok((!all.is_empty()).then_some(Self { source, chain, all, control, offload: None }))
@@ -188,8 +188,8 @@ impl Bucket {
         if (self.tenant, self.table) == ARCHIVE_BUCKET {
             let mut from = Bound::Included(Id((u128::from(*slots.start()) << 120).to_be_bytes()));
             loop {
-                let mut rows = FileRow::page(&*self.space, from, PAGE_ROWS)?;
-                rows.retain(|row| slots.contains(&row.name().slot()));
+                let mut rows = FileRow::read_page(&*self.space, from, PAGE_ROWS)?;
+                rows.retain(|row| slots.contains(&row.blob_name().slot()));
                 let Some(last) = rows.last() else { return Ok(()) };
                 from = Bound::Excluded(last.id);
                 each(&Vec::from_iter(rows.iter().map(|row| Needed::of_file(row, control))))?;
@@ -214,7 +214,7 @@ impl Bucket {
         if !record.exists() {
             return Ok(None);
         }
-        let row = Row::of_record(&record).map_err(io::Error::other)?;
+        let row = Row::from_record(&record).map_err(io::Error::other)?;
         let created_ms = match &row {
             Row::Version(version) => version.created_ms,
             Row::Part(part) => part.created_ms,
@@ -233,11 +233,11 @@ impl Bucket {
     fn decrypt(&self, Needed { name, blob, .. }: &Needed, frame: &[u8]) -> io::Result<()> {
         let id = blob.tenant_key.to_string();
         let record = self.space.get(keys::DATA, &keys::record(self.tenant, recordings::keys::TABLE, &id))?;
-        let key = record.and_then(|record| TenantKey::of_record(&id, &decode::<Record>(&record).ok()?));
+        let key = record.and_then(|record| TenantKey::from_record(&id, &decode::<Record>(&record).ok()?));
         let secret = match key {
             _ if name.is_archive() => FileRow::read(&*self.space, name.id)?.map(|row| row.key),
             None if !self.has_keys => return Ok(()),
-            key => key.and_then(|key| key.open(*name, blob)),
+            key => key.and_then(|key| key.unwrap_key(*name, blob)),
         };
         let chunk = &frame[..frame.len().min(SEALED_CHUNK_BYTES)];
         match secret

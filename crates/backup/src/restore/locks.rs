@@ -45,7 +45,7 @@ impl Locks {
     /// Stores them in the home group of a restored region.
     pub(super) fn store(&self, home: &dyn StateStore) -> io::Result<()> {
         let mut batch = Batch::default();
-        for (key, value) in self.versions.iter().map(|(name, lock)| relock::row(*name, *lock)) {
+        for (key, value) in self.versions.iter().map(|(name, lock)| relock::lock_row(*name, *lock)) {
             batch.put(keys::AUXILIARY, key, value);
         }
         home.write(batch)
@@ -130,7 +130,7 @@ impl Source {
                 _ if Some(later.created_ms) <= self.at_ms => Lock::default(),
                 _ => later.lock,
             };
-            locks.extend((!relock::missing(lock, later.lock).is_empty()).then_some((name, later.lock)));
+            locks.extend((!relock::missing_lock_changes(lock, later.lock).is_empty()).then_some((name, later.lock)));
             Ok(())
         };
         // Only the last two links of the restored chain can have later changes.
@@ -149,7 +149,7 @@ impl Source {
 }
 
 fn row_of(record: &[u8]) -> Option<Row> {
-    Row::of_record(&decode(record).ok().filter(Record::exists)?).ok()
+    Row::from_record(&decode(record).ok().filter(Record::exists)?).ok()
 }
 
 /// Calls `visit` for each row of these buckets that a row of a segment contains; with `None` for a deletion.
@@ -170,7 +170,7 @@ fn versions(
         (keys::CHANGE, Some(change)) => {
             let change: Change = decode(change).map_err(crate::invalid)?;
             change.body().into_iter().flat_map(|body| &body.ops).try_for_each(|op| {
-                name(change.header.tenant, op.table, &op.key).map_or(Ok(()), |name| each(name, Row::of_op(op)))
+                name(change.header.tenant, op.table, &op.key).map_or(Ok(()), |name| each(name, Row::from_op(op)))
             })
         }
         _ => Ok(()),

@@ -7,7 +7,7 @@ use blobs::BlobName;
 use blobs::files::{File, Files};
 use blobs::format::{FRAME_BYTES, sealed_size};
 use machine::control::ControlState;
-use recordings::copies::Policy;
+use recordings::copies::OffloadPolicy;
 use recordings::row::Blob;
 use std::io::{self, ErrorKind, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,7 @@ pub(super) struct Needed {
 
 impl Needed {
     pub(super) fn of_file(row: &recordings::archive::FileRow, control: &ControlState) -> Self {
-        Self { name: row.name(), blob: row.blob(), created_ms: row.since_ms(), owner: row.owner(control) }
+        Self { name: row.blob_name(), blob: row.blob(), created_ms: row.hour_start_ms(), owner: row.owner(control) }
     }
 }
 
@@ -30,7 +30,7 @@ impl Needed {
 pub struct Offload<'a> {
     /// The store, whose names are those of blobs.
     store: &'a dyn Store,
-    policy: Policy,
+    policy: OffloadPolicy,
     now_ms: u64,
     /// Set after an error. The store is then skipped, since records must not wait for it; the node moves the files
     /// later.
@@ -38,7 +38,7 @@ pub struct Offload<'a> {
 }
 
 impl<'a> Offload<'a> {
-    pub const fn new(store: &'a dyn Store, policy: Policy, now_ms: u64) -> Self {
+    pub const fn new(store: &'a dyn Store, policy: OffloadPolicy, now_ms: u64) -> Self {
         Self { store, policy, now_ms, has_failed: AtomicBool::new(false) }
     }
 
@@ -53,7 +53,7 @@ impl<'a> Offload<'a> {
     ) -> io::Result<()> {
         let name = needed.name;
         let size = sealed_size(needed.blob.size);
-        let age_ms = self.policy.age_ms(control, name.tenant, name.bucket);
+        let age_ms = self.policy.offload_age_ms(control, name.tenant, name.bucket);
         let is_due = age_ms.is_some_and(|age_ms| needed.created_ms + age_ms <= self.now_ms);
         if !is_due || files.open(name)?.is_some_and(|file| file.is_stub()) {
             return write();

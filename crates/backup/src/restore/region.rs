@@ -145,7 +145,7 @@ pub fn rebuild(
     }
     let mut notes = notes((&plane, &begun), &latest, cluster, region);
     let home = target.engine.state_store(&part_name(cluster.home_group()), &KEYSPACES)?;
-    if chain.archive.is_none() && recordings::archive::Head::read(&*home)?.is_none() {
+    if chain.archive.is_none() && recordings::archive::ArchiveHead::read(&*home)?.is_none() {
         notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
     }
     let locks = source.later_locks(chain, &plane, plane.tables.clone(), target.engine)?;

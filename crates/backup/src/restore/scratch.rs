@@ -212,7 +212,7 @@ impl Scratch {
     /// Gives a version the lock that it got later, where that is stricter.
     pub fn tighten(&self, bucket: &Table, version: &mut recordings::row::Version) {
         let later = self.locks.versions.get(&BlobName { id: version.id, tenant: self.tenant.id, bucket: bucket.id });
-        for change in later.map(|later| relock::missing(version.lock, *later)).unwrap_or_default() {
+        for change in later.map(|later| relock::missing_lock_changes(version.lock, *later)).unwrap_or_default() {
             match change {
                 LockChange::Hold(is_held) => version.lock.is_held = is_held,
                 LockChange::Retain(retention) => version.lock.retention = retention,
@@ -227,7 +227,7 @@ impl Scratch {
     }
 
     pub fn row(&self, bucket: &Table, id: Id) -> anyhow::Result<Row> {
-        Ok(Row::of_record(&self.record(bucket.id, id)?)?)
+        Ok(Row::from_record(&self.record(bucket.id, id)?)?)
     }
 
     /// Appends the plaintext of a blob to `out`, once it has matched its hash.
@@ -239,9 +239,12 @@ impl Scratch {
         out: &mut Vec<u8>,
     ) -> anyhow::Result<()> {
         let name = BlobName { id, tenant: self.tenant.id, bucket: bucket.id };
-        let key =
-            TenantKey::of_record(&blob.tenant_key.to_string(), &self.record(recordings::keys::TABLE, blob.tenant_key)?);
-        let secret = key.and_then(|key| key.open(name, blob)).context("the tenant's keys cannot decrypt the blob")?;
+        let key = TenantKey::from_record(
+            &blob.tenant_key.to_string(),
+            &self.record(recordings::keys::TABLE, blob.tenant_key)?,
+        );
+        let secret =
+            key.and_then(|key| key.unwrap_key(name, blob)).context("the tenant's keys cannot decrypt the blob")?;
         let needed = Needed { name, blob: blob.clone(), created_ms: 0, owner: name.tenant };
         Reader::decrypt(source, self.recipients, &needed, &secret, out).context("cannot read the blob from the backups")
     }

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use recordings::archive::FileRow;
 use recordings::copies::Copies;
 use recordings::row::Blob;
-use recordings::rows::Rows;
+use recordings::rows::BucketRows;
 use replica::Node;
 use replica::holdings::BackupState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -361,8 +361,8 @@ impl<'a> Copier<'a> {
         }
         recipient::require(self.node, &self.to.config)?;
         // Ciphertext is read without its key.
-        let blob = Blob::unkeyed(entry.size, entry.hash);
-        let frames = self.copies.sealed(entry.name, &blob).map(|frame| frame.map_err(io::Error::other)).boxed();
+        let blob = Blob::without_key(entry.size, entry.hash);
+        let frames = self.copies.read_sealed(entry.name, &blob).map(|frame| frame.map_err(io::Error::other)).boxed();
         let stored = self
             .to
             .with_frames(self.node, frames, move |all, frames| Folder(&all).write(&entry, (tag, &*cipher), frames));
@@ -373,7 +373,7 @@ impl<'a> Copier<'a> {
 
     /// Returns whether the row of a blob is known to be gone or its loss accepted, so that its bytes will never come.
     async fn is_purged(&self, name: BlobName) -> bool {
-        let Some(rows) = Rows::of(self.node, name.tenant, name.bucket) else { return false };
+        let Some(rows) = BucketRows::for_tenant_id(self.node, name.tenant, name.bucket) else { return false };
         self.node.control().is_file_abandoned(name.tenant, name.id.0)
             || if name.is_archive() { self.is_replaced(name) } else { matches!(rows.get(name.id).await, Ok(None)) }
     }

@@ -86,8 +86,8 @@ impl Scheduler {
 pub struct SecondCopy(pub Weak<Scheduler>);
 
 #[async_trait::async_trait]
-impl recordings::repair::Backups for SecondCopy {
-    async fn has(&self, name: blobs::BlobName) -> bool {
+impl recordings::repair::BackupIndex for SecondCopy {
+    async fn contains(&self, name: blobs::BlobName) -> bool {
         let Some(scheduler) = self.0.upgrade() else { return false };
         let Some(to) = scheduler.destination() else { return false };
         let tag = Tag::of(&to.config.recipients);

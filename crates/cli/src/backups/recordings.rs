@@ -14,7 +14,7 @@ use model::Table;
 use model::bucket::{DefaultRetention, LifecycleRule, RETENTION_DAYS_MAX};
 use model::duration::DAY_MS;
 use recordings::objects::{RestoreStep, RestoredPart};
-use recordings::row::{Body, Row, Version};
+use recordings::row::{Row, Version, VersionBody};
 use recordings::types::{BucketChanges, BucketRetention, BucketRule, NewBucket, RestoreProgress, RestoreState};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl Job<'_> {
         let mut versions = Vec::new();
         let Selection { name, prefix, .. } = self.selection;
         for (_, record) in records.iter().filter(|(_, record)| record.exists()) {
-            if let Row::Version(mut version) = Row::of_record(record)?
+            if let Row::Version(mut version) = Row::from_record(record)?
                 && version.name.starts_with(prefix)
                 && (name.is_empty() || name.contains(&version.name))
             {
@@ -173,10 +173,10 @@ impl Job<'_> {
             let (versions, next) = self.page(after)?;
             let steps = versions.into_iter().map(|mut version| {
                 if self.target() != self.bucket.name {
-                    version.leave(self.bucket.id);
+                    version.mark_as_copy_from(self.bucket.id);
                 }
                 let is_replaced =
-                    version.body == Body::Deletion || version.is_null && newest[&version.name] > version.order;
+                    version.body == VersionBody::Deletion || version.is_null && newest[&version.name] > version.order;
                 RestoreStep { version, is_replaced, part: None }
             });
             let mut done = stream::iter(steps)
@@ -227,7 +227,7 @@ impl Job<'_> {
 
     async fn restore(&self, step: &RestoreStep, buffers: &Semaphore) -> Result<RestoreState> {
         let RestoreProgress { state, wanted } = self.send(step, head(step)).await?;
-        let pieces = step.version.pieces();
+        let pieces = step.version.blob_parts();
         if wanted.is_empty() {
             return Ok(state);
         }

@@ -251,7 +251,7 @@ fn check(data: &Path, json: bool) -> Result<()> {
     if LocalArchive::exists(&own)? {
         report = archive::check::check(&own, &files_of(data)?, show);
     }
-    recordings::archive::check(&blobs, |path, size_bytes, rows| {
+    recordings::archive::verify_files(&blobs, |path, size_bytes, rows| {
         report.files += 1;
         report.size_bytes += size_bytes;
         match rows {

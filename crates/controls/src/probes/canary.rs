@@ -4,7 +4,7 @@ use crate::condition::Finding;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::TryStreamExt as _;
-use recordings::rows::Rows;
+use recordings::rows::BucketRows;
 use recordings::{Id, Recordings};
 use std::sync::Arc;
 
@@ -37,11 +37,11 @@ pub(super) async fn require_sealed(topic: &Recordings, version: Option<String>) 
     let absent = || Finding::missing("the recording in the response is not in the bucket of the probes");
     let unreadable = |error: recordings::Error| Finding::missing(format!("its file cannot be read: {error}"));
     let tenant = control.probe_tenant.and_then(|id| control.tenants.get(&id)).ok_or_else(absent)?;
-    let rows = Rows::new(node, Arc::clone(tenant), tenant.bucket(BUCKET).ok_or_else(absent)?.id);
+    let rows = BucketRows::new(node, Arc::clone(tenant), tenant.bucket(BUCKET).ok_or_else(absent)?.id);
     let id = version.as_deref().and_then(Id::parse).ok_or_else(absent)?;
     let stored = rows.get(id).await.map_err(unreadable)?.ok_or_else(absent)?;
     let (_, blob) = stored.row.blob().ok_or_else(absent)?;
-    let mut segments = topic.copies.sealed(rows.blob_name(id), blob);
+    let mut segments = topic.copies.read_sealed(rows.blob_name(id), blob);
     let mut file = Vec::<u8>::new();
     while let Some(segment) = segments.try_next().await.map_err(unreadable)? {
         file.extend_from_slice(&segment);

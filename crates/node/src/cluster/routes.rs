@@ -114,7 +114,7 @@ async fn convergence(
 async fn check_files(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     topic.node.authorize(&who, identity::Action::ClusterManage, model::TenantId::PLATFORM, "convergence").await?;
     topic.node.audit_view(&who, "convergence").await?;
-    topic.recordings.repair.check_again().await;
+    topic.recordings.repair.recheck_region().await;
     Ok(api::response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -222,7 +222,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         .confirmation
         .get_or_init(|| AccountConfirmation::new(config.sessions.when_cut_off).with_age_at_start(unconfirmed));
     if let Some(socket) = &config.recordings.scanner {
-        topics.recordings.scanner.get_or_init(|| config.path.with_file_name(socket));
+        topics.recordings.scanner_socket.get_or_init(|| config.path.with_file_name(socket));
     }
     topics.accounts.logins.get_or_init(|| logins);
     if let Some(leaked) = leaked {

@@ -24,7 +24,7 @@ pub(super) async fn refuse_buckets(
     own: model::NodeId,
 ) -> anyhow::Result<()> {
     let peers = topology.members.keys().filter(|peer| **peer != own);
-    let asked = peers.map(|peer| replica::call::send(link, *peer, &recordings::encrypted::HasBuckets));
+    let asked = peers.map(|peer| replica::call::send(link, *peer, &recordings::root_key::HasBuckets));
     let has_any = futures::future::join_all(asked).await.into_iter().flatten().any(|has| has);
     anyhow::ensure!(
         !has_any,

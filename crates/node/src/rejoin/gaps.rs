@@ -122,7 +122,7 @@ async fn filled(
     if !own.is_ok_and(|own| has_copy(&own) && own.applied.covers(&request.wait_for)) {
         return Vec::new();
     }
-    let has_locks = recordings::lifecycle::relock::repeat(node, tenant).await.is_ok();
+    let has_locks = recordings::lifecycle::relock::reapply_locks(node, tenant).await.is_ok();
     let is_back = |table: &TableId| {
         sources.iter().any(|region| control.gap(*region, tenant, *table) != Some(TableGap::All))
             && (has_all && has_locks || !control.needs_latest_changes(tenant, *table))

@@ -265,7 +265,7 @@ impl Running {
         self.spawn_tasks();
         crate::rejoin::gaps::await_filled(&self.node).await;
         if has_lost_disk {
-            self.topics.recordings.repair.await_majorities().await;
+            self.topics.recordings.repair.wait_for_majorities().await;
         }
     }
 

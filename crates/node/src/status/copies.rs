@@ -8,7 +8,7 @@ use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
 use machine::compat::since;
 use model::GroupId;
 use model::topology::{HEALING_AUTHOR, NodeState, REPLICATION_FACTOR};
-use recordings::repair::{ObjectsReport, OwnFiles};
+use recordings::repair::{LocalFilesReport, ObjectStorageReport};
 use replica::backlog::{self, BacklogRequest, BacklogScope};
 
 const NODES: &str = "holdfast cluster nodes";
@@ -81,8 +81,8 @@ impl Examiner {
     pub(super) fn files(&self, found: &mut Findings) {
         let mut add = |level, text: String, next| found.add(level, "files", text, next);
         let check = "check the disk";
-        let OwnFiles { unchecked, lost_bytes, damaged } =
-            self.overview.recordings.repair.own_files().unwrap_or_default();
+        let LocalFilesReport { unchecked_reason: unchecked, lost_bytes, damaged } =
+            self.overview.recordings.repair.local_files_report().unwrap_or_default();
         if let Some(why) = unchecked {
             add(Unknown, format!("its files {why}"), "holdfast status");
         }
@@ -118,7 +118,7 @@ impl Examiner {
             }
         }
         found.otherwise_well("files", "this process has seen no file vanish lately, and found no damaged file");
-        if let Some(report) = self.overview.recordings.repair.objects() {
+        if let Some(report) = self.overview.recordings.repair.object_storage_report() {
             objects(found, report);
         }
     }
@@ -141,8 +141,8 @@ impl Examiner {
 }
 
 /// Checks the object store, as one node sees it.
-fn objects(found: &mut Findings, report: ObjectsReport) {
-    let ObjectsReport { location, stubs, objects, access, lost, obstacles } = report;
+fn objects(found: &mut Findings, report: ObjectStorageReport) {
+    let ObjectStorageReport { location, stubs, objects, access, lost, blockers: obstacles } = report;
     let mut add = |level, text: String, next| found.add(level, "files", text, next);
     let Some(location) = location else {
         let text = format!("{} of its files are in object storage, which is no longer configured", stubs.files);

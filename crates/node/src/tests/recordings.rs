@@ -24,8 +24,8 @@ use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::{NodeId, RegionId, TableId, TenantId};
 use recordings::lifecycle::lock::LockChange;
-use recordings::objects::{Bucket, Incoming, Listing, NewObject, Precondition};
-use recordings::repair::Repair;
+use recordings::objects::{Bucket, ListRequest, NewObject, Precondition, UploadWriter};
+use recordings::repair::BlobRepair;
 use recordings::row::{Lock, Metadata, Retention, Version};
 use recordings::{Error, Recordings};
 use replica::Node;
@@ -125,9 +125,10 @@ impl Exchange {
         for at in 0..usize::from(regions.min(2)) {
             until("the agent is known", async || made.node(at).control().user("ann").map(drop)).await;
             let who = made.node(at).authenticate(log_in(&made.nodes[at].topics, "ann").await).await.unwrap();
-            let bucket = made.topic(at).bucket(&who, Action::RecordRead, AUDIO).await.unwrap();
-            let listing = Listing { limit: 1, ..Listing::default() };
-            until("the bucket is ready", async || made.topic(at).list(&who, &bucket, &listing).await.ok()).await;
+            let bucket = made.topic(at).authorize_bucket(&who, Action::RecordRead, AUDIO).await.unwrap();
+            let listing = ListRequest { limit: 1, ..ListRequest::default() };
+            until("the bucket is ready", async || made.topic(at).list_objects(&who, &bucket, &listing).await.ok())
+                .await;
             made.agents.push(who);
         }
         made
@@ -180,11 +181,11 @@ impl Exchange {
     }
 
     async fn open(&self, at: usize, action: Action) -> Bucket {
-        self.topic(at).bucket(&self.agents[at], action, AUDIO).await.unwrap()
+        self.topic(at).authorize_bucket(&self.agents[at], action, AUDIO).await.unwrap()
     }
 
-    async fn send(&self, bucket: &Bucket, bytes: &[u8]) -> Incoming {
-        let mut incoming = self.topic(0).receive(bucket, Some(bytes.len() as u64)).await.unwrap();
+    async fn send(&self, bucket: &Bucket, bytes: &[u8]) -> UploadWriter {
+        let mut incoming = self.topic(0).open_writer(bucket, Some(bytes.len() as u64)).await.unwrap();
         incoming.write(bytes).await.unwrap();
         incoming
     }
@@ -192,32 +193,32 @@ impl Exchange {
     async fn put(&self, new: NewObject, bytes: &[u8]) -> Version {
         let bucket = self.open(0, Action::RecordWrite).await;
         let incoming = self.send(&bucket, bytes).await;
-        self.topic(0).put(&self.agents[0], &bucket, new, &Precondition::Nothing, incoming).await.unwrap()
+        self.topic(0).put_object(&self.agents[0], &bucket, new, &Precondition::Unconditional, incoming).await.unwrap()
     }
 
     async fn get(&self, at: usize, name: &str) -> Result<Vec<u8>, Error> {
         let topic = self.topic(at);
         let who = &self.agents[at];
         let bucket = self.open(at, Action::RecordRead).await;
-        let version = topic.find(who, &bucket, name, None).await?;
+        let version = topic.find_version(who, &bucket, name, None).await?;
         let download = topic.listen(who, &bucket, &version, 0..version.content().unwrap().size, "api").await?;
         Ok(download.try_collect::<Vec<_>>().await?.concat())
     }
 
     async fn delete(&self, name: &str) {
-        self.topic(0).delete(&self.agents[0], &self.open(0, Action::RecordDelete).await, name).await.unwrap();
+        self.topic(0).delete_object(&self.agents[0], &self.open(0, Action::RecordDelete).await, name).await.unwrap();
     }
 
     async fn purge(&self, at: usize, version: &Version) -> Result<(), Error> {
         let bucket = self.open(at, Action::RecordDelete).await;
         let id = version.version_id();
-        self.topic(at).purge(&self.agents[at], &bucket, &version.name, &id, false).await.map(drop)
+        self.topic(at).purge_version(&self.agents[at], &bucket, &version.name, &id, false).await.map(drop)
     }
 
     /// Returns the name of each version and marker, also of replaced ones.
     async fn versions(&self, at: usize) -> Vec<String> {
         let bucket = self.open(at, Action::RecordRead).await;
-        let listing = Listing { limit: 100, ..Listing::default() };
+        let listing = ListRequest { limit: 100, ..ListRequest::default() };
         let page = self.topic(at).list_versions(&self.agents[at], &bucket, &listing, true).await.unwrap();
         page.items.into_iter().map(|listed| listed.version.name).collect()
     }
@@ -242,7 +243,7 @@ async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_
     let who = &pbx.agents[0];
     let bucket = pbx.open(0, Action::RecordWrite).await;
     pbx.put(named("call"), b"first").await;
-    let upload = topic.begin_upload(who, &bucket, named("call")).await.unwrap();
+    let upload = topic.create_upload(who, &bucket, named("call")).await.unwrap();
     let large = vec![7; 5 << 20];
     let mut listed = Vec::new();
     for (number, bytes) in [(2, &b"replaced"[..]), (2, &b"end"[..]), (1, &large[..])] {
@@ -251,8 +252,8 @@ async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_
         listed.insert(0, (number, hex::encode(part.md5)));
     }
     assert_eq!(pbx.get(0, "call").await.unwrap(), b"first", "an open upload does not show");
-    let assembly = topic.assemble(&bucket, "call", &upload.id.to_string(), &listed[..2]).await.unwrap();
-    topic.complete(who, &bucket, assembly, None, &Precondition::Nothing).await.unwrap();
+    let assembly = topic.prepare_completion(&bucket, "call", &upload.id.to_string(), &listed[..2]).await.unwrap();
+    topic.complete_upload(who, &bucket, assembly, None, &Precondition::Unconditional).await.unwrap();
     assert!(pbx.get(0, "call").await.unwrap() == [&large[..], &b"end"[..]].concat());
     pbx.has_files(2).await;
 
@@ -261,7 +262,7 @@ async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_
     assert!(matches!(as_table, Err(api::Problem::NotFound { .. })));
 
     let readable = pbx.open(0, Action::RecordRead).await;
-    let version = topic.find(who, &readable, "call", None).await.unwrap();
+    let version = topic.find_version(who, &readable, "call", None).await.unwrap();
     let download = topic.listen(who, &readable, &version, 0..large.len() as u64 + 3, "api").await.unwrap();
     pbx.delete("call").await;
     assert_eq!(pbx.get(0, "call").await, Err(Error::NoSuchKey { marker: None }));
@@ -282,7 +283,7 @@ async fn the_accepted_loss_of_a_file_ends_when_it_is_back_intact_and_a_second_lo
     let (name, bytes) = pbx.files[0].contents().remove(0);
     let absent = async || {
         sleep(2 * MINUTE).await;
-        [pbx.topic(0).repair.arrears().await.absent, pbx.topic(1).repair.arrears().await.absent]
+        [pbx.topic(0).repair.region_backlog().await.absent, pbx.topic(1).repair.region_backlog().await.absent]
     };
     let lose = || pbx.files.iter().for_each(|files| files.remove(name).unwrap());
     let put_back = |bytes: &[u8]| {
@@ -292,7 +293,7 @@ async fn the_accepted_loss_of_a_file_ends_when_it_is_back_intact_and_a_second_lo
     let is_given_up = || pbx.node(0).control().is_file_abandoned(name.tenant, name.id.0);
     lose();
     assert_eq!(absent().await, [1, 1]);
-    assert_eq!(pbx.topic(0).repair.own_files().unwrap().lost_bytes, bytes.len() as u64);
+    assert_eq!(pbx.topic(0).repair.local_files_report().unwrap().lost_bytes, bytes.len() as u64);
 
     let tenant = name.tenant;
     let tables = BTreeSet::new();
@@ -323,7 +324,7 @@ async fn a_node_that_has_missed_a_purge_removes_the_file_after_tombstones_of_tab
     let mut file = pbx.files[0].create(name, None).unwrap();
     file.write(&bytes).unwrap();
     file.commit(true).unwrap();
-    let restarted = Repair::new(Arc::clone(&pbx.nodes[0].node), Arc::clone(&pbx.topic(0).copies), None);
+    let restarted = BlobRepair::new(Arc::clone(&pbx.nodes[0].node), Arc::clone(&pbx.topic(0).copies), None);
     let repair = tokio::spawn(Arc::new(restarted).run());
     pbx.has_files(0).await;
     repair.abort();
@@ -351,9 +352,9 @@ async fn pages_of_any_size_add_up_to_the_names_and_their_common_prefixes() {
             let prefix = prefix.to_owned();
             let delimiter = delimiter.map(str::to_owned);
             let mut all = Vec::new();
-            let mut listing = Listing { prefix, delimiter, limit, ..Listing::default() };
+            let mut listing = ListRequest { prefix, delimiter, limit, ..ListRequest::default() };
             loop {
-                let page = pbx.topic(0).list(&pbx.agents[0], &bucket, &listing).await.unwrap();
+                let page = pbx.topic(0).list_objects(&pbx.agents[0], &bucket, &listing).await.unwrap();
                 let mut entries: Vec<String> =
                     page.items.into_iter().map(|one| one.name).chain(page.prefixes).collect();
                 assert!(entries.len() <= limit && all.len() <= expected.len());
@@ -376,7 +377,7 @@ async fn a_hold_in_one_region_prevents_a_purge_in_another_that_has_not_heard_of_
     pbx.has_files(2).await;
     pbx.network.partition(&[NodeId::new(1), NodeId::new(3)], &[NodeId::new(2)]);
     let bucket = pbx.open(0, Action::RecordWrite).await;
-    pbx.topic(0).lock(&pbx.agents[0], &bucket, ("held", None), LockChange::Hold(true), false).await.unwrap();
+    pbx.topic(0).change_lock(&pbx.agents[0], &bucket, ("held", None), LockChange::Hold(true), false).await.unwrap();
     assert!(matches!(pbx.purge(1, &held).await, Err(Error::Problem(_))));
 
     pbx.network.heal_all();

@@ -174,13 +174,13 @@ async fn the_copy_of_a_recording_has_the_category_and_the_age_of_its_source() {
     wait_days(&alice, 8).await;
     let topic = &alice.topics.recordings;
     let who = alice.of("alice").who().await;
-    let from = topic.bucket(&who, Action::RecordRead, "cards").await.unwrap();
-    let to = topic.bucket(&who, Action::RecordWrite, "letters").await.unwrap();
-    let source = topic.find(&who, &from, "call", None).await.unwrap();
-    let mut incoming = topic.receive(&to, Some(4)).await.unwrap().copy_of(&from, &source);
+    let from = topic.authorize_bucket(&who, Action::RecordRead, "cards").await.unwrap();
+    let to = topic.authorize_bucket(&who, Action::RecordWrite, "letters").await.unwrap();
+    let source = topic.find_version(&who, &from, "call", None).await.unwrap();
+    let mut incoming = topic.open_writer(&to, Some(4)).await.unwrap().with_source(&from, &source);
     incoming.write(b"RIFF").await.unwrap();
     let new = NewObject { name: "call-copy".into(), ..NewObject::default() };
-    topic.put(&who, &to, new, &Precondition::Nothing, incoming).await.unwrap();
+    topic.put_object(&who, &to, new, &Precondition::Unconditional, incoming).await.unwrap();
 
     let copy = format!("{letters}-copy");
     assert_eq!([alice.of("bob").get(&letters).await.status, alice.of("alice").get(&copy).await.status], [200; 2]);

@@ -17,12 +17,12 @@ use tokio::time::{Instant, timeout};
 /// A third of the time after which a pin expires.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which a download renews its pins. A slow client must not keep a deleted recording for ever.
-const RENEWED_MAX: Duration = Duration::from_secs(3_600);
+const PIN_DURATION_MAX: Duration = Duration::from_secs(3_600);
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Pin(pub(super) Vec<BlobName>);
+pub(super) struct PinBlobs(pub(super) Vec<BlobName>);
 
-impl Call for Pin {
+impl Call for PinBlobs {
     const NAME: &'static str = "recordings.pin";
     const TIMEOUT: Duration = Duration::from_secs(2);
     type Response = ();
@@ -32,19 +32,19 @@ impl Copies {
     /// Pins blobs on their holders until the result is dropped. It does not wait for their responses.
     pub(crate) fn pin(&self, names: Vec<BlobName>) -> oneshot::Sender<()> {
         let node = Arc::clone(&self.shared.node);
-        let mut requests = BTreeMap::<NodeId, Pin>::new();
+        let mut requests = BTreeMap::<NodeId, PinBlobs>::new();
         for name in names {
             for holder in self.shared.holders(name) {
                 requests.entry(holder).or_default().0.push(name);
             }
         }
         let (guard, mut dropped) = oneshot::channel::<()>();
-        let end = Instant::now() + RENEWED_MAX;
+        let deadline = Instant::now() + PIN_DURATION_MAX;
         self.spawn(async move {
-            while Instant::now() < end {
+            while Instant::now() < deadline {
                 let mut calls = Vec::new();
-                for (to, request) in &requests {
-                    calls.push(node.call(*to, request));
+                for (holder_id, request) in &requests {
+                    calls.push(node.call(*holder_id, request));
                 }
                 join_all(calls).await;
                 if timeout(RENEW_INTERVAL, &mut dropped).await.is_ok() {
@@ -56,6 +56,6 @@ impl Copies {
     }
 
     pub(crate) fn is_pinned(&self, name: BlobName) -> bool {
-        self.shared.pins.lock().has(name)
+        self.shared.pins.lock().contains(name)
     }
 }

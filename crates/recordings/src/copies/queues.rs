@@ -14,30 +14,31 @@ use tokio::time::{Instant, timeout};
 /// The number of frames that wait for one copy. The copies share their memory.
 const FRAMES_MAX: usize = 4;
 /// The initial time for which a copy may keep the majority idle before it is dropped.
-const PATIENCE: Duration = Duration::from_millis(500);
+const LAG_BUDGET_INITIAL: Duration = Duration::from_millis(500);
 /// The budget that each frame adds: a copy that takes 25 MB/s is never dropped for its rate.
-const PATIENCE_PER_FRAME: Duration = Duration::from_millis(10);
-const PATIENCE_MAX: Duration = Duration::from_secs(1);
+const LAG_BUDGET_PER_FRAME: Duration = Duration::from_millis(10);
+const LAG_BUDGET_MAX: Duration = Duration::from_secs(1);
 
-pub(super) struct Queues {
-    queues: Vec<Queue>,
+pub(super) struct FrameQueues {
+    queues: Vec<FrameQueue>,
     majority: usize,
 }
 
-struct Queue {
+struct FrameQueue {
     frames: mpsc::Sender<Bytes>,
-    patience: Duration,
+    lag_budget: Duration,
 }
 
-impl Queues {
+impl FrameQueues {
     pub(super) const fn new(majority: usize) -> Self {
         Self { queues: Vec::new(), majority }
     }
 
     /// Adds a copy. One whose node has recently not responded starts with no budget.
-    pub(super) fn add(&mut self, is_doubted: bool) -> mpsc::Receiver<Bytes> {
+    pub(super) fn add(&mut self, is_unresponsive: bool) -> mpsc::Receiver<Bytes> {
         let (frames, receiver) = mpsc::channel(FRAMES_MAX);
-        self.queues.push(Queue { frames, patience: if is_doubted { Duration::ZERO } else { PATIENCE } });
+        self.queues
+            .push(FrameQueue { frames, lag_budget: if is_unresponsive { Duration::ZERO } else { LAG_BUDGET_INITIAL } });
         receiver
     }
 
@@ -46,11 +47,11 @@ impl Queues {
         let mut index = 0;
         while index < self.queues.len() && self.queues.len() >= self.majority {
             if self.queues[index].frames.capacity() == 0 {
-                self.wait_for(index).await;
+                self.wait_for_capacity(index).await;
             }
             let queue = &mut self.queues[index];
             if queue.frames.try_send(frame.clone()).is_ok() {
-                queue.patience = PATIENCE_MAX.min(queue.patience + PATIENCE_PER_FRAME);
+                queue.lag_budget = LAG_BUDGET_MAX.min(queue.lag_budget + LAG_BUDGET_PER_FRAME);
                 index += 1;
             } else {
                 self.queues.remove(index);
@@ -61,29 +62,29 @@ impl Queues {
 
     /// Waits until a queue has capacity, is closed, or has used up its budget. The budget is spent only while a
     /// majority is idle, because one of several equally busy nodes is always the last.
-    async fn wait_for(&mut self, index: usize) {
+    async fn wait_for_capacity(&mut self, index: usize) {
         let queue = &self.queues[index];
         tokio::select! {
             biased;
             _ = queue.frames.reserve() => return,
-            () = self.majority_is_idle(index) => {}
+            () = self.wait_for_idle_majority(index) => {}
         }
         let start = Instant::now();
-        drop(timeout(queue.patience, queue.frames.reserve()).await);
-        self.queues[index].patience = self.queues[index].patience.saturating_sub(start.elapsed());
+        drop(timeout(queue.lag_budget, queue.frames.reserve()).await);
+        self.queues[index].lag_budget = self.queues[index].lag_budget.saturating_sub(start.elapsed());
     }
 
-    async fn majority_is_idle(&self, without: usize) {
+    async fn wait_for_idle_majority(&self, excluded: usize) {
         let mut emptied = FuturesUnordered::new();
         for (index, queue) in self.queues.iter().enumerate() {
-            if index != without {
+            if index != excluded {
                 emptied.push(async move { queue.frames.reserve_many(FRAMES_MAX).await.is_ok() });
             }
         }
-        let mut idle = 0;
-        while idle < self.majority {
+        let mut idle_count = 0;
+        while idle_count < self.majority {
             match emptied.next().await {
-                Some(is_idle) => idle += usize::from(is_idle),
+                Some(is_idle) => idle_count += usize::from(is_idle),
                 None => std::future::pending::<()>().await,
             }
         }
@@ -99,7 +100,7 @@ mod tests {
 
     /// Sends frames to copies that take these times for each. Returns the time that it took, and the frames of each.
     async fn upload(frame_ms: [u64; 3]) -> (Duration, Vec<usize>) {
-        let mut queues = Queues::new(2);
+        let mut queues = FrameQueues::new(2);
         let start = Instant::now();
         let copies = frame_ms.map(|frame_ms| {
             let mut frames = queues.add(false);
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_minority_that_keeps_the_others_idle_is_dropped() {
+    async fn only_lagging_minority_is_dropped() {
         for slow_ms in [100, 60_000] {
             let (time, counts) = upload([slow_ms, 1, 1]).await;
             assert!(time < Duration::from_secs(2) && counts[0] < 20, "{time:?} {counts:?}");
@@ -134,12 +135,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_upload_ends_with_its_majority() {
-        let mut queues = Queues::new(2);
-        let [one, two, _three] = [(); 3].map(|()| queues.add(false));
-        drop(one);
+    async fn push_fails_once_majority_is_lost() {
+        let mut queues = FrameQueues::new(2);
+        let [first, second, _third] = [(); 3].map(|()| queues.add(false));
+        drop(first);
         assert!(queues.push(Bytes::new()).await);
-        drop(two);
+        drop(second);
         assert!(!queues.push(Bytes::new()).await);
     }
 }

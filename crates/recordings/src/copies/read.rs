@@ -1,8 +1,8 @@
 //! Reads a range of a blob's plaintext. No byte is returned before the tag of its chunk is verified.
 
 use super::Copies;
-use super::sources::{Purpose, Sources};
-use super::wire::{Failure, SEGMENT_CHUNKS, segments};
+use super::sources::{BlobSources, ReadPurpose};
+use super::wire::{CopyError, SEGMENT_CHUNKS, segments};
 use crate::error::{Error, Result};
 use crate::row::Blob;
 use blobs::BlobName;
@@ -17,8 +17,8 @@ use std::sync::Arc;
 /// The number of segments that a download has in memory or on their way.
 const SEGMENTS_AHEAD: usize = 2;
 
-struct Reader {
-    sources: Sources,
+struct PlaintextReader {
+    sources: BlobSources,
     key: ChunkKey,
     /// The size of the plaintext.
     size: u64,
@@ -40,8 +40,8 @@ impl Copies {
             return stream::empty().boxed();
         }
         let chunks = format::chunk_range(&range);
-        let sources = Sources::new(self, name, format::sealed_size(blob.size), Purpose::Listen);
-        let reader = Arc::new(Reader { sources, key: ChunkKey::new(key), size: blob.size, range });
+        let sources = BlobSources::new(self, name, format::sealed_size(blob.size), ReadPurpose::Listen);
+        let reader = Arc::new(PlaintextReader { sources, key: ChunkKey::new(key), size: blob.size, range });
         let reads = stream::iter(segments(chunks, SEGMENT_CHUNKS)).map(move |chunks| Arc::clone(&reader).read(chunks));
         let segments: BoxStream<'static, Result<Vec<Bytes>>> = reads.buffered(SEGMENTS_AHEAD).boxed();
         let until_error = stream::try_unfold(segments, |mut segments| async move {
@@ -52,31 +52,33 @@ impl Copies {
     }
 }
 
-impl Reader {
+impl PlaintextReader {
     /// Returns the requested plaintext of these chunks. At a damaged chunk it continues with another copy.
     async fn read(self: Arc<Self>, mut chunks: Range<u64>) -> Result<Vec<Bytes>> {
-        let mut opened = Vec::new();
-        let mut damaged = Vec::new();
+        let mut plaintexts = Vec::new();
+        let mut damaged_sources = Vec::new();
         while !chunks.is_empty() {
-            let (source, mut sealed) = self.sources.read(format::sealed_range(&chunks, self.size), &damaged).await?;
+            let (source, mut sealed) =
+                self.sources.read(format::sealed_range(&chunks, self.size), &damaged_sources).await?;
             while !sealed.is_empty() {
                 let chunk = sealed.split_to(sealed.len().min(SEALED_CHUNK_BYTES));
                 let Ok(plaintext) = format::open_chunk(&self.key, chunks.start, self.size, chunk) else {
-                    self.sources.failed(source, Failure::Damaged);
-                    damaged.push(source);
+                    self.sources.record_failure(source, CopyError::Damaged);
+                    damaged_sources.push(source);
                     break;
                 };
-                opened.push(self.wanted(chunks.start, &plaintext));
+                plaintexts.push(self.trim_to_range(chunks.start, &plaintext));
                 chunks.start += 1;
                 // A copy with one damaged chunk may have the only intact one of the next.
-                damaged.clear();
+                damaged_sources.clear();
             }
         }
-        Ok(opened)
+        Ok(plaintexts)
     }
 
-    fn wanted(&self, chunk: u64, plaintext: &Bytes) -> Bytes {
-        let within = |offset: u64| offset.saturating_sub(chunk * CHUNK_BYTES as u64).min(plaintext.len() as u64);
-        plaintext.slice(within(self.range.start) as usize..within(self.range.end) as usize)
+    fn trim_to_range(&self, chunk: u64, plaintext: &Bytes) -> Bytes {
+        let offset_in_chunk =
+            |offset: u64| offset.saturating_sub(chunk * CHUNK_BYTES as u64).min(plaintext.len() as u64);
+        plaintext.slice(offset_in_chunk(self.range.start) as usize..offset_in_chunk(self.range.end) as usize)
     }
 }

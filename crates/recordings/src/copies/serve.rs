@@ -3,9 +3,9 @@
 //! Invariant: only the empty frame commits a copy. A stream that is cut off or stalls leaves no file.
 
 use super::Copies;
-use super::pins::Pin;
-use super::receiving::{AppendOutcome, BATCH_FRAMES_MAX, Receiving};
-use super::wire::{self, Discard, Failure, HasStubs, Reply, Request, Suspect};
+use super::copy_writer::{AppendOutcome, BATCH_FRAMES_MAX, CopyWriter};
+use super::pins::PinBlobs;
+use super::wire::{self, BlobReply, BlobRequest, CopyError, DiscardBlobs, HasStubs, ReportSuspect};
 use blobs::BlobName;
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -22,43 +22,47 @@ const FRAME_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 impl Copies {
     pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
-        calls.register(&self.shared, |shared, _: Peer, Discard(names)| async move {
-            shared.remove(names).await;
+        calls.register(&self.shared, |shared, _: Peer, DiscardBlobs(names)| async move {
+            shared.remove_local(names).await;
             Some(())
         });
-        calls.register(&self.shared, |shared, _: Peer, Pin(names)| async move {
+        calls.register(&self.shared, |shared, _: Peer, PinBlobs(names)| async move {
             shared.pins.lock().add(names);
             Some(())
         });
         calls.register(self, |copies, _: Peer, HasStubs(names)| async move { copies.has_stubs(names).await.ok() });
-        calls.register(&self.shared, |shared, peer: Peer, Suspect(name)| async move {
-            shared.may_travel(name, shared.node.region.id, peer.region).then(|| shared.suspect(name))
+        calls.register(&self.shared, |shared, peer: Peer, ReportSuspect(name)| async move {
+            shared.may_transfer(name, shared.node.region.id, peer.region).then(|| shared.add_suspect(name))
         });
     }
 
     /// Serves a stream of [`transport::Service::Blob`].
     pub async fn serve(self: Arc<Self>, peer: Peer, mut stream: Box<dyn FrameStream>) {
         let stream = &mut *stream;
-        let here = self.shared.node.region.id;
+        let local_region = self.shared.node.region.id;
         let Ok(request) = wire::receive(stream).await else { return };
-        let reply = match decode::<Request>(&request) {
-            Ok(Request::Write { name, size }) if peer.region == here => self.store(name, size, stream).await,
-            Ok(Request::Read { name, size, range }) if self.shared.may_travel(name, here, peer.region) => {
-                match self.shared.read(name, size, range).await {
+        let reply = match decode::<BlobRequest>(&request) {
+            Ok(BlobRequest::Write { name, size }) if peer.region == local_region => {
+                self.receive_copy(name, size, stream).await
+            }
+            Ok(BlobRequest::Read { name, size, range })
+                if self.shared.may_transfer(name, local_region, peer.region) =>
+            {
+                match self.shared.read_local(name, size, range).await {
                     Ok(bytes) => return send_segment(stream, bytes.freeze()).await,
                     Err(failure) => Err(failure),
                 }
             }
-            _ => Err(Failure::Refused),
+            _ => Err(CopyError::Refused),
         };
         let _ = wire::send_reply(stream, reply).await;
     }
 
-    async fn store(&self, name: BlobName, size: Option<u64>, stream: &mut dyn FrameStream) -> Reply {
-        let mut writer = Receiving::begin(Arc::clone(&self.shared), name, size).await?;
+    async fn receive_copy(&self, name: BlobName, size: Option<u64>, stream: &mut dyn FrameStream) -> BlobReply {
+        let mut writer = CopyWriter::create(Arc::clone(&self.shared), name, size).await?;
         wire::send_reply(stream, Ok(())).await?;
         loop {
-            let frames = batch(stream).await.ok_or(Failure::Lost)?;
+            let frames = receive_batch(stream).await.ok_or(CopyError::Unreachable)?;
             match writer.append(frames).await? {
                 AppendOutcome::Open(open) => writer = open,
                 AppendOutcome::Committed => return Ok(()),
@@ -74,7 +78,7 @@ async fn send_segment(stream: &mut dyn FrameStream, bytes: Bytes) {
 }
 
 /// Waits for a frame, and adds those that have arrived with it. Returns `None` if the stream is cut or stalls.
-async fn batch(stream: &mut dyn FrameStream) -> Option<Vec<Bytes>> {
+async fn receive_batch(stream: &mut dyn FrameStream) -> Option<Vec<Bytes>> {
     let first = timeout(FRAME_TIMEOUT, stream.receive()).await.ok()?.ok()??;
     let mut frames = vec![first];
     while frames.len() < BATCH_FRAMES_MAX && !frames.last().is_some_and(Bytes::is_empty) {

@@ -3,9 +3,9 @@
 //! Invariant: a recording's bytes are stored in, and sent to, only regions that may receive its tenant's data. Files of
 //! the archive stay in their region.
 
-use super::pinned::Pins;
+use super::pin_table::PinTable;
 use super::tier::ObjectStorage;
-use super::wire::{Discard, Failure, SEGMENT_BYTES};
+use super::wire::{CopyError, DiscardBlobs, SEGMENT_BYTES};
 use crate::defects;
 use blobs::files::Files;
 use blobs::{BlobName, placement};
@@ -27,56 +27,56 @@ use tokio::sync::{Notify, Semaphore, watch};
 /// The number of reported copies that wait for repair. Further ones are left to the scrub.
 const SUSPECTS_MAX: usize = 4_096;
 /// The time for which a node that has not responded is tried last.
-const AVOID_TIME: Duration = Duration::from_secs(10);
+const AVOID_DURATION: Duration = Duration::from_secs(10);
 /// The number of acknowledged uploads whose last copy may still be on its way. Repair makes that of further ones.
-const LINGERING_MAX: usize = 64;
+const TRAILING_COPIES_MAX: usize = 64;
 
-pub(super) struct Shared {
+pub(super) struct SharedCopyState {
     pub(super) node: Arc<Node>,
     pub(super) files: Option<Arc<dyn Files>>,
     /// Without it, the node keeps no recordings: its groups would store their keys unencrypted.
     pub(super) has_root_key: bool,
-    pub(super) storage: watch::Sender<Option<Arc<ObjectStorage>>>,
+    pub(super) object_storage: watch::Sender<Option<Arc<ObjectStorage>>>,
     /// The files that are being written on this node.
-    pub(super) arriving: Mutex<Vec<Arc<Arrival>>>,
-    pub(super) lingering: Semaphore,
-    pub(super) pins: Mutex<Pins>,
+    pub(super) pending_writes: Mutex<Vec<Arc<PendingWrite>>>,
+    pub(super) trailing_permits: Semaphore,
+    pub(super) pins: Mutex<PinTable>,
     suspects: Mutex<BTreeSet<BlobName>>,
-    suspected: Notify,
+    suspect_added: Notify,
     /// The monotonic times until which nodes are tried last.
-    avoided: Mutex<BTreeMap<NodeId, Duration>>,
+    avoided_until: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
-pub(super) struct Arrival {
+pub(super) struct PendingWrite {
     pub(super) name: BlobName,
     pub(super) is_discarded: AtomicBool,
 }
 
 /// The result of reading a segment from the disk.
-enum Local {
+enum LocalRead {
     Bytes(BytesMut),
     Stub,
-    Absent,
+    Missing,
 }
 
-impl Shared {
+impl SharedCopyState {
     pub(super) fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>, has_root_key: bool) -> Self {
         Self {
             node,
             has_root_key: has_root_key && files.is_some(),
             files,
-            storage: watch::Sender::new(None),
-            arriving: Mutex::default(),
-            lingering: Semaphore::new(LINGERING_MAX),
+            object_storage: watch::Sender::new(None),
+            pending_writes: Mutex::default(),
+            trailing_permits: Semaphore::new(TRAILING_COPIES_MAX),
             pins: Mutex::default(),
             suspects: Mutex::default(),
-            suspected: Notify::new(),
-            avoided: Mutex::default(),
+            suspect_added: Notify::new(),
+            avoided_until: Mutex::default(),
         }
     }
 
     /// Returns whether a region may store a blob. None may store those of an unknown tenant.
-    pub(super) fn may_have(&self, name: BlobName, region: RegionId) -> bool {
+    pub(super) fn may_store(&self, name: BlobName, region: RegionId) -> bool {
         if name.is_archive() {
             return region == self.node.region.id;
         }
@@ -86,24 +86,24 @@ impl Shared {
     }
 
     /// Returns whether a blob's bytes may go from one region to another, or stay within one.
-    pub(super) fn may_travel(&self, name: BlobName, from: RegionId, to: RegionId) -> bool {
+    pub(super) fn may_transfer(&self, name: BlobName, from: RegionId, to: RegionId) -> bool {
         let are_linked = || {
             self.node
                 .known_topology
                 .with(|topology| topology.is_replication_source(from) && topology.is_replication_source(to))
         };
-        from == to || (self.may_have(name, to) && are_linked())
+        from == to || (self.may_store(name, to) && are_linked())
     }
 
     /// Returns whether this node accepts a new file. A draining or leaving one accepts only those of which it is a
     /// holder.
-    pub(super) fn takes(&self, name: BlobName) -> bool {
-        let own = self.node.local.id;
-        let state = self.node.known_topology.with(|topology| topology.node_state(own));
-        let is_emptied = matches!(state, Some(NodeState::Draining | NodeState::Leaving) | None);
-        self.may_have(name, self.node.region.id)
+    pub(super) fn accepts(&self, name: BlobName) -> bool {
+        let local_id = self.node.local.id;
+        let state = self.node.known_topology.with(|topology| topology.node_state(local_id));
+        let is_departing = matches!(state, Some(NodeState::Draining | NodeState::Leaving) | None);
+        self.may_store(name, self.node.region.id)
             && (self.has_root_key || name.is_archive())
-            && (!is_emptied || self.is_holder(name, own))
+            && (!is_departing || self.is_holder(name, local_id))
     }
 
     /// Returns whether a node is one of those in this region that should store a blob.
@@ -119,99 +119,99 @@ impl Shared {
     pub(super) fn candidates(&self, name: BlobName, region: RegionId) -> Vec<NodeId> {
         let mut nodes =
             self.node.known_topology.with(|topology| placement::ranked_nodes(topology, region, name.slot()));
-        nodes.sort_by_key(|node| self.avoids(*node));
+        nodes.sort_by_key(|node| self.is_avoided(*node));
         nodes
     }
 
-    pub(super) fn avoids(&self, node: NodeId) -> bool {
-        self.avoided.lock().get(&node).is_some_and(|until| self.node.world.clock.monotonic() < *until)
+    pub(super) fn is_avoided(&self, node: NodeId) -> bool {
+        self.avoided_until.lock().get(&node).is_some_and(|until| self.node.world.clock.monotonic() < *until)
     }
 
     /// Records whether another node has responded. One that has not is tried last for a while.
-    pub(super) fn observe(&self, node: NodeId, has_responded: bool) {
+    pub(super) fn record_reachability(&self, node: NodeId, has_responded: bool) {
         if has_responded || node == self.node.local.id {
-            self.avoided.lock().remove(&node);
+            self.avoided_until.lock().remove(&node);
         } else {
-            self.avoided.lock().insert(node, self.node.world.clock.monotonic() + AVOID_TIME);
+            self.avoided_until.lock().insert(node, self.node.world.clock.monotonic() + AVOID_DURATION);
         }
     }
 
     /// Reads a segment of the local copy, which must have `size` bytes.
-    pub(super) async fn read(&self, name: BlobName, size: u64, range: Range<u64>) -> Result<BytesMut, Failure> {
+    pub(super) async fn read_local(&self, name: BlobName, size: u64, range: Range<u64>) -> Result<BytesMut, CopyError> {
         let length = range.end.checked_sub(range.start).filter(|length| *length <= SEGMENT_BYTES && range.end <= size);
-        let length = length.ok_or(Failure::Refused)?;
-        let files = self.files.clone().ok_or(Failure::Refused)?;
+        let length = length.ok_or(CopyError::Refused)?;
+        let files = self.files.clone().ok_or(CopyError::Refused)?;
         let read = move || match files.open(name)? {
             Some(file) if file.size() != size => {
                 Err(io::Error::new(ErrorKind::InvalidData, "the file has the wrong size"))
             }
-            Some(file) if file.is_stub() => Ok(Local::Stub),
-            Some(file) => file.read_at(range.start, length as usize).map(Local::Bytes),
-            None => Ok(Local::Absent),
+            Some(file) if file.is_stub() => Ok(LocalRead::Stub),
+            Some(file) => file.read_at(range.start, length as usize).map(LocalRead::Bytes),
+            None => Ok(LocalRead::Missing),
         };
-        let local = blocking(read).await.map_err(|error| {
+        let local = run_blocking_io(read).await.map_err(|error| {
             tracing::warn!(%error, %name, "cannot read recording copy");
-            Failure::Damaged
+            CopyError::Damaged
         })?;
         let bytes = match local {
-            Local::Bytes(bytes) => bytes,
-            Local::Absent => return Err(Failure::Absent),
-            Local::Stub => {
-                let storage = self.storage.borrow().clone().ok_or(Failure::Refused)?;
-                storage.read(name, size, range).await.map_err(|_| Failure::Refused)?.ok_or(Failure::Damaged)?
+            LocalRead::Bytes(bytes) => bytes,
+            LocalRead::Missing => return Err(CopyError::Missing),
+            LocalRead::Stub => {
+                let storage = self.object_storage.borrow().clone().ok_or(CopyError::Refused)?;
+                storage.read(name, size, range).await.map_err(|_| CopyError::Refused)?.ok_or(CopyError::Damaged)?
             }
         };
-        self.count("read", length);
+        self.count_bytes("read", length);
         Ok(bytes)
     }
 
-    pub(super) fn count(&self, what: &str, bytes: u64) {
-        self.node.metrics.recording_io_bytes.with_label_values(&[what]).inc_by(bytes);
+    pub(super) fn count_bytes(&self, direction: &str, bytes: u64) {
+        self.node.metrics.recording_io_bytes.with_label_values(&[direction]).inc_by(bytes);
     }
 
     /// Removes files from all nodes of this region. Repair finds those of a node that does not respond.
     pub(super) async fn discard(&self, names: Vec<BlobName>) {
-        let request = Discard(names);
+        let request = DiscardBlobs(names);
         let mut calls = Vec::new();
-        for to in self.node.topology().nodes_in(self.node.region.id) {
-            calls.push(self.node.call(to, &request));
+        for target in self.node.topology().nodes_in(self.node.region.id) {
+            calls.push(self.node.call(target, &request));
         }
         join_all(calls).await;
     }
 
     /// Removes local files. One that is being committed sees the mark afterwards, and removes itself.
-    pub(super) async fn remove(&self, names: Vec<BlobName>) {
-        for arrival in self.arriving.lock().iter().filter(|arrival| names.contains(&arrival.name)) {
-            arrival.is_discarded.store(true, Ordering::SeqCst);
+    pub(super) async fn remove_local(&self, names: Vec<BlobName>) {
+        for pending in self.pending_writes.lock().iter().filter(|pending| names.contains(&pending.name)) {
+            pending.is_discarded.store(true, Ordering::SeqCst);
         }
         let Some(files) = self.files.clone() else { return };
-        if let Err(error) = blocking(move || names.into_iter().try_for_each(|name| files.remove(name))).await {
+        if let Err(error) = run_blocking_io(move || names.into_iter().try_for_each(|name| files.remove(name))).await {
             tracing::warn!(%error, "cannot remove recording copy");
         }
     }
 
     /// Hands a local copy to repair, unless a new one is being written.
-    pub(super) fn suspect(&self, name: BlobName) {
-        let is_arriving = self.arriving.lock().iter().any(|arrival| arrival.name == name);
+    pub(super) fn add_suspect(&self, name: BlobName) {
+        let is_being_written = self.pending_writes.lock().iter().any(|pending| pending.name == name);
         let mut suspects = self.suspects.lock();
-        if !is_arriving && suspects.len() < SUSPECTS_MAX && suspects.insert(name) {
-            self.suspected.notify_one();
+        if !is_being_written && suspects.len() < SUSPECTS_MAX && suspects.insert(name) {
+            self.suspect_added.notify_one();
         }
     }
 
-    pub(super) async fn suspects(&self) -> Vec<BlobName> {
+    pub(super) async fn wait_for_suspects(&self) -> Vec<BlobName> {
         loop {
             let suspects = std::mem::take(&mut *self.suspects.lock());
             if !suspects.is_empty() {
                 return suspects.into_iter().collect();
             }
-            self.suspected.notified().await;
+            self.suspect_added.notified().await;
         }
     }
 }
 
 /// Runs file I/O on a blocking thread, off the threads that serve requests.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(super) async fn run_blocking_io<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     run_blocking(work).await.map_err(io::Error::other)?

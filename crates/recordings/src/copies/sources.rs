@@ -3,7 +3,7 @@
 //! Invariant: another region is a source only if the blob may be transferred from there, and never for the archive.
 
 use super::Copies;
-use super::wire::{self, Failure, Request, Suspect, in_time};
+use super::wire::{self, BlobRequest, CopyError, ReportSuspect, with_timeout};
 use crate::error::{Error, Result};
 use blobs::BlobName;
 use bytes::BytesMut;
@@ -22,7 +22,7 @@ use transport::Link;
 const HEDGE_DELAY: Duration = Duration::from_millis(750);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum ReadPurpose {
     /// A client waits.
     Listen,
     /// The whole file is wanted, as for a backup.
@@ -31,29 +31,29 @@ pub(super) enum Purpose {
     Fetch,
 }
 
-pub(super) struct Sources {
+pub(super) struct BlobSources {
     pub(super) copies: Arc<Copies>,
     pub(super) name: BlobName,
-    pub(super) purpose: Purpose,
+    pub(super) purpose: ReadPurpose,
     /// The size of the file.
     size: u64,
     order: Mutex<Vec<NodeId>>,
     reported: Mutex<BTreeSet<NodeId>>,
 }
 
-impl Sources {
-    pub(super) fn new(copies: &Arc<Copies>, name: BlobName, size: u64, purpose: Purpose) -> Self {
+impl BlobSources {
+    pub(super) fn new(copies: &Arc<Copies>, name: BlobName, size: u64, purpose: ReadPurpose) -> Self {
         let shared = &copies.shared;
-        let own = shared.node.local.id;
-        let here = shared.node.region.id;
-        let mut order = shared.candidates(name, here);
-        if purpose == Purpose::Fetch {
-            order.retain(|node| *node != own);
-        } else if shared.is_holder(name, own) {
-            order.sort_by_key(|node| *node != own);
+        let local_id = shared.node.local.id;
+        let local_region = shared.node.region.id;
+        let mut order = shared.candidates(name, local_region);
+        if purpose == ReadPurpose::Fetch {
+            order.retain(|node| *node != local_id);
+        } else if shared.is_holder(name, local_id) {
+            order.sort_by_key(|node| *node != local_id);
         }
-        for region in regions_of(copies, name) {
-            if region != here && !name.is_archive() && shared.may_travel(name, region, here) {
+        for region in source_regions(copies, name) {
+            if region != local_region && !name.is_archive() && shared.may_transfer(name, region, local_region) {
                 order.extend(shared.candidates(name, region));
             }
         }
@@ -63,18 +63,18 @@ impl Sources {
     /// Returns a segment, unverified, with its source. Asks each node but the `skipped` ones at most once.
     pub(super) async fn read(&self, range: Range<u64>, skipped: &[NodeId]) -> Result<(NodeId, BytesMut)> {
         let mut tried = skipped.to_vec();
-        let mut waiting = Vec::new();
-        let mut running = FuturesUnordered::new();
+        let mut pending = Vec::new();
+        let mut reads = FuturesUnordered::new();
         loop {
-            if let Some(source) = self.next(&tried) {
+            if let Some(source) = self.next_untried(&tried) {
                 tried.push(source);
-                waiting.push(source);
-                running.push(self.ask(source, range.clone()));
+                pending.push(source);
+                reads.push(self.read_from(source, range.clone()));
             }
-            let may_hedge = self.purpose == Purpose::Listen && waiting.len() == 1;
+            let may_hedge = self.purpose == ReadPurpose::Listen && pending.len() == 1;
             let response = tokio::select! {
                 biased;
-                response = running.next() => response,
+                response = reads.next() => response,
                 () = tokio::time::sleep(HEDGE_DELAY), if may_hedge => continue,
             };
             let Some((source, result)) = response else {
@@ -82,34 +82,34 @@ impl Sources {
             };
             match result {
                 Ok(bytes) => {
-                    if waiting[0] != source {
-                        self.failed(waiting[0], Failure::Lost);
+                    if pending[0] != source {
+                        self.record_failure(pending[0], CopyError::Unreachable);
                     }
                     return Ok((source, bytes));
                 }
-                Err(failure) => self.failed(source, failure),
+                Err(failure) => self.record_failure(source, failure),
             }
-            waiting.retain(|other| *other != source);
+            pending.retain(|other| *other != source);
         }
     }
 
     /// Records a failure, so that this reader tries the node last and repair learns of a bad copy.
-    pub(super) fn failed(&self, source: NodeId, failure: Failure) {
+    pub(super) fn record_failure(&self, source: NodeId, failure: CopyError) {
         let shared = &self.copies.shared;
         self.demote(source);
         match failure {
-            Failure::Lost => shared.observe(source, false),
-            Failure::Damaged => {
+            CopyError::Unreachable => shared.record_reachability(source, false),
+            CopyError::Damaged => {
                 shared.node.metrics.damaged_reads.inc();
                 // Two nodes without an intact copy would keep each other fetching.
-                if self.purpose != Purpose::Fetch {
-                    self.report(source);
+                if self.purpose != ReadPurpose::Fetch {
+                    self.report_suspect(source);
                 }
             }
-            Failure::Absent if self.purpose != Purpose::Fetch && shared.is_holder(self.name, source) => {
-                self.report(source);
+            CopyError::Missing if self.purpose != ReadPurpose::Fetch && shared.is_holder(self.name, source) => {
+                self.report_suspect(source);
             }
-            Failure::Absent | Failure::Refused | Failure::Full => {}
+            CopyError::Missing | CopyError::Refused | CopyError::DiskFull => {}
         }
     }
 
@@ -118,43 +118,44 @@ impl Sources {
     }
 
     /// Asks a node to check its copy, and does not wait.
-    pub(super) fn report(&self, source: NodeId) {
+    pub(super) fn report_suspect(&self, source: NodeId) {
         let shared = Arc::clone(&self.copies.shared);
         let name = self.name;
         if !self.reported.lock().insert(source) {
             return;
         }
         if source == shared.node.local.id {
-            return shared.suspect(name);
+            return shared.add_suspect(name);
         }
         self.copies.spawn(async move {
-            let _ = shared.node.call(source, &Suspect(name)).await;
+            let _ = shared.node.call(source, &ReportSuspect(name)).await;
         });
     }
 
-    fn next(&self, tried: &[NodeId]) -> Option<NodeId> {
+    fn next_untried(&self, tried: &[NodeId]) -> Option<NodeId> {
         self.order.lock().iter().copied().find(|node| !tried.contains(node))
     }
 
-    async fn ask(&self, source: NodeId, range: Range<u64>) -> (NodeId, Result<BytesMut, Failure>) {
+    async fn read_from(&self, source: NodeId, range: Range<u64>) -> (NodeId, Result<BytesMut, CopyError>) {
         let shared = &self.copies.shared;
         let name = self.name;
         let size = self.size;
         if source == shared.node.local.id {
-            return (source, in_time(shared.read(name, size, range)).await);
+            return (source, with_timeout(shared.read_local(name, size, range)).await);
         }
         // A task of its own takes the bytes off the connection, even while the client does not read.
         let mut task = JoinSet::new();
         task.spawn(read_remote(Arc::clone(&shared.node.world.link), source, name, size, range));
-        (source, task.join_next().await.and_then(|joined| joined.ok()).unwrap_or(Err(Failure::Lost)))
+        (source, task.join_next().await.and_then(|joined| joined.ok()).unwrap_or(Err(CopyError::Unreachable)))
     }
 }
 
 /// Returns the regions of a blob's tenant, and then those that it is leaving, which may still have the bytes.
-fn regions_of(copies: &Copies, name: BlobName) -> Vec<RegionId> {
+fn source_regions(copies: &Copies, name: BlobName) -> Vec<RegionId> {
     let control = copies.shared.node.control();
     let allowed = control.tenants.get(&name.tenant).into_iter().flat_map(|tenant| tenant.allowed_regions.iter());
-    let leaving = control.topology.residences.get(&name.tenant).into_iter().flat_map(|moved| moved.leaving.iter());
+    let leaving =
+        control.topology.residences.get(&name.tenant).into_iter().flat_map(|residence| residence.leaving.iter());
     allowed.chain(leaving).copied().collect()
 }
 
@@ -164,11 +165,11 @@ async fn read_remote(
     name: BlobName,
     size: u64,
     range: Range<u64>,
-) -> Result<BytesMut, Failure> {
+) -> Result<BytesMut, CopyError> {
     let length = range.end - range.start;
-    let mut stream = wire::open(&*link, source, &Request::Read { name, size, range }).await?;
+    let mut stream = wire::open(&*link, source, &BlobRequest::Read { name, size, range }).await?;
     let bytes = wire::receive(&mut *stream).await?;
     // Without the stream the buffer has one owner, and is not copied.
     drop(stream);
-    if bytes.len() as u64 == length { Ok(bytes.into()) } else { Err(Failure::Refused) }
+    if bytes.len() as u64 == length { Ok(bytes.into()) } else { Err(CopyError::Refused) }
 }

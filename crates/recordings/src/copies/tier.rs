@@ -22,36 +22,36 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for any other step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after a failure for which reads fail at once.
-const BACK_OFF: Duration = Duration::from_secs(2);
+const BACKOFF: Duration = Duration::from_secs(2);
 
 /// The rules by which a region offloads blobs to its object store.
 #[derive(Clone, Debug, Default)]
-pub struct Policy {
+pub struct OffloadPolicy {
     /// The entry of the register of recipients that runs the store.
     pub recipient: Option<String>,
     /// Whether requests go to another machine without TLS.
-    pub is_exposed: bool,
+    pub is_insecure: bool,
     /// The age at which files of the archive of events move out.
     pub archive_days: Option<u32>,
     /// Whether all blobs return to the disks.
-    pub brings_back: bool,
+    pub recalls_all: bool,
     /// Whether this node only reads, because it is a copy of one that owns the objects.
     pub is_read_only: bool,
 }
 
-impl Policy {
+impl OffloadPolicy {
     /// Returns the age at which the blobs of a bucket move out. `None` means that they belong on the disks.
-    pub fn age_ms(&self, control: &ControlState, tenant: TenantId, bucket: TableId) -> Option<u64> {
+    pub fn offload_age_ms(&self, control: &ControlState, tenant: TenantId, bucket: TableId) -> Option<u64> {
         let days = match (tenant, bucket) {
             replica::backlog::ARCHIVE_BUCKET => self.archive_days,
             _ => control.details(tenant, bucket)?.limits.move_out_days,
         };
-        days.filter(|_| !self.brings_back).map(|days| u64::from(days) * DAY_MS)
+        days.filter(|_| !self.recalls_all).map(|days| u64::from(days) * DAY_MS)
     }
 
     /// Fails with the reason if the store may not get blobs of a tenant.
     pub fn check(&self, control: &ControlState, tenant: TenantId, now_ms: u64) -> Result<(), String> {
-        if self.is_exposed && control.is_strict(TenantId::PLATFORM) {
+        if self.is_insecure && control.is_strict(TenantId::PLATFORM) {
             return Err("strict mode refuses object_storage.bucket.endpoint without TLS".into());
         }
         if !control.needs_recipient(tenant) {
@@ -64,39 +64,47 @@ impl Policy {
 
 pub struct ObjectStorage {
     tier: Arc<dyn ObjectTier>,
-    pub policy: Policy,
+    pub policy: OffloadPolicy,
     /// The end of the last request that was no upload, and its result.
-    last: Mutex<Option<(Instant, Result<(), String>)>>,
+    last_request: Mutex<Option<(Instant, Result<(), String>)>>,
 }
 
 impl ObjectStorage {
-    pub fn new(tier: Arc<dyn ObjectTier>, policy: Policy) -> Self {
-        Self { tier, policy, last: Mutex::default() }
+    pub fn new(tier: Arc<dyn ObjectTier>, policy: OffloadPolicy) -> Self {
+        Self { tier, policy, last_request: Mutex::default() }
     }
 
     pub fn location(&self) -> String {
         self.tier.location()
     }
 
-    /// Returns the result of the last request, if that has ended within `time`.
-    pub(crate) fn last_result(&self, time: Duration) -> Option<Result<(), String>> {
-        self.last.lock().clone().filter(|(at, _)| at.elapsed() < time).map(|(_, result)| result)
+    /// Returns the result of the last request, if that has ended within `age_max`.
+    pub(crate) fn last_result(&self, age_max: Duration) -> Option<Result<(), String>> {
+        self.last_request
+            .lock()
+            .clone()
+            .filter(|(finished_at, _)| finished_at.elapsed() < age_max)
+            .map(|(_, result)| result)
     }
 
     pub(crate) fn is_failing(&self) -> bool {
-        matches!(*self.last.lock(), Some((_, Err(_))))
+        matches!(*self.last_request.lock(), Some((_, Err(_))))
     }
 
-    async fn request<T>(&self, limit: Duration, request: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-        let late = || io::Error::other(format!("{} does not respond within {limit:?}", self.location()));
-        let result = timeout(limit, request).await.unwrap_or_else(|_| Err(late()));
-        *self.last.lock() = Some((Instant::now(), result.as_ref().map(drop).map_err(ToString::to_string)));
+    async fn run_request<T>(
+        &self,
+        time_limit: Duration,
+        request: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let timeout_error = || io::Error::other(format!("{} does not respond within {time_limit:?}", self.location()));
+        let result = timeout(time_limit, request).await.unwrap_or_else(|_| Err(timeout_error()));
+        *self.last_request.lock() = Some((Instant::now(), result.as_ref().map(drop).map_err(ToString::to_string)));
         result
     }
 
     /// Returns a segment, or `None` if there is no object of `size` bytes.
     pub(super) async fn read(&self, name: BlobName, size: u64, range: Range<u64>) -> io::Result<Option<BytesMut>> {
-        self.last_result(BACK_OFF).unwrap_or(Ok(())).map_err(io::Error::other)?;
+        self.last_result(BACKOFF).unwrap_or(Ok(())).map_err(io::Error::other)?;
         let read = async {
             let object = self.tier.get(name, Some(range.clone())).await?;
             let Some(mut object) = object.filter(|object| object.size == size) else { return Ok(None) };
@@ -104,18 +112,18 @@ impl ObjectStorage {
             while let Some(frame) = object.frames.try_next().await? {
                 bytes.extend_from_slice(&frame);
             }
-            let is_whole = bytes.len() as u64 == range.end - range.start;
-            if is_whole { Ok(Some(bytes)) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+            let is_complete = bytes.len() as u64 == range.end - range.start;
+            if is_complete { Ok(Some(bytes)) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
         };
-        self.request(READ_TIMEOUT, read).await
+        self.run_request(READ_TIMEOUT, read).await
     }
 
     /// Returns whether there is an object with the blob's size and hash.
     pub(crate) async fn verify(&self, name: BlobName, blob: &Blob) -> io::Result<bool> {
-        let object = self.request(STEP_TIMEOUT, self.tier.get(name, None)).await?;
+        let object = self.run_request(STEP_TIMEOUT, self.tier.get(name, None)).await?;
         let Some(mut object) = object.filter(|object| object.size == sealed_size(blob.size)) else { return Ok(false) };
         let mut hasher = Box::new(blake3::Hasher::new());
-        while let Some(frame) = self.request(STEP_TIMEOUT, object.frames.try_next()).await? {
+        while let Some(frame) = self.run_request(STEP_TIMEOUT, object.frames.try_next()).await? {
             hasher.update(&frame);
         }
         Ok(hasher.finalize() == blob.hash)
@@ -127,7 +135,7 @@ impl ObjectStorage {
     }
 
     pub(crate) async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>> {
-        self.request(STEP_TIMEOUT, self.tier.list(after)).await
+        self.run_request(STEP_TIMEOUT, self.tier.list(after)).await
     }
 
     pub(crate) async fn remove(&self, names: &[BlobName]) -> io::Result<()> {

@@ -28,39 +28,39 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// New variants go last.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Request {
+pub(super) enum BlobRequest {
     /// Creates a file, of this size if it is known.
     Write { name: BlobName, size: Option<u64> },
     /// Reads a range of a file that must have `size` bytes.
     Read { name: BlobName, size: u64, range: Range<u64> },
 }
 
-pub(super) type Reply = Result<(), Failure>;
+pub(super) type BlobReply = Result<(), CopyError>;
 
 /// The reason why one node does not store or return a copy. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Failure {
+pub(super) enum CopyError {
     /// It cannot be reached, or does not respond.
-    Lost,
+    Unreachable,
     /// The transfer is not allowed, or the node's disk has failed.
     Refused,
-    Full,
-    Absent,
+    DiskFull,
+    Missing,
     /// Its file has another size, or cannot be read.
     Damaged,
 }
 
-impl From<LinkError> for Failure {
+impl From<LinkError> for CopyError {
     fn from(_: LinkError) -> Self {
-        Self::Lost
+        Self::Unreachable
     }
 }
 
 /// Removes files, also those that are still being written.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Discard(pub(super) Vec<BlobName>);
+pub(super) struct DiscardBlobs(pub(super) Vec<BlobName>);
 
-impl Call for Discard {
+impl Call for DiscardBlobs {
     const NAME: &'static str = "recordings.discard";
     const TIMEOUT: Duration = Duration::from_secs(2);
     type Response = ();
@@ -68,9 +68,9 @@ impl Call for Discard {
 
 /// Tells a node that its copy is damaged or missing.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Suspect(pub(super) BlobName);
+pub(super) struct ReportSuspect(pub(super) BlobName);
 
-impl Call for Suspect {
+impl Call for ReportSuspect {
     const NAME: &'static str = "recordings.suspect";
     const CROSSES_REGIONS: bool = true;
     type Response = ();
@@ -87,32 +87,36 @@ impl Call for HasStubs {
 }
 
 /// Opens a stream, and returns it once the other node has accepted the request.
-pub(super) async fn open(link: &dyn Link, to: NodeId, request: &Request) -> Result<Box<dyn FrameStream>, Failure> {
+pub(super) async fn open(
+    link: &dyn Link,
+    to: NodeId,
+    request: &BlobRequest,
+) -> Result<Box<dyn FrameStream>, CopyError> {
     let mut stream = link.open_stream(to, Service::Blob).await?;
     stream.send(encode(request).into()).await?;
     receive_reply(&mut *stream).await?;
     Ok(stream)
 }
 
-pub(super) async fn send(stream: &mut dyn FrameStream, frame: Bytes) -> Reply {
-    in_time(async { stream.send(frame).await.map_err(Failure::from) }).await
+pub(super) async fn send(stream: &mut dyn FrameStream, frame: Bytes) -> BlobReply {
+    with_timeout(async { stream.send(frame).await.map_err(CopyError::from) }).await
 }
 
-pub(super) async fn receive(stream: &mut dyn FrameStream) -> Result<Bytes, Failure> {
-    in_time(async { stream.receive().await.ok().flatten().ok_or(Failure::Lost) }).await
+pub(super) async fn receive(stream: &mut dyn FrameStream) -> Result<Bytes, CopyError> {
+    with_timeout(async { stream.receive().await.ok().flatten().ok_or(CopyError::Unreachable) }).await
 }
 
-pub(super) async fn send_reply(stream: &mut dyn FrameStream, reply: Reply) -> Reply {
+pub(super) async fn send_reply(stream: &mut dyn FrameStream, reply: BlobReply) -> BlobReply {
     send(stream, encode(&reply).into()).await
 }
 
-pub(super) async fn receive_reply(stream: &mut dyn FrameStream) -> Reply {
-    decode::<Reply>(&receive(stream).await?).unwrap_or(Err(Failure::Lost))
+pub(super) async fn receive_reply(stream: &mut dyn FrameStream) -> BlobReply {
+    decode::<BlobReply>(&receive(stream).await?).unwrap_or(Err(CopyError::Unreachable))
 }
 
 /// Gives up on a step after [`STEP_TIMEOUT`].
-pub(super) async fn in_time<T>(step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    tokio::time::timeout(STEP_TIMEOUT, step).await.unwrap_or(Err(Failure::Lost))
+pub(super) async fn with_timeout<T>(step: impl Future<Output = Result<T, CopyError>>) -> Result<T, CopyError> {
+    tokio::time::timeout(STEP_TIMEOUT, step).await.unwrap_or(Err(CopyError::Unreachable))
 }
 
 /// Cuts a range into pieces of at most `length`.

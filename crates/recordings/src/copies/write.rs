@@ -4,11 +4,11 @@
 //! larger of the region's sizes at the start and at the end of the upload.
 
 use super::Copies;
-use super::give_way::give_way;
-use super::queues::Queues;
-use super::shared::Shared;
-use super::transfer::{Event, Transfer};
-use super::wire::Failure;
+use super::queues::FrameQueues;
+use super::shared::SharedCopyState;
+use super::transfer::{CopyEvent, UploadTransfer};
+use super::wire::CopyError;
+use super::yielding::yield_periodically;
 use crate::error::{Error, Result};
 use blobs::{BlobName, placement};
 use bytes::Bytes;
@@ -20,66 +20,67 @@ use std::sync::atomic::AtomicBool;
 use tokio::sync::{mpsc, oneshot};
 
 /// A blob that is being written. Dropping it removes all copies.
-pub struct Writer {
-    shared: Arc<Shared>,
+pub struct BlobWriter {
+    shared: Arc<SharedCopyState>,
     name: BlobName,
-    queues: Queues,
+    queues: FrameQueues,
     acknowledgements: Acknowledgements,
-    kept: oneshot::Sender<()>,
+    confirm: oneshot::Sender<()>,
 }
 
 /// The events of a blob's copies so far.
 struct Acknowledgements {
-    events: mpsc::UnboundedReceiver<Event>,
+    events: mpsc::UnboundedReceiver<CopyEvent>,
     majority: usize,
     /// The number of copies that may fail.
-    spare: usize,
+    failures_max: usize,
     accepted: usize,
     durable: usize,
     failed: usize,
-    full: usize,
+    disk_full: usize,
 }
 
 impl Copies {
     /// Creates a blob, whose file has `sealed_size` bytes if that is known. Returns once a majority has space for it.
-    pub async fn create(&self, name: BlobName, sealed_size: Option<u64>) -> Result<Writer> {
+    pub async fn create(&self, name: BlobName, sealed_size: Option<u64>) -> Result<BlobWriter> {
         let shared = Arc::clone(&self.shared);
         let region = self.shared.node.region.id;
         if !shared.has_root_key && !name.is_archive() {
             let detail = "this node has no root key, and stores no recordings without one: set up encryption at rest";
-            return Err(Error::BucketState(detail.into()));
+            return Err(Error::InvalidBucketState(detail.into()));
         }
-        if !shared.may_have(name, region) {
+        if !shared.may_store(name, region) {
             return Err(Error::unavailable("this region may not store the tenant's recordings; nothing was done"));
         }
         let mut eligible =
             shared.node.known_topology.with(|topology| placement::eligible_nodes(topology, region, name.slot()));
-        eligible.sort_by_key(|node| shared.avoids(*node));
-        let mut stand_ins = VecDeque::from(eligible);
-        let wanted = stand_ins.len().min(REPLICATION_FACTOR);
-        let majority = placement::majority(wanted);
-        let mut queues = Queues::new(majority);
-        let copies = stand_ins.drain(..wanted).map(|node| (node, queues.add(shared.avoids(node)))).collect();
+        eligible.sort_by_key(|node| shared.is_avoided(*node));
+        let mut fallback_nodes = VecDeque::from(eligible);
+        let copy_count = fallback_nodes.len().min(REPLICATION_FACTOR);
+        let majority = placement::majority(copy_count);
+        let mut queues = FrameQueues::new(majority);
+        let copies =
+            fallback_nodes.drain(..copy_count).map(|node| (node, queues.add(shared.is_avoided(node)))).collect();
         let (sender, events) = mpsc::unbounded_channel();
-        let (kept, is_kept) = oneshot::channel();
-        let stand_ins = Mutex::new(stand_ins);
+        let (confirm, confirmation) = oneshot::channel();
+        let fallback_nodes = Mutex::new(fallback_nodes);
         let may_exist = AtomicBool::new(false);
-        let transfer = Transfer { shared, name, size: sealed_size, stand_ins, events: sender, may_exist };
-        self.spawn(transfer.run(copies, is_kept));
-        let spare = wanted.saturating_sub(majority);
+        let transfer = UploadTransfer { shared, name, size: sealed_size, fallback_nodes, events: sender, may_exist };
+        self.spawn(transfer.run(copies, confirmation));
+        let failures_max = copy_count.saturating_sub(majority);
         let mut acknowledgements =
-            Acknowledgements { events, majority, spare, accepted: 0, durable: 0, failed: 0, full: 0 };
-        while acknowledgements.accepted < majority && wanted > 0 {
-            acknowledgements.next().await?;
+            Acknowledgements { events, majority, failures_max, accepted: 0, durable: 0, failed: 0, disk_full: 0 };
+        while acknowledgements.accepted < majority && copy_count > 0 {
+            acknowledgements.receive_event().await?;
         }
-        Ok(Writer { shared: Arc::clone(&self.shared), name, queues, acknowledgements, kept })
+        Ok(BlobWriter { shared: Arc::clone(&self.shared), name, queues, acknowledgements, confirm })
     }
 }
 
-impl Writer {
+impl BlobWriter {
     /// Lets the threads that serve records run before this many bytes are hashed and encrypted.
-    pub(crate) fn give_way(&self, bytes: usize) {
-        give_way(&*self.shared.node.world.clock, bytes);
+    pub(crate) fn yield_periodically(&self, bytes: usize) {
+        yield_periodically(&*self.shared.node.world.clock, bytes);
     }
 
     /// Appends a frame. Waits while a majority is behind.
@@ -90,7 +91,7 @@ impl Writer {
     /// Returns once a majority of the copies is durable; the last one goes on. After an error no file is left on a node
     /// that responds.
     pub async fn finish(self) -> Result<()> {
-        let Self { shared, name, mut queues, mut acknowledgements, kept } = self;
+        let Self { shared, name, mut queues, mut acknowledgements, confirm } = self;
         // The region may have grown during a long upload, and the only node that has it may be about to leave.
         if placement::majority(shared.holders(name).len()) > acknowledgements.majority {
             return Err(Error::unavailable(
@@ -98,15 +99,15 @@ impl Writer {
             ));
         }
         let result = if queues.push(Bytes::new()).await {
-            acknowledgements.until_durable().await
+            acknowledgements.wait_until_durable().await
         } else {
             Err(acknowledgements.error())
         };
         if result.is_ok() {
             assert!(acknowledgements.durable >= acknowledgements.majority, "upload confirmed without a majority");
-            let _ = kept.send(());
+            let _ = confirm.send(());
         } else {
-            drop(kept);
+            drop(confirm);
             // The transfer ends once it has removed the files.
             while acknowledgements.events.recv().await.is_some() {}
         }
@@ -115,36 +116,36 @@ impl Writer {
 }
 
 impl Acknowledgements {
-    async fn until_durable(&mut self) -> Result<()> {
+    async fn wait_until_durable(&mut self) -> Result<()> {
         while self.durable < self.majority {
-            self.next().await?;
+            self.receive_event().await?;
         }
         Ok(())
     }
 
     /// Waits for an event. Fails once no majority is left.
-    async fn next(&mut self) -> Result<()> {
+    async fn receive_event(&mut self) -> Result<()> {
         let Some(event) = self.events.recv().await else { return Err(self.error()) };
-        self.count(&event);
-        if self.failed > self.spare { Err(self.error()) } else { Ok(()) }
+        self.record(&event);
+        if self.failed > self.failures_max { Err(self.error()) } else { Ok(()) }
     }
 
-    fn count(&mut self, event: &Event) {
+    fn record(&mut self, event: &CopyEvent) {
         match event {
-            Event::Accepted => self.accepted += 1,
-            Event::Durable => self.durable += 1,
-            Event::Failed(failure) => {
+            CopyEvent::Accepted => self.accepted += 1,
+            CopyEvent::Durable => self.durable += 1,
+            CopyEvent::Failed(failure) => {
                 self.failed += 1;
-                self.full += usize::from(*failure == Failure::Full);
+                self.disk_full += usize::from(*failure == CopyError::DiskFull);
             }
         }
     }
 
     fn error(&mut self) -> Error {
         while let Ok(event) = self.events.try_recv() {
-            self.count(&event);
+            self.record(&event);
         }
-        if self.full > self.spare {
+        if self.disk_full > self.failures_max {
             return Error::DiskFull;
         }
         Error::unavailable("too few nodes of this region can store the recording; nothing was done")

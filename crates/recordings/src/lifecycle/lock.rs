@@ -17,55 +17,57 @@ pub enum LockChange {
 
 /// The facts by which a removal is decided.
 #[derive(Clone, Copy, Debug)]
-pub struct Grounds {
+pub struct RemovalContext {
     /// A time up to which the node knows all legal holds of tenants.
     pub now_ms: u64,
     pub is_tenant_held: bool,
     /// Whether governance retentions are ignored.
-    pub bypasses: bool,
+    pub bypass_governance: bool,
 }
 
-const BYPASS: &str = "only the role `custodian` can bypass it, with the header x-amz-bypass-governance-retention";
+const BYPASS_HINT: &str = "only the role `custodian` can bypass it, with the header x-amz-bypass-governance-retention";
 
 /// Returns the retention that is in force.
-fn in_force(lock: Lock, now_ms: u64) -> Option<Retention> {
+fn active_retention(lock: Lock, now_ms: u64) -> Option<Retention> {
     lock.retention.filter(|retention| retention.until_ms > now_ms)
 }
 
-fn explain(retention: Retention) -> String {
+fn retention_message(retention: Retention) -> String {
     let until = model::Value::Time(retention.until_ms.cast_signed()).to_text_json();
     let until = until.as_str().unwrap_or_default();
     match retention.mode {
-        LockMode::Governance => format!("the version is under a governance retention until {until}: {BYPASS}"),
+        LockMode::Governance => format!("the version is under a governance retention until {until}: {BYPASS_HINT}"),
         LockMode::Compliance => format!("the version is under a compliance retention until {until}"),
     }
 }
 
 /// Returns the reason why a version must not be removed.
-pub fn obstacle(lock: Lock, grounds: Grounds) -> Option<String> {
-    if grounds.is_tenant_held {
+pub fn removal_blocker(lock: Lock, context: RemovalContext) -> Option<String> {
+    if context.is_tenant_held {
         return Some("the tenant is under a legal hold".into());
     }
     if lock.is_held {
         return Some("the version is under a legal hold".into());
     }
-    in_force(lock, grounds.now_ms).filter(|one| one.mode == LockMode::Compliance || !grounds.bypasses).map(explain)
+    active_retention(lock, context.now_ms)
+        .filter(|retention| retention.mode == LockMode::Compliance || !context.bypass_governance)
+        .map(retention_message)
 }
 
 impl LockChange {
     /// Returns the changed lock, and whether it is looser. The error is the reason for a refusal.
-    pub(super) fn apply(self, lock: Lock, now_ms: u64, bypasses: bool) -> Result<(Lock, bool), String> {
+    pub(super) fn apply(self, lock: Lock, now_ms: u64, bypass_governance: bool) -> Result<(Lock, bool), String> {
         match self {
-            Self::Hold(false) if lock.is_held && !bypasses => {
+            Self::Hold(false) if lock.is_held && !bypass_governance => {
                 Err("only the role `custodian` can release a legal hold".into())
             }
             Self::Hold(is_held) => Ok((Lock { is_held, ..lock }, lock.is_held && !is_held)),
             Self::Retain(retention) => {
                 // In S3, a change of the mode needs a bypass too, in either direction.
-                let is_kept =
+                let is_preserved =
                     |old: &Retention| retention.is_some_and(|new| new.mode == old.mode && new.until_ms >= old.until_ms);
-                match in_force(lock, now_ms).filter(|old| !is_kept(old)) {
-                    Some(old) if old.mode == LockMode::Compliance || !bypasses => Err(explain(old)),
+                match active_retention(lock, now_ms).filter(|old| !is_preserved(old)) {
+                    Some(old) if old.mode == LockMode::Compliance || !bypass_governance => Err(retention_message(old)),
                     loosened => Ok((Lock { retention, ..lock }, loosened.is_some())),
                 }
             }
@@ -78,27 +80,28 @@ mod tests {
     use super::*;
     use LockMode::{Compliance, Governance};
 
-    fn retained(mode: LockMode, until_ms: u64) -> Lock {
+    fn lock_until(mode: LockMode, until_ms: u64) -> Lock {
         Lock { retention: Some(Retention { mode, until_ms }), is_held: false }
     }
 
     #[test]
-    fn a_bypass_overrides_governance_only() {
-        let keeps =
-            |lock, is_tenant_held, bypasses| obstacle(lock, Grounds { now_ms: 10, is_tenant_held, bypasses }).is_some();
-        assert!(keeps(retained(Governance, 11), false, false));
-        assert!(!keeps(retained(Governance, 11), false, true));
-        assert!(keeps(retained(Compliance, 11), false, true));
-        assert!(!keeps(retained(Compliance, 10), false, false));
-        assert!(keeps(Lock { retention: None, is_held: true }, false, true));
-        assert!(keeps(Lock::default(), true, true));
+    fn bypass_overrides_only_governance_retention() {
+        let is_blocked = |lock, is_tenant_held, bypass_governance| {
+            removal_blocker(lock, RemovalContext { now_ms: 10, is_tenant_held, bypass_governance }).is_some()
+        };
+        assert!(is_blocked(lock_until(Governance, 11), false, false));
+        assert!(!is_blocked(lock_until(Governance, 11), false, true));
+        assert!(is_blocked(lock_until(Compliance, 11), false, true));
+        assert!(!is_blocked(lock_until(Compliance, 10), false, false));
+        assert!(is_blocked(Lock { retention: None, is_held: true }, false, true));
+        assert!(is_blocked(Lock::default(), true, true));
     }
 
     #[test]
-    fn a_compliance_retention_can_only_grow() {
-        let change = |to: Lock| LockChange::Retain(to.retention).apply(retained(Compliance, 20), 10, true);
-        assert_eq!(change(retained(Compliance, 21)), Ok((retained(Compliance, 21), false)));
-        for looser in [retained(Compliance, 19), retained(Governance, 30), Lock::default()] {
+    fn compliance_retention_can_only_grow() {
+        let change = |to: Lock| LockChange::Retain(to.retention).apply(lock_until(Compliance, 20), 10, true);
+        assert_eq!(change(lock_until(Compliance, 21)), Ok((lock_until(Compliance, 21), false)));
+        for looser in [lock_until(Compliance, 19), lock_until(Governance, 30), Lock::default()] {
             assert!(change(looser).is_err());
         }
     }

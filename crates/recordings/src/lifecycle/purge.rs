@@ -5,11 +5,11 @@
 //! Invariant: a part is never deleted merely because its owner cannot be found, and the versions of a name are purged
 //! oldest first, so that no hidden version becomes visible again.
 
-use super::lock::{Grounds, obstacle};
+use super::lock::{RemovalContext, removal_blocker};
 use crate::defects;
 use crate::error::{Error, Result};
-use crate::row::{Body, Kind, Part, Row, Version};
-use crate::rows::{Rows, Stored, Write};
+use crate::row::{Row, RowKind, UploadedPart, Version, VersionBody};
+use crate::rows::{BucketRows, RowWrite, StoredRow};
 use blobs::Id;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
@@ -18,18 +18,22 @@ use replication::Op;
 use serde_json::json;
 
 /// Returns the context for removals, once this node knows every legal hold that was acknowledged before the call.
-pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> {
+pub(super) async fn load_removal_context(rows: &BucketRows<'_>, bypass_governance: bool) -> Result<RemovalContext> {
     let unconfirmed = || Error::unavailable("no majority of all regions confirms the legal holds; nothing was removed");
     let now_ms = rows.node.confirmed_now_ms().await.ok_or_else(unconfirmed)?;
-    require_latest(rows)?;
-    Ok(Grounds { now_ms, is_tenant_held: rows.node.control().retention.holds.contains_key(&rows.tenant.id), bypasses })
+    require_no_gap(rows)?;
+    Ok(RemovalContext {
+        now_ms,
+        is_tenant_held: rows.node.control().retention.holds.contains_key(&rows.tenant.id),
+        bypass_governance,
+    })
 }
 
 /// Fails while a region's backups may have later locks, which a removal or a rewrite of a row would override.
-pub(super) fn require_latest(rows: &Rows<'_>) -> Result<()> {
+pub(super) fn require_no_gap(rows: &BucketRows<'_>) -> Result<()> {
     let control = rows.node.control();
     let tenant = rows.tenant.id;
-    let counts = |region: &&model::RegionId| {
+    let is_relevant = |region: &&model::RegionId| {
         **region == rows.node.region.id
             || control.topology.is_replication_source(**region) && control.needs_latest_changes(tenant, rows.table)
     };
@@ -37,7 +41,7 @@ pub(super) fn require_latest(rows: &Rows<'_>) -> Result<()> {
         .tenant
         .allowed_regions
         .iter()
-        .filter(counts)
+        .filter(is_relevant)
         .any(|region| control.gap(*region, tenant, rows.table).is_some())
     {
         return Err(Error::unavailable("a region has not got this bucket back after a loss; nothing was done"));
@@ -46,99 +50,113 @@ pub(super) fn require_latest(rows: &Rows<'_>) -> Result<()> {
 }
 
 /// Adds a legal hold of the tenant that this node has learned of since, for a context that serves many removals.
-pub(super) fn renewed(rows: &Rows<'_>, grounds: Grounds) -> Grounds {
+pub(super) fn refresh_tenant_hold(rows: &BucketRows<'_>, context: RemovalContext) -> RemovalContext {
     let is_held = rows.node.control().retention.holds.contains_key(&rows.tenant.id);
-    Grounds { is_tenant_held: grounds.is_tenant_held || is_held, ..grounds }
+    RemovalContext { is_tenant_held: context.is_tenant_held || is_held, ..context }
 }
 
 /// Returns the draft of an entry about one version, with its name among the values that an erasure removes.
-pub(super) fn about(draft: &AuditDraft, rows: &Rows<'_>, version: &Version, reason: &str) -> AuditDraft {
+pub(super) fn version_draft(draft: &AuditDraft, rows: &BucketRows<'_>, version: &Version, reason: &str) -> AuditDraft {
     let values = json!({"recording": {"name": version.name, "reason": reason}}).to_string();
     AuditDraft {
-        resource: Some(rows.resource(&version.id.to_string())),
+        resource: Some(rows.audit_resource(&version.id.to_string())),
         values: Some((Some(values), None)),
         ..draft.clone()
     }
 }
 
 /// Purges a version. Returns `false` if it has changed since it was read, and [`Error::Locked`] if it must stay.
-pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, draft: AuditDraft) -> Result<bool> {
+pub(super) async fn purge_version(
+    rows: &BucketRows<'_>,
+    stored: &StoredRow,
+    context: RemovalContext,
+    draft: AuditDraft,
+) -> Result<bool> {
     let Row::Version(version) = &stored.row else { return Ok(false) };
-    if let Some(reason) = obstacle(version.lock, renewed(rows, grounds)) {
+    if let Some(reason) = removal_blocker(version.lock, refresh_tenant_hold(rows, context)) {
         return Err(Error::Locked(reason));
     }
-    if rows.restricts(version) {
+    if rows.is_restricted(version) {
         return Err(Error::Locked("a data subject has had the version restricted".into()));
     }
-    let is_bypassed = obstacle(version.lock, Grounds { bypasses: false, ..grounds }).is_some();
+    let is_bypassed = removal_blocker(version.lock, RemovalContext { bypass_governance: false, ..context }).is_some();
     let bypass = is_bypassed.then(|| AuditDraft { action: audit::Action::RecordingUnlock, ..draft.clone() });
     let mut ops: Vec<Op> = version.subject_rows().iter().map(|row| Op::delete(rows.table, row.key())).collect();
     // The feed distinguishes a version from a part by the deletion of its first subject, even if it has none.
-    if ops.is_empty() && version.body != Body::Deletion {
+    if ops.is_empty() && version.body != VersionBody::Deletion {
         ops.push(Op::delete(rows.table, Row::subject_key(version.id, 0)));
     }
     let has_parts = !version.parts().is_empty();
     ops.push(match has_parts {
-        true => Row::Discarded(version.id).write(rows.table, Some(&stored.row)),
+        true => Row::Discarded(version.id).to_op(rows.table, Some(&stored.row)),
         false => Op::delete(rows.table, stored.row.key()),
     });
     let is_strong = !rows.node.home_group().machine.has_defect(defects::PURGED_ANYWHERE);
     let write =
-        Write { guards: vec![stored.guard()], ops, drafts: bypass.into_iter().chain([draft]).collect(), is_strong };
-    let is_done = rows.write(write).await?.is_some();
-    if is_done && has_parts {
+        RowWrite { guards: vec![stored.guard()], ops, drafts: bypass.into_iter().chain([draft]).collect(), is_strong };
+    let is_written = rows.write(write).await?.is_some();
+    if is_written && has_parts {
         // The collector finishes it if this fails.
-        let _ = finish(rows, version.id).await;
+        let _ = delete_discarded(rows, version.id).await;
     }
-    Ok(is_done)
+    Ok(is_written)
 }
 
 /// Aborts an upload. Returns `false` if it has changed since it was read.
-pub(crate) async fn abort(rows: &Rows<'_>, stored: &Stored, draft: AuditDraft) -> Result<bool> {
+pub(crate) async fn abort_upload(rows: &BucketRows<'_>, stored: &StoredRow, draft: AuditDraft) -> Result<bool> {
     let Row::Upload(upload) = &stored.row else { return Ok(false) };
-    let ops = vec![Row::Discarded(upload.id).write(rows.table, Some(&stored.row))];
-    let is_done =
-        rows.write(Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: false }).await?.is_some();
-    if is_done {
+    let ops = vec![Row::Discarded(upload.id).to_op(rows.table, Some(&stored.row))];
+    let is_written = rows
+        .write(RowWrite { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: false })
+        .await?
+        .is_some();
+    if is_written {
         // The collector finishes it if this fails.
-        let _ = finish(rows, upload.id).await;
+        let _ = delete_discarded(rows, upload.id).await;
     }
-    Ok(is_done)
+    Ok(is_written)
 }
 
 /// Deletes a discarded row, after its parts.
-pub(super) async fn finish(rows: &Rows<'_>, id: Id) -> Result<()> {
-    let ids: Vec<Id> = parts_of(rows, id).await?.iter().map(|part| part.id).chain([id]).collect();
+pub(super) async fn delete_discarded(rows: &BucketRows<'_>, id: Id) -> Result<()> {
+    let ids: Vec<Id> = load_parts(rows, id).await?.iter().map(|part| part.id).chain([id]).collect();
     delete_rows(rows, &ids).await
 }
 
 /// Returns all parts of an upload by number, the newest of each number first.
-pub(crate) async fn parts_of(rows: &Rows<'_>, upload: Id) -> Result<Vec<Part>> {
-    let all = rows.scan(Kind::Part.with_prefix(&upload.to_string())).all().await?;
-    Ok(all.into_iter().filter_map(|stored| if let Row::Part(part) = stored.row { Some(part) } else { None }).collect())
+pub(crate) async fn load_parts(rows: &BucketRows<'_>, upload: Id) -> Result<Vec<UploadedPart>> {
+    let part_rows = rows.scan(RowKind::Part.prefix_span(&upload.to_string())).collect_all().await?;
+    Ok(part_rows
+        .into_iter()
+        .filter_map(|stored| if let Row::Part(part) = stored.row { Some(part) } else { None })
+        .collect())
 }
 
 /// Deletes rows that no version needs, in order.
-pub(crate) async fn delete_rows(rows: &Rows<'_>, ids: &[Id]) -> Result<()> {
-    for some in ids.chunks(TRANSACTION_OPERATIONS_MAX) {
-        let ops = some.iter().map(|id| Op::delete(rows.table, id.to_string())).collect();
-        rows.write(Write { ops, ..Write::default() }).await?;
+pub(crate) async fn delete_rows(rows: &BucketRows<'_>, ids: &[Id]) -> Result<()> {
+    for batch in ids.chunks(TRANSACTION_OPERATIONS_MAX) {
+        let ops = batch.iter().map(|id| Op::delete(rows.table, id.to_string())).collect();
+        rows.write(RowWrite { ops, ..RowWrite::default() }).await?;
     }
     Ok(())
 }
 
 /// Purges the replaced versions of some names, and with `includes_expired` the expired ones. `names` has all versions
 /// of each name, newest first. Returns `false` if deletions wait for an unreachable region.
-pub(super) async fn outdated(rows: &Rows<'_>, names: &[Vec<Stored>], expires: bool) -> Result<bool> {
+pub(super) async fn purge_outdated(
+    rows: &BucketRows<'_>,
+    names: &[Vec<StoredRow>],
+    includes_expired: bool,
+) -> Result<bool> {
     // The holds are loaded after the rows: a version that was replaced under a hold must not be purged by older ones.
-    let grounds = grounds(rows, false).await?;
+    let context = load_removal_context(rows, false).await?;
     let mut deletions = Vec::new();
-    let is_alone = rows.tenant.allowed_regions.len() == 1;
+    let is_single_region = rows.tenant.allowed_regions.len() == 1;
     for versions in names {
-        outdated_of_name(rows, versions, grounds, expires, |_| is_alone).await?;
-        for stored in versions.iter().filter(|_| !is_alone) {
-            if let Row::Version(one @ Version { body: Body::Deletion, .. }) = &stored.row {
-                deletions.push(one);
+        purge_outdated_of_name(rows, versions, context, includes_expired, |_| is_single_region).await?;
+        for stored in versions.iter().filter(|_| !is_single_region) {
+            if let Row::Version(marker @ Version { body: VersionBody::Deletion, .. }) = &stored.row {
+                deletions.push(marker);
             }
         }
     }
@@ -146,23 +164,23 @@ pub(super) async fn outdated(rows: &Rows<'_>, names: &[Vec<Stored>], expires: bo
     if deletions.is_empty() || rows.converge().await.is_err() {
         return Ok(deletions.is_empty());
     }
-    let mut again = Vec::new();
+    let mut reloaded = Vec::new();
     for deletion in &deletions {
-        again.push(rows.versions(&deletion.name).await?);
+        reloaded.push(rows.versions(&deletion.name).await?);
     }
-    let grounds = self::grounds(rows, false).await?;
-    for (deletion, versions) in deletions.into_iter().zip(again) {
-        outdated_of_name(rows, &versions, grounds, false, |id| id == deletion.id).await?;
+    let context = self::load_removal_context(rows, false).await?;
+    for (deletion, versions) in deletions.into_iter().zip(reloaded) {
+        purge_outdated_of_name(rows, &versions, context, false, |id| id == deletion.id).await?;
     }
     Ok(true)
 }
 
 /// Goes oldest first, so that no version that was hidden shows again.
-async fn outdated_of_name(
-    rows: &Rows<'_>,
-    versions: &[Stored],
-    grounds: Grounds,
-    expires: bool,
+async fn purge_outdated_of_name(
+    rows: &BucketRows<'_>,
+    versions: &[StoredRow],
+    context: RemovalContext,
+    includes_expired: bool,
     is_settled: impl Fn(Id) -> bool,
 ) -> Result<()> {
     let tenant = Some(rows.tenant.name.clone());
@@ -170,53 +188,58 @@ async fn outdated_of_name(
     let draft = AuditDraft { tenant, node, ..AuditDraft::new(audit::Action::RecordingPurge) };
     let mut is_any_left = false;
     let mut is_null_left = false;
-    for (at, reason) in reasons(rows, versions, if expires { grounds.now_ms } else { 0 }).into_iter().enumerate().rev()
+    for (index, reason) in
+        purge_reasons(rows, versions, if includes_expired { context.now_ms } else { 0 }).into_iter().enumerate().rev()
     {
-        let Row::Version(one) = &versions[at].row else { continue };
+        let Row::Version(candidate) = &versions[index].row else { continue };
         // A marker that is replaced hides nothing: the version that has replaced it does.
-        let hides_another = one.content().is_none() && is_any_left
-            || one.is_null && is_null_left
-            || one.body == Body::Deletion && !is_settled(one.id);
-        let reason = reason.filter(|reason| *reason == REPLACED || !hides_another);
+        let hides_another = candidate.content().is_none() && is_any_left
+            || candidate.is_null && is_null_left
+            || candidate.body == VersionBody::Deletion && !is_settled(candidate.id);
+        let reason = reason.filter(|reason| *reason == REASON_REPLACED || !hides_another);
         let is_purged = match reason {
-            Some(reason) => match version(rows, &versions[at], grounds, about(&draft, rows, one, reason)).await {
-                Err(Error::Locked(_)) => false,
-                done => done?,
-            },
+            Some(reason) => {
+                match purge_version(rows, &versions[index], context, version_draft(&draft, rows, candidate, reason))
+                    .await
+                {
+                    Err(Error::Locked(_)) => false,
+                    result => result?,
+                }
+            }
             None => false,
         };
         is_any_left |= !is_purged;
-        is_null_left |= !is_purged && one.is_null;
+        is_null_left |= !is_purged && candidate.is_null;
     }
     Ok(())
 }
 
-const REPLACED: &str = "replaced";
+const REASON_REPLACED: &str = "replaced";
 
 /// Returns for each version of a name, newest first, the reason to purge it, if there is one.
-pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<Option<&'static str>> {
+pub(super) fn purge_reasons(rows: &BucketRows<'_>, versions: &[StoredRow], now_ms: u64) -> Vec<Option<&'static str>> {
     let period_ms = rows.node.control().imposed_retention_ms(rows.tenant.id, rows.table);
     let limits = rows.limits();
-    let is_over = |since_ms: Option<u64>, time_ms: Option<u64>| {
-        since_ms.zip(time_ms).is_some_and(|(since, time)| since + time < now_ms)
+    let has_elapsed = |since_ms: Option<u64>, duration_ms: Option<u64>| {
+        since_ms.zip(duration_ms).is_some_and(|(since, duration)| since + duration < now_ms)
     };
     let mut follows_null = false;
     let mut successor_ms = None;
-    let reason = |stored: &Stored| {
+    let reason = |stored: &StoredRow| {
         let Row::Version(version) = &stored.row else { return None };
         let is_replaced = version.is_null && std::mem::replace(&mut follows_null, true);
         let name = &version.name;
         let created_ms = Some(version.created_ms);
-        let is_expired = is_over(successor_ms, limits.shortest_period_ms(name, |rule| rule.noncurrent_days))
-            || is_over(created_ms, limits.shortest_period_ms(name, |rule| rule.expire_days))
-            || is_over(Some(version.uploaded_ms()), period_ms);
+        let is_expired = has_elapsed(successor_ms, limits.shortest_period_ms(name, |rule| rule.noncurrent_days))
+            || has_elapsed(created_ms, limits.shortest_period_ms(name, |rule| rule.expire_days))
+            || has_elapsed(Some(version.uploaded_ms()), period_ms);
         successor_ms = created_ms;
         match version.body {
-            _ if is_replaced => Some(REPLACED),
-            Body::Deletion => Some("deleted"),
-            Body::Marker
+            _ if is_replaced => Some(REASON_REPLACED),
+            VersionBody::Deletion => Some("deleted"),
+            VersionBody::Marker
                 if versions.len() == 1
-                    && is_over(created_ms, Some(DAY_MS))
+                    && has_elapsed(created_ms, Some(DAY_MS))
                     && limits.matching_rules(name).any(|rule| rule.purges_markers) =>
             {
                 Some("expired")
@@ -228,7 +251,14 @@ pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<
 }
 
 /// Returns the ids of the versions that the version `null` with this id has replaced, newest first.
-pub(super) fn replaced_by(versions: &[Stored], id: Id) -> Vec<Id> {
-    let all = versions.iter().filter_map(|stored| if let Row::Version(one) = &stored.row { Some(one) } else { None });
-    all.filter(|one| one.is_null).map(|one| one.id).skip_while(|other| *other != id).skip(1).collect()
+pub(super) fn replaced_by(versions: &[StoredRow], id: Id) -> Vec<Id> {
+    let decoded = versions
+        .iter()
+        .filter_map(|stored| if let Row::Version(candidate) = &stored.row { Some(candidate) } else { None });
+    decoded
+        .filter(|candidate| candidate.is_null)
+        .map(|candidate| candidate.id)
+        .skip_while(|other| *other != id)
+        .skip(1)
+        .collect()
 }

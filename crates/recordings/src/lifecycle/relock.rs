@@ -3,11 +3,11 @@
 //!
 //! Invariant: until its locks are reapplied, a restored bucket has a gap, and nothing in it is purged.
 
-use super::home::{self, Act};
+use super::home::{self, HomeCommand};
 use super::lock::LockChange;
 use crate::error::{Error, Result};
 use crate::row::{Lock, Row};
-use crate::rows::Rows;
+use crate::rows::BucketRows;
 use blobs::BlobName;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -19,13 +19,13 @@ use replica::problems::internal_problem;
 pub const TASK: &str = "recordings/relock";
 
 /// Returns the key and value that store a version's later lock.
-pub fn row(version: BlobName, lock: Lock) -> (Vec<u8>, Vec<u8>) {
+pub fn lock_row(version: BlobName, lock: Lock) -> (Vec<u8>, Vec<u8>) {
     let key = [&version.tenant.get().to_be_bytes()[..], &encode(&version)].concat();
     (machine::keys::task_row(TASK, &key), encode(&(version, lock)))
 }
 
 /// Returns the changes that make a lock as tight as a later one.
-pub fn missing(lock: Lock, later: Lock) -> Vec<LockChange> {
+pub fn missing_lock_changes(lock: Lock, later: Lock) -> Vec<LockChange> {
     let is_tighter = later.retention.is_some_and(|new| {
         lock.retention.is_none_or(|old| {
             new.until_ms > old.until_ms || new.mode != old.mode && new.mode == model::bucket::LockMode::Compliance
@@ -36,19 +36,21 @@ pub fn missing(lock: Lock, later: Lock) -> Vec<LockChange> {
 }
 
 /// Gives a tenant's versions their later locks, in the buckets that still have a gap here.
-pub async fn repeat(node: &Node, tenant: TenantId) -> Result<()> {
+pub async fn reapply_locks(node: &Node, tenant: TenantId) -> Result<()> {
     let stored = node.home_group().machine.task_rows(TASK, &tenant.get().to_be_bytes());
     for (_, row) in stored.map_err(|error| internal_problem("cannot read the locks to reapply", &error))? {
         let (name, later): (BlobName, Lock) =
             decode(&row).map_err(|error| internal_problem("cannot decode lock", &error))?;
         let gap = node.control().gap(node.region.id, tenant, name.bucket);
-        let Some(rows) = gap.and_then(|_| Rows::of(node, tenant, name.bucket)) else { continue };
+        let Some(rows) = gap.and_then(|_| BucketRows::for_tenant_id(node, tenant, name.bucket)) else { continue };
         let Some(Row::Version(version)) = rows.get(name.id).await?.map(|stored| stored.row) else { continue };
-        for change in missing(version.lock, later) {
+        for change in missing_lock_changes(version.lock, later) {
             let tenant = Some(rows.tenant.name.clone());
             let node = node.local.id;
             let draft = AuditDraft { tenant, node, ..AuditDraft::new(audit::Action::RecordingLock) };
-            match home::decide(&rows, Act::Lock { id: name.id, change, bypasses: true }, draft).await {
+            match home::run_at_home(&rows, HomeCommand::Lock { id: name.id, change, bypass_governance: true }, draft)
+                .await
+            {
                 Ok(_) | Err(Error::Locked(_) | Error::NoSuchVersion) => {}
                 Err(error) => return Err(error),
             }

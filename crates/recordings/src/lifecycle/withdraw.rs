@@ -3,11 +3,11 @@
 //! Invariant: a hidden version can get no lock. So the erasure may then delete its rows in every region without
 //! checking again.
 
-use super::lock::{Grounds, obstacle};
-use super::purge::{about, grounds, parts_of, renewed, replaced_by};
+use super::lock::{RemovalContext, removal_blocker};
+use super::purge::{load_parts, load_removal_context, refresh_tenant_hold, replaced_by, version_draft};
 use crate::error::Result;
-use crate::row::{Kind, Row, Version};
-use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended};
+use crate::row::{Row, RowKind, Version};
+use crate::rows::{ATTEMPTS_MAX, BucketRows, RowWrite, StoredRow, contention_error};
 use blobs::Id;
 use machine::command::RecordSelection;
 use machine::draft::AuditDraft;
@@ -26,19 +26,19 @@ const RETAINED_MAX: usize = 1_000;
 
 /// Returns the ids of the selected versions, the oldest of each name first, without delete markers. Those that are
 /// selected by their id need not exist.
-pub(crate) async fn matching(rows: &Rows<'_>, wanted: &RecordingSelector) -> Result<Vec<Id>> {
+pub(crate) async fn matching_ids(rows: &BucketRows<'_>, selection: &RecordingSelector) -> Result<Vec<Id>> {
     let mut spans = Vec::new();
-    for (kind, names) in [(Kind::Version, &wanted.names), (Kind::Subject, &wanted.subjects)] {
+    for (kind, names) in [(RowKind::Version, &selection.names), (RowKind::Subject, &selection.subjects)] {
         // A zero byte ends a name in a sort key, and no stored name has one.
-        spans.extend(names.iter().filter(|name| !name.contains('\0')).map(|name| kind.named(name)));
+        spans.extend(names.iter().filter(|name| !name.contains('\0')).map(|name| kind.name_span(name)));
     }
-    let mut ids: Vec<Id> = wanted.versions.iter().filter_map(|id| Id::parse(id)).collect();
+    let mut ids: Vec<Id> = selection.versions.iter().filter_map(|id| Id::parse(id)).collect();
     for span in spans {
-        for stored in rows.scan(span).all().await?.into_iter().rev() {
+        for stored in rows.scan(span).collect_all().await?.into_iter().rev() {
             match stored.row {
                 Row::Version(version) if version.content().is_some() => ids.push(version.id),
                 Row::Subject { version, .. } => {
-                    ids.extend(originals(rows, version).await?);
+                    ids.extend(copy_sources(rows, version).await?);
                     ids.push(version);
                 }
                 _ => {}
@@ -52,71 +52,75 @@ pub(crate) async fn matching(rows: &Rows<'_>, wanted: &RecordingSelector) -> Res
 
 /// Returns the versions of the same name of which a version is a full copy, the oldest first. An S3 client adds a
 /// subject by such a copy, so they are the same person's. A source of another name may be shared by many people.
-async fn originals(rows: &Rows<'_>, id: Id) -> Result<Vec<Id>> {
-    let version = |stored: Option<Stored>| match stored?.row {
-        Row::Version(version) | Row::Erasing(version, _) => Some(version),
+async fn copy_sources(rows: &BucketRows<'_>, id: Id) -> Result<Vec<Id>> {
+    let as_version = |stored: Option<StoredRow>| match stored?.row {
+        Row::Version(as_version) | Row::Erasing(as_version, _) => Some(as_version),
         _ => None,
     };
-    let Some(copy) = version(rows.get(id).await?) else { return Ok(Vec::new()) };
+    let Some(copy) = as_version(rows.get(id).await?) else { return Ok(Vec::new()) };
     let sources = copy.lineage(rows.table).skip(1).filter(|(bucket, _)| *bucket == rows.table);
     let ids: Vec<Id> = sources.filter_map(|(_, id)| Id::parse(&id)).collect();
     if ids.is_empty() {
         return Ok(ids);
     }
-    let size = |version: &Version| version.content().map(|content| content.size);
-    let found = rows.get_all(&ids).await?.into_iter().rev().filter_map(version);
-    Ok(found.filter(|one| one.name == copy.name && size(one) == size(&copy)).map(|one| one.id).collect())
+    let size = |as_version: &Version| as_version.content().map(|content| content.size);
+    let candidates = rows.get_all(&ids).await?.into_iter().rev().filter_map(as_version);
+    Ok(candidates
+        .filter(|source| source.name == copy.name && size(source) == size(&copy))
+        .map(|source| source.id)
+        .collect())
 }
 
 pub(super) async fn withdraw(
-    rows: &Rows<'_>,
-    wanted: &RecordingSelector,
+    rows: &BucketRows<'_>,
+    selection: &RecordingSelector,
     draft: &AuditDraft,
 ) -> Result<WithdrawResult> {
-    let until = Instant::now() + TIME_MAX;
-    let mut ids = matching(rows, wanted).await?;
+    let deadline = Instant::now() + TIME_MAX;
+    let mut ids = matching_ids(rows, selection).await?;
     // An earlier attempt may have hidden versions, which are then no longer sorted by their names.
-    for stored in rows.scan(Kind::Leaving.named("")).all().await? {
+    for stored in rows.scan(RowKind::Removing.name_span("")).collect_all().await? {
         if let Row::Erasing(version, _) = stored.row
-            && wanted.names.contains(&version.name)
+            && selection.names.contains(&version.name)
         {
             ids.push(version.id);
         }
     }
-    let grounds = grounds(rows, false).await?;
-    let mut work =
-        Withdrawal { rows, wanted, draft, grounds, decided: BTreeSet::new(), done: WithdrawResult::default() };
+    let context = load_removal_context(rows, false).await?;
+    let mut withdrawal =
+        Withdrawal { rows, selection, draft, context, decided: BTreeSet::new(), result: WithdrawResult::default() };
     for id in ids {
-        if work.done.keys.len() >= KEYS_MAX || !work.done.keys.is_empty() && Instant::now() >= until {
-            return Ok(WithdrawResult { has_more: true, ..work.done });
+        if withdrawal.result.keys.len() >= KEYS_MAX || !withdrawal.result.keys.is_empty() && Instant::now() >= deadline
+        {
+            return Ok(WithdrawResult { has_more: true, ..withdrawal.result });
         }
-        work.take(id).await?;
+        withdrawal.withdraw_version(id).await?;
     }
-    for name in &wanted.names {
+    for name in &selection.names {
         if !name.contains('\0') {
-            work.hide_markers(name).await?;
+            withdrawal.hide_markers(name).await?;
         }
     }
-    Ok(work.done)
+    Ok(withdrawal.result)
 }
 
 struct Withdrawal<'a> {
-    rows: &'a Rows<'a>,
-    wanted: &'a RecordingSelector,
+    rows: &'a BucketRows<'a>,
+    selection: &'a RecordingSelector,
     draft: &'a AuditDraft,
-    grounds: Grounds,
+    context: RemovalContext,
     /// The versions that are hidden, retained or gone.
     decided: BTreeSet<Id>,
-    done: WithdrawResult,
+    result: WithdrawResult,
 }
 
 impl Withdrawal<'_> {
     /// Hides a version, with the rows that would show its name or an earlier content afterwards.
-    async fn take(&mut self, id: Id) -> Result<()> {
-        let found = self.rows.get(id).await?.map(|stored| stored.row);
-        let is_shown = matches!(found, Some(Row::Version(_)));
-        let Some(Row::Version(version) | Row::Erasing(version, _)) = found else { return Ok(()) };
-        if version.content().is_none() && is_shown {
+    async fn withdraw_version(&mut self, id: Id) -> Result<()> {
+        let row = self.rows.get(id).await?.map(|stored| stored.row);
+        let is_visible = matches!(row, Some(Row::Version(_)));
+        let Some(Row::Version(version) | Row::Erasing(version, _)) = row else { return Ok(()) };
+        if version.content().is_none() && is_visible {
             return self.hide_markers(&version.name).await;
         }
         if version.is_null {
@@ -150,35 +154,38 @@ impl Withdrawal<'_> {
             let Some(stored) = rows.get(id).await? else { return Ok(()) };
             let (Row::Version(version) | Row::Erasing(version, _)) = &stored.row else { return Ok(()) };
             if matches!(stored.row, Row::Version(_)) {
-                let draft = about(self.draft, rows, version, "erased");
+                let draft = version_draft(self.draft, rows, version, "erased");
                 // The erasure has checked the restrictions that name one of its ids: its own request may hold them.
-                let is_checked = self.wanted.versions.contains(&id.to_string()) && rows.restricts_upload(id);
-                let restricted = (rows.restricts(version) && !is_checked).then(|| "the version is restricted".into());
-                if let Some(reason) = obstacle(version.lock, renewed(rows, self.grounds)).or(restricted) {
-                    return self.retain(id, reason, draft).await;
+                let is_checked = self.selection.versions.contains(&id.to_string()) && rows.is_upload_restricted(id);
+                let restricted =
+                    (rows.is_restricted(version) && !is_checked).then(|| "the version is restricted".into());
+                if let Some(reason) =
+                    removal_blocker(version.lock, refresh_tenant_hold(rows, self.context)).or(restricted)
+                {
+                    return self.record_retained(id, reason, draft).await;
                 }
-                let ops = vec![Row::Erasing(version.clone(), self.grounds.now_ms).write(rows.table, Some(&stored.row))];
-                let write = Write { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: true };
+                let ops = vec![Row::Erasing(version.clone(), self.context.now_ms).to_op(rows.table, Some(&stored.row))];
+                let write = RowWrite { guards: vec![stored.guard()], ops, drafts: vec![draft], is_strong: true };
                 if rows.write(write).await?.is_none() {
                     continue;
                 }
             }
-            let keys = keys_of(rows, version).await?;
-            self.done.keys.extend(keys);
-            self.done.versions += u64::from(version.content().is_some());
+            let keys = row_keys(rows, version).await?;
+            self.result.keys.extend(keys);
+            self.result.versions += u64::from(version.content().is_some());
             return Ok(());
         }
-        Err(contended())
+        Err(contention_error())
     }
 
-    async fn retain(&mut self, id: Id, reason: String, draft: AuditDraft) -> Result<()> {
-        self.done.retained_count += 1;
-        if self.done.retained.len() < RETAINED_MAX {
+    async fn record_retained(&mut self, id: Id, reason: String, draft: AuditDraft) -> Result<()> {
+        self.result.retained_count += 1;
+        if self.result.retained.len() < RETAINED_MAX {
             self.rows
                 .node
                 .write_audit(self.rows.tenant.id, AuditDraft { refused: Some(reason.clone()), ..draft })
                 .await?;
-            self.done.retained.push((id.to_string(), reason));
+            self.result.retained.push((id.to_string(), reason));
         }
         Ok(())
     }
@@ -186,7 +193,11 @@ impl Withdrawal<'_> {
 
 /// Adds the keys of the given versions and uploads that no longer exist. The audit log still has their names, and a
 /// restore may have brought back their parts and subjects.
-pub(crate) async fn leftovers(rows: &Rows<'_>, ids: &BTreeSet<String>, done: &mut WithdrawResult) -> Result<()> {
+pub(crate) async fn add_leftover_keys(
+    rows: &BucketRows<'_>,
+    ids: &BTreeSet<String>,
+    withdrawn: &mut WithdrawResult,
+) -> Result<()> {
     for id in ids.iter().filter_map(|id| Id::parse(id)) {
         match rows.get(id).await?.map(|stored| stored.row) {
             None | Some(Row::Discarded(_)) => {
@@ -201,19 +212,20 @@ pub(crate) async fn leftovers(rows: &Rows<'_>, ids: &BTreeSet<String>, done: &mu
                         VersionVector::new(),
                     )
                     .await?;
-                done.keys.extend(subjects.into_iter().flat_map(|found| found.records).map(|(key, _)| key));
-                done.keys
-                    .extend(parts_of(rows, id).await?.iter().map(|part| part.id).chain([id]).map(|id| id.to_string()));
+                withdrawn.keys.extend(subjects.into_iter().flat_map(|page| page.records).map(|(key, _)| key));
+                withdrawn.keys.extend(
+                    load_parts(rows, id).await?.iter().map(|part| part.id).chain([id]).map(|id| id.to_string()),
+                );
             }
-            Some(row) => done.has_more |= matches!(row, Row::Upload(_)),
+            Some(row) => withdrawn.has_more |= matches!(row, Row::Upload(_)),
         }
     }
     Ok(())
 }
 
 /// Returns the keys of all rows of a version.
-pub(super) async fn keys_of(rows: &Rows<'_>, version: &Version) -> Result<Vec<String>> {
-    let parts = if version.parts().is_empty() { Vec::new() } else { parts_of(rows, version.id).await? };
+pub(super) async fn row_keys(rows: &BucketRows<'_>, version: &Version) -> Result<Vec<String>> {
+    let parts = if version.parts().is_empty() { Vec::new() } else { load_parts(rows, version.id).await? };
     let mut keys: Vec<String> = parts.iter().map(|part| part.id).chain([version.id]).map(|id| id.to_string()).collect();
     keys.extend(version.subject_rows().iter().map(Row::key));
     Ok(keys)

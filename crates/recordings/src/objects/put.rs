@@ -2,12 +2,12 @@
 //! the home region later purges those that it has replaced.
 
 use super::buckets::Bucket;
-use super::incoming::{Commit, Durable, Incoming};
-use super::listen::resolve;
+use super::incoming::{BlobCommit, DurableBlob, UploadWriter};
+use super::listen::resolve_version;
 use crate::error::{Error, Result};
 use crate::metadata::{check_metadata, check_name};
-use crate::row::{Body, Checksum, Content, Kind, Layout, Lock, Metadata, Retention, Row, Version};
-use crate::rows::{Rows, Write, is_first};
+use crate::row::{Checksum, Content, Layout, Lock, Metadata, Retention, Row, RowKind, Version, VersionBody};
+use crate::rows::{BucketRows, RowWrite, first_row_guard};
 use crate::{Recordings, lineage};
 use api::types::Requester;
 use blobs::Id;
@@ -38,22 +38,22 @@ pub struct NewObject {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Precondition {
     #[default]
-    Nothing,
+    Unconditional,
     Absent,
     Exists,
     /// It exists with one of these entity tags, without quotes.
-    Matches(Vec<String>),
+    Match(Vec<String>),
     /// It is absent, or has none of these entity tags.
-    Differs(Vec<String>),
+    NoneMatch(Vec<String>),
 }
 
 impl Precondition {
     fn check(&self, current: Option<&Content>) -> Result<()> {
         match (self, current) {
-            (Self::Exists | Self::Matches(_), None) => Err(Error::NoSuchKey { marker: None }),
-            (Self::Absent, Some(_)) => Err(Error::Precondition),
-            (Self::Differs(etags), Some(current)) if etags.contains(&current.etag) => Err(Error::Precondition),
-            (Self::Matches(etags), Some(current)) if !etags.contains(&current.etag) => Err(Error::Precondition),
+            (Self::Exists | Self::Match(_), None) => Err(Error::NoSuchKey { marker: None }),
+            (Self::Absent, Some(_)) => Err(Error::PreconditionFailed),
+            (Self::NoneMatch(etags), Some(current)) if etags.contains(&current.etag) => Err(Error::PreconditionFailed),
+            (Self::Match(etags), Some(current)) if !etags.contains(&current.etag) => Err(Error::PreconditionFailed),
             _ => Ok(()),
         }
     }
@@ -68,7 +68,7 @@ pub(super) fn check_retention(retention: Retention, now_ms: u64) -> Result<()> {
 }
 
 /// Returns the end of a default retention. Years go by the calendar, and from 29 February to 1 March.
-fn end_ms(default: DefaultRetention, start_ms: u64) -> u64 {
+fn retention_end_ms(default: DefaultRetention, start_ms: u64) -> u64 {
     let days_of_years = || {
         let today = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(start_ms.cast_signed()).ok()?).date();
         let month = today.first_of_month();
@@ -79,23 +79,23 @@ fn end_ms(default: DefaultRetention, start_ms: u64) -> u64 {
 }
 
 /// A version that is about to be added to its name.
-pub(super) struct Addition<'a> {
+pub(super) struct NewVersion<'a> {
     pub(super) id: Id,
     pub(super) name: &'a str,
-    pub(super) body: Body,
+    pub(super) body: VersionBody,
     pub(super) lock: Lock,
     pub(super) precondition: &'a Precondition,
 }
 
 impl Recordings {
     /// Checks an object before its bytes are received, so that a refusal costs no upload.
-    pub fn check_object(&self, bucket: &Bucket, new: &NewObject) -> Result<()> {
-        check_name(&new.name)?;
-        check_metadata(&new.metadata)?;
-        if new.lock != Lock::default() && !bucket.settings.has_lock {
-            return Err(Error::NoLock);
+    pub fn check_object(&self, bucket: &Bucket, object: &NewObject) -> Result<()> {
+        check_name(&object.name)?;
+        check_metadata(&object.metadata)?;
+        if object.lock != Lock::default() && !bucket.settings.has_lock {
+            return Err(Error::ObjectLockDisabled);
         }
-        new.lock.retention.map_or(Ok(()), |retention| self.check_new_retention(bucket, retention))
+        object.lock.retention.map_or(Ok(()), |retention| self.check_new_retention(bucket, retention))
     }
 
     pub(super) fn check_new_retention(&self, bucket: &Bucket, retention: Retention) -> Result<()> {
@@ -110,9 +110,9 @@ impl Recordings {
     }
 
     /// Checks that this region can decide a precondition. Two regions that did so could both create one name.
-    pub fn check_precondition(&self, bucket: &Bucket, precondition: &Precondition) -> Result<()> {
+    pub fn check_precondition_region(&self, bucket: &Bucket, precondition: &Precondition) -> Result<()> {
         let home = home::home_region(&self.node, &bucket.tenant);
-        if *precondition == Precondition::Nothing || home == self.node.region.id {
+        if *precondition == Precondition::Unconditional || home == self.node.region.id {
             return Ok(());
         }
         let home = self.node.region_name(home);
@@ -120,68 +120,75 @@ impl Recordings {
     }
 
     /// Checks a precondition against the version that is current now, for an upload that is committed later.
-    pub async fn check_current(&self, bucket: &Bucket, name: &str, precondition: &Precondition) -> Result<()> {
-        self.check_precondition(bucket, precondition)?;
-        if *precondition == Precondition::Nothing {
+    pub async fn check_precondition_now(&self, bucket: &Bucket, name: &str, precondition: &Precondition) -> Result<()> {
+        self.check_precondition_region(bucket, precondition)?;
+        if *precondition == Precondition::Unconditional {
             return Ok(());
         }
-        let current = resolve(&self.rows(bucket, Action::RecordWrite)?, name, None).await?;
+        let current = resolve_version(&self.bucket_rows(bucket, Action::RecordWrite)?, name, None).await?;
         precondition.check(current.as_ref().and_then(Version::content))
     }
 
     /// Makes the received bytes durable, and commits them as the current version of a name.
-    pub async fn put(
+    pub async fn put_object(
         &self,
-        who: &Requester,
+        requester: &Requester,
         bucket: &Bucket,
-        new: NewObject,
+        object: NewObject,
         precondition: &Precondition,
-        incoming: Incoming,
+        writer: UploadWriter,
     ) -> Result<Version> {
-        self.check_object(bucket, &new)?;
-        self.check_precondition(bucket, precondition)?;
-        let durable = incoming.finish().await?;
-        let mut commit = Commit::new(self, &durable);
-        let committed = self.commit_whole(who, bucket, (&new, precondition), &durable, &mut commit).await;
-        commit.end().await;
+        self.check_object(bucket, &object)?;
+        self.check_precondition_region(bucket, precondition)?;
+        let durable = writer.finish().await?;
+        let mut commit = BlobCommit::new(self, &durable);
+        let committed = self.commit_object(requester, bucket, (&object, precondition), &durable, &mut commit).await;
+        commit.discard_if_uncommitted().await;
         let (bucket, version, changes) = committed?;
-        self.acknowledge(&bucket, &version, changes).await?;
+        self.wait_for_remote_copies(&bucket, &version, changes).await?;
         Ok(version)
     }
 
-    async fn commit_whole(
+    async fn commit_object(
         &self,
-        who: &Requester,
+        requester: &Requester,
         bucket: &Bucket,
-        (new, precondition): (&NewObject, &Precondition),
-        durable: &Durable,
-        commit: &mut Commit<'_>,
+        (object, precondition): (&NewObject, &Precondition),
+        durable: &DurableBlob,
+        commit: &mut BlobCommit<'_>,
     ) -> Result<(Bucket, Version, VersionVector)> {
-        let bucket = self.confirm(who, bucket).await?;
-        let rows = self.rows(&bucket, Action::RecordWrite)?;
-        let metadata = durable.bequeath(&new.metadata);
+        let bucket = self.reauthorize(requester, bucket).await?;
+        let rows = self.bucket_rows(&bucket, Action::RecordWrite)?;
+        let metadata = durable.inherited_metadata(&object.metadata);
         check_metadata(&metadata)?;
-        let mut needs_scan = self.scanner.get().is_some() && durable.size > 0;
+        let mut needs_scan = self.scanner_socket.get().is_some() && durable.size > 0;
         loop {
-            let (blob, mut write) = commit.begin(&rows).await?;
+            let (blob, mut write) = commit.start_attempt(&rows).await?;
             if std::mem::take(&mut needs_scan) {
-                Box::pin(self.scan(
-                    who,
+                Box::pin(self.scan_for_malware(
+                    requester,
                     &bucket,
-                    (durable.name.id, &new.name),
+                    (durable.name.id, &object.name),
                     self.copies.read(durable.name, &blob, &durable.secret, 0..blob.size),
                 ))
                 .await?;
             }
             let etag = hex::encode(durable.md5);
-            let checksum = new.checksum.clone();
+            let checksum = object.checksum.clone();
             let metadata = metadata.clone();
-            let body =
-                Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });
-            let addition = Addition { id: durable.name.id, name: &new.name, body, lock: new.lock, precondition };
-            let (version, replaces) = self.add_version(who, (&bucket, &rows), addition, None, &mut write).await?;
+            let body = VersionBody::Content(Content {
+                size: durable.size,
+                etag,
+                checksum,
+                metadata,
+                layout: Layout::Whole(blob),
+            });
+            let new_version =
+                NewVersion { id: durable.name.id, name: &object.name, body, lock: object.lock, precondition };
+            let (version, has_earlier) =
+                self.add_version(requester, (&bucket, &rows), new_version, None, &mut write).await?;
             if let Some(changes) = commit.write(&rows, write).await? {
-                self.note_replaced(&bucket, &version, replaces);
+                self.queue_replaced(&bucket, &version, has_earlier);
                 return Ok((bucket.clone(), version, changes));
             }
         }
@@ -191,31 +198,34 @@ impl Recordings {
     /// returns whether the name has earlier versions.
     pub(super) async fn add_version(
         &self,
-        who: &Requester,
-        (bucket, rows): (&Bucket, &Rows<'_>),
-        Addition { id, name, body, mut lock, precondition }: Addition<'_>,
+        requester: &Requester,
+        (bucket, rows): (&Bucket, &BucketRows<'_>),
+        NewVersion { id, name, body, mut lock, precondition }: NewVersion<'_>,
         old: Option<&Row>,
-        write: &mut Write,
+        write: &mut RowWrite,
     ) -> Result<(Version, bool)> {
-        let span = Kind::Version.named(name);
+        let span = RowKind::Version.name_span(name);
         let first = rows.first(&span).await?;
-        let newest =
-            first.as_ref().and_then(|stored| if let Row::Version(one) = &stored.row { Some(one) } else { None });
+        let newest = first
+            .as_ref()
+            .and_then(|stored| if let Row::Version(existing) = &stored.row { Some(existing) } else { None });
         precondition.check(newest.and_then(Version::content))?;
         let created_ms = self.node.world.clock.wall_ms();
-        if let (Body::Content(_), None, Some(default)) = (&body, lock.retention, bucket.settings.default_retention) {
-            lock.retention = Some(Retention { mode: default.mode, until_ms: end_ms(default, created_ms) });
+        if let (VersionBody::Content(_), None, Some(default)) =
+            (&body, lock.retention, bucket.settings.default_retention)
+        {
+            lock.retention = Some(Retention { mode: default.mode, until_ms: retention_end_ms(default, created_ms) });
         }
         let order = newest.map_or(0, |newest| newest.order + 1).max(created_ms << 16);
         let is_null = bucket.settings.versioning != Versioning::Enabled;
         let region = self.node.region.id;
         let version = Version { id, name: name.into(), order, created_ms, region, is_null, body, lock };
-        if let Some(restricted) = Box::pin(rows.displaced_by(&version)).await? {
-            return Err(rows.refusal(who, restricted).await);
+        if let Some(restricted) = Box::pin(rows.find_displaced_restricted(&version)).await? {
+            return Err(rows.deny_restricted(requester, restricted).await);
         }
         // A copy whose source was restricted while it ran, or a restricted upload.
-        if rows.restricts(&version) {
-            return Err(rows.refusal(who, id).await);
+        if rows.is_restricted(&version) {
+            return Err(rows.deny_restricted(requester, id).await);
         }
         let (action, mut values) = match version.content() {
             Some(content) => (
@@ -228,38 +238,43 @@ impl Recordings {
         if let Some(Content { metadata, .. }) = version.content() {
             let links = [
                 ("subject", metadata.user.get(Metadata::SUBJECT)),
-                ("sources", metadata.headers.get(lineage::SOURCES)),
+                ("sources", metadata.headers.get(lineage::SOURCES_HEADER)),
             ];
             links.into_iter().filter(|(_, text)| text.is_some()).for_each(|(name, text)| values[name] = json!(text));
         }
-        let mut draft = self.draft(who, action, rows, &id.to_string());
+        let mut draft = self.audit_draft(requester, action, rows, &id.to_string());
         draft.values = Some((None, Some(json!({"recording": values}).to_string())));
         write.drafts.push(draft);
-        write.guards.push(is_first(&span, first.as_ref()));
-        write.is_strong = *precondition != Precondition::Nothing;
-        write.ops.push(Row::Version(version.clone()).write(rows.table, old));
-        write.ops.extend(version.subject_rows().iter().map(|row| row.write(rows.table, None)));
+        write.guards.push(first_row_guard(&span, first.as_ref()));
+        write.is_strong = *precondition != Precondition::Unconditional;
+        write.ops.push(Row::Version(version.clone()).to_op(rows.table, old));
+        write.ops.extend(version.subject_rows().iter().map(|row| row.to_op(rows.table, None)));
         Ok((version, first.is_some()))
     }
 
     /// Queues a purge of the versions that a committed one may have replaced.
-    pub(super) fn note_replaced(&self, bucket: &Bucket, version: &Version, has_earlier: bool) {
+    pub(super) fn queue_replaced(&self, bucket: &Bucket, version: &Version, has_earlier: bool) {
         if version.is_null && has_earlier {
-            self.replaced.add(bucket.tenant.id, bucket.id, &version.name);
+            self.replaced_names.add(bucket.tenant.id, bucket.id, &version.name);
         }
     }
 
     /// Waits until as many other regions have a committed version, with its bytes, as the bucket or the tenant's
     /// recovery point demands. Too few is an error, because S3 clients treat every 2xx as full success.
-    pub(super) async fn acknowledge(&self, bucket: &Bucket, version: &Version, changes: VersionVector) -> Result<()> {
-        let is_guarded = self.node.control().safeguard(bucket.tenant.id, safeguard::RECOVERY_POINT).is_some();
-        let wanted = usize::from(bucket.settings.remote_copies).max(is_guarded.into());
+    pub(super) async fn wait_for_remote_copies(
+        &self,
+        bucket: &Bucket,
+        version: &Version,
+        changes: VersionVector,
+    ) -> Result<()> {
+        let has_recovery_point = self.node.control().safeguard(bucket.tenant.id, safeguard::RECOVERY_POINT).is_some();
+        let required_regions = usize::from(bucket.settings.remote_copies).max(has_recovery_point.into());
         let name = blobs::BlobName { id: version.id, tenant: bucket.tenant.id, bucket: bucket.id };
-        if wanted == 0 || self.repair.replicate(&bucket.tenant, name, changes, wanted).await {
+        if required_regions == 0 || self.repair.replicate(&bucket.tenant, name, changes, required_regions).await {
             return Ok(());
         }
         Err(Error::unavailable(format!(
-            "the recording is stored in this region, but fewer than {wanted} other regions have confirmed it: keep your \
+            "the recording is stored in this region, but fewer than {required_regions} other regions have confirmed it: keep your \
              copy, and upload it again"
         )))
     }
@@ -270,13 +285,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_default_retention_in_years_ends_on_the_anniversary() {
-        let ms = |day: &str| format!("{day}T10:00:00Z").parse::<Timestamp>().unwrap().as_millisecond().cast_unsigned();
+    fn retention_in_years_ends_on_anniversary() {
+        let day_ms =
+            |day: &str| format!("{day}T10:00:00Z").parse::<Timestamp>().unwrap().as_millisecond().cast_unsigned();
         let end = |day, is_in_years| {
-            end_ms(DefaultRetention { mode: model::bucket::LockMode::Compliance, days: 7 * 365, is_in_years }, ms(day))
+            retention_end_ms(
+                DefaultRetention { mode: model::bucket::LockMode::Compliance, days: 7 * 365, is_in_years },
+                day_ms(day),
+            )
         };
-        assert_eq!(end("2027-01-04", true), ms("2034-01-04"));
-        assert_eq!(end("2028-02-29", true), ms("2035-03-01"));
-        assert_eq!(end("2027-01-04", false), ms("2034-01-02"));
+        assert_eq!(end("2027-01-04", true), day_ms("2034-01-04"));
+        assert_eq!(end("2028-02-29", true), day_ms("2035-03-01"));
+        assert_eq!(end("2027-01-04", false), day_ms("2034-01-02"));
     }
 }

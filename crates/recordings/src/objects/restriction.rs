@@ -2,40 +2,40 @@
 //! name passes `add_version`, so no route checks for itself.
 
 use crate::error::{Error, Result};
-use crate::row::{Kind, Row, Version};
-use crate::rows::Rows;
+use crate::row::{Row, RowKind, Version};
+use crate::rows::BucketRows;
 use api::Problem;
 use api::types::Requester;
 use blobs::Id;
 use machine::control::erasure::ErasureScope;
 use model::register::kind;
 
-impl Rows<'_> {
+impl BucketRows<'_> {
     /// Returns whether a restriction covers a version of this bucket.
-    pub(crate) fn restricts(&self, version: &Version) -> bool {
+    pub(crate) fn is_restricted(&self, version: &Version) -> bool {
         version.is_restricted(&self.node.control(), self.tenant.id, self.table)
     }
 
     /// Returns whether a restriction names an open upload, whose version will have the same id.
-    pub(crate) fn restricts_upload(&self, id: Id) -> bool {
+    pub(crate) fn is_upload_restricted(&self, id: Id) -> bool {
         self.node.control().restrictions(self.tenant.id, self.table).contains(&id.to_string())
     }
 
     /// Audits the refusal of a request for a restricted version, and returns its error.
-    pub(super) async fn refusal(&self, who: &Requester, id: Id) -> Error {
+    pub(super) async fn deny_restricted(&self, requester: &Requester, id: Id) -> Error {
         let problem = Problem::NotInstructed { detail: "a data subject has had this recording restricted".into() };
-        Box::pin(self.node.deny(who, self.resource(&id.to_string()), "restricted", problem)).await.into()
+        Box::pin(self.node.deny(requester, self.audit_resource(&id.to_string()), "restricted", problem)).await.into()
     }
 
     /// Returns the restricted version that a new one would hide or replace: the current one, or the version `null`.
-    pub(super) async fn displaced_by(&self, new: &Version) -> Result<Option<Id>> {
+    pub(super) async fn find_displaced_restricted(&self, new: &Version) -> Result<Option<Id>> {
         if self.node.control().register(self.tenant.id).open_entries(kind::RESTRICTION).next().is_none() {
             return Ok(None);
         }
-        let mut scan = self.scan(Kind::Version.named(&new.name));
+        let mut scan = self.scan(RowKind::Version.name_span(&new.name));
         let mut is_current = true;
         while let Some(Row::Version(old)) = scan.next().await?.map(|stored| stored.row) {
-            if (is_current || old.is_null) && self.restricts(&old) {
+            if (is_current || old.is_null) && self.is_restricted(&old) {
                 return Ok(Some(old.id));
             }
             if old.is_null || !new.is_null {
@@ -47,20 +47,30 @@ impl Rows<'_> {
     }
 
     /// Fails if a version that is being sent was restricted or erased.
-    pub(super) async fn confirm_version(&self, who: &Requester, version: &Version) -> Result<()> {
-        if self.restricts(version) {
-            return Err(self.refusal(who, version.id).await);
+    pub(super) async fn check_still_readable(&self, requester: &Requester, version: &Version) -> Result<()> {
+        if self.is_restricted(version) {
+            return Err(self.deny_restricted(requester, version.id).await);
         }
         let control = self.node.control();
         let key = version.id.to_string();
-        let names_it = |subject: &ErasureScope| match subject {
-            ErasureScope::Records(all) => all.get(&self.table).is_some_and(|keys| keys.contains(&key)),
+        let names_version = |subject: &ErasureScope| match subject {
+            ErasureScope::Records(keys_by_table) => {
+                keys_by_table.get(&self.table).is_some_and(|keys| keys.contains(&key))
+            }
             ErasureScope::Tenant => false,
         };
-        let is_erased = control.erasures.values().any(|one| one.tenant == self.tenant.id && names_it(&one.subject));
+        let is_erased = control
+            .erasures
+            .values()
+            .any(|erasure| erasure.tenant == self.tenant.id && names_version(&erasure.subject));
         // After a restore, erasures need a while to find what has come back.
         let mut restarted = control.pre_restore_progress.keys().filter_map(|id| control.erasures.get(id));
-        let is_repeated = restarted.any(|one| one.tenant == self.tenant.id && one.ended_ms.is_none());
-        if is_erased || is_repeated && self.is_forgotten(version) { Err(Error::NoSuchVersion) } else { Ok(()) }
+        let is_erasure_rerunning =
+            restarted.any(|erasure| erasure.tenant == self.tenant.id && erasure.ended_ms.is_none());
+        if is_erased || is_erasure_rerunning && self.is_covered_by_erasure(version) {
+            Err(Error::NoSuchVersion)
+        } else {
+            Ok(())
+        }
     }
 }

@@ -5,7 +5,7 @@
 
 mod stubs;
 
-use crate::copies::{Copies, Verdict};
+use crate::copies::{Copies, VerifyOutcome};
 use crate::defects;
 use crate::row::Blob;
 use blobs::BlobName;
@@ -29,17 +29,17 @@ use transport::Peer;
 /// next sweep or scrub.
 const NAMES_MAX: usize = 8_192;
 /// The number of fetches that run at once: for passes, and for new blobs, which must not wait behind those.
-const FETCHES_AT_ONCE: [usize; 2] = [4, 8];
+const WORKERS_PER_LANE: [usize; 2] = [4, 8];
 /// The time for which a request waits for its fetches.
 const FETCH_WAIT: Duration = Duration::from_secs(1);
 /// The interval at which the pins of deleted files are checked.
-const PIN_POLL: Duration = Duration::from_secs(1);
+const PIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks whether a node has these files, not known to be damaged. `None` means that it cannot or may not say.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Look(pub(super) Vec<BlobName>);
+pub(super) struct HasCopies(pub(super) Vec<BlobName>);
 
-impl Call for Look {
+impl Call for HasCopies {
     const NAME: &'static str = "recordings.look";
     const TIMEOUT: Duration = Duration::from_secs(3);
     const CROSSES_REGIONS: bool = true;
@@ -48,33 +48,33 @@ impl Call for Look {
 
 /// Asks a node to fetch missing copies. Only a planted defect sends it to another region.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Fetch {
+pub(super) struct FetchCopies {
     pub(super) blobs: Vec<(BlobName, Blob)>,
     pub(super) is_urgent: bool,
 }
 
 /// The state of one node's copy. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Held {
+pub(super) enum CopyState {
     Present,
-    Absent,
+    Missing,
     Fetching,
     Failed,
     /// The fetch is over. Another request may have received its failure, so the sender has to check the result.
-    Ended,
+    Finished,
 }
 
-impl Call for Fetch {
+impl Call for FetchCopies {
     const NAME: &'static str = "recordings.ensure";
     const CROSSES_REGIONS: bool = true;
-    type Response = Vec<Held>;
+    type Response = Vec<CopyState>;
 }
 
 /// Asks whether a node is a holder of these blobs, and its copies match their hashes.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Verify(pub(super) Vec<(BlobName, Blob)>);
+pub(super) struct VerifyCopies(pub(super) Vec<(BlobName, Blob)>);
 
-impl Call for Verify {
+impl Call for VerifyCopies {
     const NAME: &'static str = "recordings.verify";
     const TIMEOUT: Duration = Duration::from_secs(600);
     type Response = Vec<bool>;
@@ -82,19 +82,19 @@ impl Call for Verify {
 
 /// Asks a node to check copies that others keep failing to fetch.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Doubt(pub(super) Vec<BlobName>);
+pub(super) struct SuspectCopies(pub(super) Vec<BlobName>);
 
-impl Call for Doubt {
+impl Call for SuspectCopies {
     const NAME: &'static str = "recordings.doubt";
     const CROSSES_REGIONS: bool = true;
     type Response = ();
 }
 
 #[derive(Default)]
-struct State {
+struct HolderState {
     is_running: bool,
     /// The fetches that have not started, by lane; the second lane has the urgent ones.
-    waiting: [VecDeque<(BlobName, Blob)>; 2],
+    fetch_queues: [VecDeque<(BlobName, Blob)>; 2],
     /// The fetches that wait or run.
     fetching: BTreeSet<BlobName>,
     /// The failures that no request has received yet.
@@ -105,67 +105,71 @@ struct State {
     /// The damaged ones that a fetch has failed to replace.
     unreplaced: BTreeSet<BlobName>,
     /// Whether the leaders must check again: a damaged copy cannot be replaced, or somebody has put a good one there.
-    has_news: bool,
+    needs_recheck: bool,
     /// The damaged ones that are stubs.
     lost_objects: BTreeSet<BlobName>,
     /// The stubs whose objects could not be read at their last check. They must not count as intact.
     unverified: BTreeSet<BlobName>,
     /// The files whose rows are deleted, and that downloads still read, or whose objects have yet to be removed.
-    deferred: BTreeSet<BlobName>,
+    deferred_deletions: BTreeSet<BlobName>,
     /// The failure of the last attempt to remove objects.
     removal_error: Option<String>,
     /// The copies to check or replace, each with whether the audit log has yet to get its damage.
     suspected: BTreeMap<BlobName, bool>,
 }
 
-pub(super) struct Holder {
+pub(super) struct BlobHolder {
     pub(super) node: Arc<Node>,
     pub(super) copies: Arc<Copies>,
-    state: Mutex<State>,
-    queued: [Notify; 2],
+    state: Mutex<HolderState>,
+    fetch_queued: [Notify; 2],
     /// Notifies after each fetch.
-    ended: watch::Sender<()>,
-    pub(super) has_fetched: Notify,
-    pub(super) has_suspect: Notify,
-    has_deferred: Notify,
+    fetch_finished: watch::Sender<()>,
+    pub(super) copy_fetched: Notify,
+    pub(super) suspect_added: Notify,
+    deletion_deferred: Notify,
 }
 
-pub(super) fn register(calls: &mut CallRegistry, holder: &Arc<Holder>) {
-    calls.register(holder, |holder, peer: Peer, Look(names)| async move { holder.look(names, peer.region).await });
-    calls
-        .register(holder, |holder, peer: Peer, request: Fetch| async move { holder.fetch(request, peer.region).await });
-    calls.register(holder, |holder, peer: Peer, Doubt(names)| async move {
+pub(super) fn register(calls: &mut CallRegistry, holder: &Arc<BlobHolder>) {
+    calls.register(holder, |holder, peer: Peer, HasCopies(names)| async move {
+        holder.has_copies(names, peer.region).await
+    });
+    calls.register(holder, |holder, peer: Peer, request: FetchCopies| async move {
+        holder.handle_fetch(request, peer.region).await
+    });
+    calls.register(holder, |holder, peer: Peer, SuspectCopies(names)| async move {
         for name in names {
-            if holder.receives(name.tenant, peer.region) {
-                holder.suspect(name);
+            if holder.may_receive(name.tenant, peer.region) {
+                holder.add_suspect(name);
             }
         }
         Some(())
     });
-    calls.register(holder, |holder, _: Peer, Verify(blobs)| async move {
+    calls.register(holder, |holder, _: Peer, VerifyCopies(blobs)| async move {
         let mut results = Vec::new();
         for (name, blob) in blobs {
-            results.push(holder.is_holder(name.slot()) && holder.inspect(name, &blob).await == Verdict::Intact);
+            results
+                .push(holder.is_holder(name.slot()) && holder.verify_copy(name, &blob).await == VerifyOutcome::Intact);
         }
         Some(results)
     });
 }
 
-impl Holder {
+impl BlobHolder {
     pub(super) fn new(node: Arc<Node>, copies: Arc<Copies>) -> Self {
-        let queued = [Notify::new(), Notify::new()];
-        let ended = watch::Sender::new(());
-        let has_fetched = Notify::new();
-        let has_suspect = Notify::new();
+        let fetch_queued = [Notify::new(), Notify::new()];
+        let fetch_finished = watch::Sender::new(());
+        let copy_fetched = Notify::new();
+        let suspect_added = Notify::new();
         Self {
             node,
             copies,
             state: Mutex::default(),
-            queued,
-            ended,
-            has_fetched,
-            has_suspect,
-            has_deferred: Notify::new(),
+            fetch_queued,
+            fetch_finished,
+            copy_fetched,
+            suspect_added,
+            deletion_deferred: Notify::new(),
         }
     }
 
@@ -173,35 +177,36 @@ impl Holder {
     pub(super) async fn run(&self) {
         self.state.lock().is_running = true;
         let mut workers = Vec::new();
-        for (lane, count) in FETCHES_AT_ONCE.into_iter().enumerate() {
+        for (lane, count) in WORKERS_PER_LANE.into_iter().enumerate() {
             for _ in 0..count {
-                workers.push(self.work(lane));
+                workers.push(self.run_fetch_worker(lane));
             }
         }
-        futures::join!(join_all(workers), self.delete_deferred());
+        futures::join!(join_all(workers), self.run_deferred_deletions());
     }
 
-    async fn delete_deferred(&self) {
+    async fn run_deferred_deletions(&self) {
         loop {
-            self.has_deferred.notified().await;
-            tokio::time::sleep(PIN_POLL).await;
-            let names = Vec::from_iter(std::mem::take(&mut self.state.lock().deferred));
+            self.deletion_deferred.notified().await;
+            tokio::time::sleep(PIN_POLL_INTERVAL).await;
+            let names = Vec::from_iter(std::mem::take(&mut self.state.lock().deferred_deletions));
             // The next sweep removes them if this fails.
             let _ = self.delete_stubs(&names).await;
-            let _ = self.delete(names).await;
+            let _ = self.delete_or_defer(names).await;
         }
     }
 
-    async fn work(&self, lane: usize) {
+    async fn run_fetch_worker(&self, lane: usize) {
         loop {
-            let next = self.state.lock().waiting[lane].pop_front();
+            let next = self.state.lock().fetch_queues[lane].pop_front();
             let Some((name, blob)) = next else {
-                self.queued[lane].notified().await;
+                self.fetch_queued[lane].notified().await;
                 continue;
             };
-            let is_adopted = self.copies.is_moved_out(name).await && self.adopt(name, &blob).await.unwrap_or(false);
+            let is_adopted =
+                self.copies.is_offloaded(name).await && self.create_stub(name, &blob).await.unwrap_or(false);
             let fetched = if is_adopted { Ok(()) } else { self.copies.fetch(name, &blob).await };
-            self.end_fetch(
+            self.finish_fetch(
                 name,
                 fetched.inspect_err(|error| tracing::debug!(%error, %name, "cannot fetch recording copy")).is_ok(),
             );
@@ -210,7 +215,7 @@ impl Holder {
         }
     }
 
-    fn end_fetch(&self, name: BlobName, is_stored: bool) {
+    fn finish_fetch(&self, name: BlobName, is_stored: bool) {
         let mut state = self.state.lock();
         state.fetching.remove(&name);
         let outcomes = if is_stored { &mut state.fetched } else { &mut state.failed };
@@ -220,49 +225,53 @@ impl Holder {
         outcomes.insert(name);
         if is_stored {
             state.unverified.remove(&name);
-            self.count(if state.damaged.remove(&name) { "replaced" } else { "fetched" });
-            self.has_fetched.notify_one();
+            self.count_repair(if state.damaged.remove(&name) { "replaced" } else { "fetched" });
+            self.copy_fetched.notify_one();
         } else if state.damaged.contains(&name) {
-            state.has_news |= state.unreplaced.insert(name);
+            state.needs_recheck |= state.unreplaced.insert(name);
         }
-        self.ended.send_replace(());
+        self.fetch_finished.send_replace(());
     }
 
     /// Queues a fetch unless there is one. Returns `false` if the queue is full.
-    pub(super) fn enqueue(&self, name: BlobName, blob: Blob, is_urgent: bool) -> bool {
+    pub(super) fn enqueue_fetch(&self, name: BlobName, blob: Blob, is_urgent: bool) -> bool {
         let mut state = self.state.lock();
         let lane = usize::from(is_urgent);
-        if state.waiting[lane].len() < NAMES_MAX && state.fetching.insert(name) {
+        if state.fetch_queues[lane].len() < NAMES_MAX && state.fetching.insert(name) {
             state.failed.remove(&name);
-            state.waiting[lane].push_back((name, blob));
-            self.queued[lane].notify_one();
+            state.fetch_queues[lane].push_back((name, blob));
+            self.fetch_queued[lane].notify_one();
         }
         state.fetching.contains(&name)
     }
 
-    async fn fetch(&self, Fetch { blobs, is_urgent }: Fetch, from: RegionId) -> Option<Vec<Held>> {
-        let here = self.node.region.id;
-        let is_planted = self.node.home_group().machine.has_defect(defects::BYTES_ABROAD);
-        (self.is_running() && self.copies.files().is_some() && (from == here || is_planted)).then_some(())?;
-        let mut ended = self.ended.subscribe();
+    async fn handle_fetch(
+        &self,
+        FetchCopies { blobs, is_urgent }: FetchCopies,
+        from: RegionId,
+    ) -> Option<Vec<CopyState>> {
+        let local_region = self.node.region.id;
+        let has_defect = self.node.home_group().machine.has_defect(defects::BYTES_ABROAD);
+        (self.is_running() && self.copies.files().is_some() && (from == local_region || has_defect)).then_some(())?;
+        let mut fetch_finished = self.fetch_finished.subscribe();
         let mut queued = Vec::<Option<BlobName>>::new();
         for (name, blob) in blobs {
-            let is_allowed = is_planted || name.is_archive() || self.receives(name.tenant, here);
+            let is_allowed = has_defect || name.is_archive() || self.may_receive(name.tenant, local_region);
             // A failure that outlasted the previous request is reported first, so that another holder is tried.
             let has_failed = self.state.lock().failed.remove(&name);
-            queued.push((is_allowed && !has_failed && self.enqueue(name, blob, is_urgent)).then_some(name));
+            queued.push((is_allowed && !has_failed && self.enqueue_fetch(name, blob, is_urgent)).then_some(name));
         }
         let _ = tokio::time::timeout(FETCH_WAIT, async {
-            while self.is_fetching_any(&queued) && ended.changed().await.is_ok() {}
+            while self.is_fetching_any(&queued) && fetch_finished.changed().await.is_ok() {}
         })
         .await;
         let mut state = self.state.lock();
-        let held = |name: Option<BlobName>| match name {
-            Some(name) if state.fetching.contains(&name) => Held::Fetching,
-            Some(name) if !state.failed.remove(&name) => Held::Ended,
-            _ => Held::Failed,
+        let copy_state = |name: Option<BlobName>| match name {
+            Some(name) if state.fetching.contains(&name) => CopyState::Fetching,
+            Some(name) if !state.failed.remove(&name) => CopyState::Finished,
+            _ => CopyState::Failed,
         };
-        Some(queued.into_iter().map(held).collect())
+        Some(queued.into_iter().map(copy_state).collect())
     }
 
     fn is_fetching_any(&self, names: &[Option<BlobName>]) -> bool {
@@ -270,25 +279,26 @@ impl Holder {
         names.iter().flatten().any(|name| state.fetching.contains(name))
     }
 
-    async fn look(&self, names: Vec<BlobName>, from: RegionId) -> Option<Vec<Option<bool>>> {
+    async fn has_copies(&self, names: Vec<BlobName>, from: RegionId) -> Option<Vec<Option<bool>>> {
         let Some(files) = self.copies.files().cloned() else { return Some(vec![Some(false); names.len()]) };
         let is_local = from == self.node.region.id;
         // Another region may remove its own copies because of this response, so stubs count only while their store
         // works.
         let counts_stubs = is_local || self.copies.object_storage().is_some_and(|storage| !storage.is_failing());
-        let has = move |name| match files.open(name).ok()? {
+        let has_copy = move |name| match files.open(name).ok()? {
             Some(file) => (counts_stubs || !file.is_stub()).then_some(true),
             None => Some(false),
         };
-        let found = run_blocking(move || Vec::from_iter(names.into_iter().map(|name| (name, has(name))))).await.ok()?;
-        let tell = |(name, has): (BlobName, Option<bool>)| {
-            let has = if self.is_damaged(name) { Some(false) } else { has };
-            has.filter(|_| !self.is_unverified(name)).filter(|_| is_local || self.receives(name.tenant, from))
+        let results =
+            run_blocking(move || Vec::from_iter(names.into_iter().map(|name| (name, has_copy(name))))).await.ok()?;
+        let to_response = |(name, has_copy): (BlobName, Option<bool>)| {
+            let has_copy = if self.is_damaged(name) { Some(false) } else { has_copy };
+            has_copy.filter(|_| !self.is_unverified(name)).filter(|_| is_local || self.may_receive(name.tenant, from))
         };
-        Some(found.into_iter().map(tell).collect())
+        Some(results.into_iter().map(to_response).collect())
     }
 
-    fn receives(&self, tenant: TenantId, region: RegionId) -> bool {
+    fn may_receive(&self, tenant: TenantId, region: RegionId) -> bool {
         let control = self.node.control();
         control.tenants.get(&tenant).is_some_and(|owner| control.topology.replicates_to(owner, region))
     }
@@ -298,40 +308,40 @@ impl Holder {
     }
 
     /// Compares the local copy with its hash. A damaged one is replaced soon, and an unknown one is checked again.
-    pub(super) async fn inspect(&self, name: BlobName, blob: &Blob) -> Verdict {
+    pub(super) async fn verify_copy(&self, name: BlobName, blob: &Blob) -> VerifyOutcome {
         // A file that cannot be read is as good as a damaged one.
-        let verdict = self.copies.verify(name, blob).await.unwrap_or(Verdict::Damaged);
+        let outcome = self.copies.verify(name, blob).await.unwrap_or(VerifyOutcome::Damaged);
         let mut state = self.state.lock();
-        if verdict == Verdict::Unknown {
+        if outcome == VerifyOutcome::Unknown {
             state.unverified.insert(name);
             drop(state);
-            self.suspect(name);
-            return verdict;
+            self.add_suspect(name);
+            return outcome;
         }
-        state.has_news |= state.unverified.remove(&name);
-        if matches!(verdict, Verdict::Intact | Verdict::Absent) {
-            state.has_news |= state.damaged.remove(&name) && verdict == Verdict::Intact;
+        state.needs_recheck |= state.unverified.remove(&name);
+        if matches!(outcome, VerifyOutcome::Intact | VerifyOutcome::Missing) {
+            state.needs_recheck |= state.damaged.remove(&name) && outcome == VerifyOutcome::Intact;
         } else if state.damaged.len() < NAMES_MAX && state.damaged.insert(name) {
-            state.lost_objects.extend((verdict == Verdict::ObjectLost).then_some(name));
+            state.lost_objects.extend((outcome == VerifyOutcome::ObjectLost).then_some(name));
             tracing::error!(%name, "a copy of a file is damaged");
-            self.count("damaged");
+            self.count_repair("damaged");
             state.suspected.insert(name, true);
-            self.has_suspect.notify_one();
+            self.suspect_added.notify_one();
         }
-        verdict
+        outcome
     }
 
-    pub(super) fn take_news(&self) -> bool {
+    pub(super) fn take_needs_recheck(&self) -> bool {
         let state = &mut *self.state.lock();
         state.unreplaced.retain(|name| state.damaged.contains(name));
-        std::mem::take(&mut state.has_news)
+        std::mem::take(&mut state.needs_recheck)
     }
 
-    pub(super) fn suspect(&self, name: BlobName) {
+    pub(super) fn add_suspect(&self, name: BlobName) {
         let mut state = self.state.lock();
         if state.suspected.len() < NAMES_MAX && !state.suspected.contains_key(&name) {
             state.suspected.insert(name, false);
-            self.has_suspect.notify_one();
+            self.suspect_added.notify_one();
         }
     }
 
@@ -343,12 +353,12 @@ impl Holder {
         self.state.lock().suspected.get(&name) == Some(&true)
     }
 
-    pub(super) fn note_audited(&self, name: BlobName) {
+    pub(super) fn mark_audited(&self, name: BlobName) {
         self.state.lock().suspected.insert(name, false);
     }
 
     /// Stops suspecting a copy that is intact or no longer needed, once the audit log has its damage.
-    pub(super) fn acquit(&self, name: BlobName) {
+    pub(super) fn clear_suspect(&self, name: BlobName) {
         let mut state = self.state.lock();
         if state.suspected.get(&name) == Some(&false) {
             state.suspected.remove(&name);
@@ -357,11 +367,11 @@ impl Holder {
         }
     }
 
-    pub(super) fn fetched(&self, limit: usize) -> Vec<BlobName> {
+    pub(super) fn unconfirmed_fetches(&self, limit: usize) -> Vec<BlobName> {
         self.state.lock().fetched.iter().copied().take(limit).collect()
     }
 
-    pub(super) fn confirm(&self, names: &[BlobName]) {
+    pub(super) fn confirm_fetches(&self, names: &[BlobName]) {
         let mut state = self.state.lock();
         for name in names {
             state.fetched.remove(name);
@@ -370,39 +380,39 @@ impl Holder {
 
     pub(super) async fn list(&self, slot: u8) -> io::Result<Vec<BlobInfo>> {
         let Some(files) = self.copies.files().cloned() else { return Ok(Vec::new()) };
-        run_blocking(move || files.list(slot)).await.map_err(|problem| io::Error::other(problem.to_string()))?
+        run_blocking(move || files.list(slot)).await.map_err(|cause| io::Error::other(cause.to_string()))?
     }
 
-    pub(super) async fn room(&self) -> Option<u64> {
+    pub(super) async fn free_bytes(&self) -> Option<u64> {
         let files = self.copies.files().cloned()?;
         run_blocking(move || files.free_bytes()).await.ok()?.ok()
     }
 
     /// Removes files that no row needs any more: now, or when their downloads have ended. A stub stays until its object
     /// is gone, so that no crash forgets that.
-    pub(super) async fn delete(&self, names: Vec<BlobName>) -> io::Result<()> {
+    pub(super) async fn delete_or_defer(&self, names: Vec<BlobName>) -> io::Result<()> {
         let are_stubs = self.copies.has_stubs(names.clone()).await.unwrap_or_default();
-        let mut free = Vec::new();
+        let mut removable = Vec::new();
         for (name, is_stub) in names.into_iter().zip(are_stubs.into_iter().chain(std::iter::repeat(false))) {
             if is_stub || self.is_pinned(name) {
-                let deferred = &mut self.state.lock().deferred;
+                let deferred = &mut self.state.lock().deferred_deletions;
                 deferred.extend((!is_stub || deferred.len() < NAMES_MAX).then_some(name));
-                self.has_deferred.notify_one();
+                self.deletion_deferred.notify_one();
             } else {
-                free.push(name);
+                removable.push(name);
             }
         }
-        self.remove(free).await
+        self.remove_now(removable).await
     }
 
     fn is_pinned(&self, name: BlobName) -> bool {
-        self.copies.is_pinned(name) && self.receives(name.tenant, self.node.region.id)
+        self.copies.is_pinned(name) && self.may_receive(name.tenant, self.node.region.id)
     }
 
-    pub(super) async fn remove(&self, names: Vec<BlobName>) -> io::Result<()> {
+    pub(super) async fn remove_now(&self, names: Vec<BlobName>) -> io::Result<()> {
         let Some(files) = self.copies.files().cloned().filter(|_| !names.is_empty()) else { return Ok(()) };
         let remove = move || names.iter().try_for_each(|name| files.remove(*name)).map(|()| names);
-        let removed = run_blocking(remove).await.map_err(|problem| io::Error::other(problem.to_string()))?;
+        let removed = run_blocking(remove).await.map_err(|cause| io::Error::other(cause.to_string()))?;
         let removed = removed.inspect_err(|error| tracing::warn!(%error, "cannot remove recording file"))?;
         let mut state = self.state.lock();
         for name in removed {
@@ -421,11 +431,11 @@ impl Holder {
     }
 
     pub(super) fn damaged_count(&self) -> u64 {
-        self.count_wanted(&self.state.lock().damaged)
+        self.count_unless_given_up(&self.state.lock().damaged)
     }
 
     /// Counts files, except those whose loss was accepted: nobody can replace them.
-    fn count_wanted(&self, names: &BTreeSet<BlobName>) -> u64 {
+    fn count_unless_given_up(&self, names: &BTreeSet<BlobName>) -> u64 {
         let control = self.node.control();
         names.iter().filter(|name| !control.is_file_abandoned(name.tenant, name.id.0)).count() as u64
     }
@@ -438,12 +448,12 @@ impl Holder {
         let state = self.state.lock();
         state.fetching.is_empty()
             && state.fetched.is_empty()
-            && state.deferred.is_empty()
+            && state.deferred_deletions.is_empty()
             && state.suspected.is_empty()
             && !self.copies.is_receiving()
     }
 
-    fn count(&self, what: &str) {
-        self.node.metrics.recording_repairs.with_label_values(&[what]).inc();
+    fn count_repair(&self, label: &str) {
+        self.node.metrics.recording_repairs.with_label_values(&[label]).inc();
     }
 }

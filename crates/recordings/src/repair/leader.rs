@@ -4,12 +4,12 @@
 //! Invariant: every blob in a bucket is queued from the change log or found by a pass. Any break in the followed
 //! changes invalidates the passes of the partition, and its backlog is partial until a new one has finished.
 
-use super::chores::{Chores, Tidy};
-use super::fate::{joined, record};
-use super::mend::{BATCH, Mender, Need};
-use super::placement::{Bucket, Placement};
-use super::queue::{Basis, Entry, Queue};
-use crate::archive::{FileRow, Head, Journal};
+use super::outbox::{RepairMessage, RepairOutbox};
+use super::placement::{BucketId, SlotPlacement};
+use super::queue::{PassBasis, RepairEntry, RepairQueue};
+use super::reconcile::{BATCH_BLOBS_MAX, BlobReconciler, RepairTask};
+use super::row_status::{read_record, snapshot_changes};
+use crate::archive::{ArchiveHead, FileRow, JournalEntry};
 use crate::row::Row;
 use blobs::placement::holders;
 use blobs::{BlobName, Id};
@@ -34,120 +34,120 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// The time for which changes are collected into a batch.
-const GATHER: Duration = Duration::from_millis(200);
+const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// The time that an upload of this region has to write its last copy, and to reach another region.
-const OWN_UPLOAD_WAIT: Duration = Duration::from_secs(1);
-const CHANGES_AT_ONCE: usize = 256;
-const ATTEMPTS_AT_ONCE: usize = 512;
+const LOCAL_UPLOAD_DELAY: Duration = Duration::from_secs(1);
+const BATCH_CHANGES_MAX: usize = 256;
+const BATCH_TASKS_MAX: usize = 512;
 /// The pause after each page of a pass.
-const PAGE_PAUSE: Duration = Duration::from_millis(10);
+const PAGE_DELAY: Duration = Duration::from_millis(10);
 /// The time for which a request about one tenant waits for its blobs.
-const TENANT_WAIT: Duration = Duration::from_secs(2);
+const TENANT_BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);
 
-type Page = (usize, Vec<Entry>, Option<String>);
+type PassPage = (usize, Vec<RepairEntry>, Option<String>);
 
 /// The facts about a partition that change when rows come or go without the change log.
 #[derive(PartialEq, Eq)]
-struct Source {
+struct PartitionSource {
     /// The group, the partition's generation there, and the number of deletions of the replica.
-    place: (GroupId, u64, u64),
-    joined: VersionVector,
-    is_joined: bool,
+    replica_version: (GroupId, u64, u64),
+    snapshot_changes: VersionVector,
+    is_snapshot_applied: bool,
 }
 
 #[derive(Default)]
-struct State {
+struct LeaderState {
     /// The epoch of `placement`.
     epoch: Option<u64>,
-    placement: Placement,
+    placement: SlotPlacement,
     /// The partitions with buckets that this node leads, with the changes that it has followed.
-    partitions: BTreeMap<PartitionId, (Source, VersionVector)>,
+    partitions: BTreeMap<PartitionId, (PartitionSource, VersionVector)>,
     /// The last commit of the archive that this node has followed as the leader.
     archive_epoch: Option<u64>,
-    queue: Queue,
+    queue: RepairQueue,
     /// The blobs that are left out because their loss is accepted, and the version of the control plane that says so.
     given_up: (BTreeSet<BlobName>, u64),
 }
 
-pub(super) struct Leader {
+pub(super) struct RepairLeader {
     node: Arc<Node>,
-    mender: Arc<Mender>,
-    chores: Arc<Chores>,
-    state: Mutex<State>,
-    may_pass: Notify,
-    may_attempt: Notify,
+    reconciler: Arc<BlobReconciler>,
+    outbox: Arc<RepairOutbox>,
+    state: Mutex<LeaderState>,
+    pass_ready: Notify,
+    task_ready: Notify,
 }
 
-impl Leader {
-    pub(super) fn new(mender: Arc<Mender>, chores: Arc<Chores>) -> Self {
-        let node = Arc::clone(&mender.node);
+impl RepairLeader {
+    pub(super) fn new(reconciler: Arc<BlobReconciler>, outbox: Arc<RepairOutbox>) -> Self {
+        let node = Arc::clone(&reconciler.node);
         let state = Mutex::default();
-        Self { node, mender, chores, state, may_pass: Notify::new(), may_attempt: Notify::new() }
+        Self { node, reconciler, outbox, state, pass_ready: Notify::new(), task_ready: Notify::new() }
     }
 
     /// Runs until the node stops.
     pub(super) async fn run(&self) {
-        futures::join!(self.follow(), self.attempt(), self.make_passes());
+        futures::join!(self.follow_changes(), self.run_tasks(), self.run_passes());
     }
 
     /// Schedules a new comparison of all rows with files.
-    pub(super) fn check_again(&self) {
+    pub(super) fn recheck(&self) {
         let mut state = self.state.lock();
-        state.queue.void(|_| true);
-        state.queue.hurry();
-        self.may_pass.notify_one();
-        self.may_attempt.notify_one();
+        state.queue.invalidate_passes(|_| true);
+        state.queue.make_all_due();
+        self.pass_ready.notify_one();
+        self.task_ready.notify_one();
     }
 
-    pub(super) async fn backlog(&self, request: &BacklogRequest) -> Option<BTreeMap<TenantId, RepairBacklog>> {
+    pub(super) async fn serve_backlog(&self, request: &BacklogRequest) -> Option<BTreeMap<TenantId, RepairBacklog>> {
         (self.node.control().topology.epoch >= request.epoch).then_some(())?;
-        let deadline = Instant::now() + TENANT_WAIT;
+        let deadline = Instant::now() + TENANT_BACKLOG_TIMEOUT;
         loop {
-            let found = self.arrears(&request.scope)?;
-            let is_near = |arrears: &RepairBacklog| !arrears.is_partial && arrears.below_majority.files > 0;
+            let by_tenant = self.backlog_by_tenant(&request.scope)?;
+            let is_catching_up = |backlog: &RepairBacklog| !backlog.is_partial && backlog.below_majority.files > 0;
             if !matches!(request.scope, BacklogScope::Tenant(..))
-                || !found.values().any(is_near)
+                || !by_tenant.values().any(is_catching_up)
                 || Instant::now() >= deadline
             {
-                return Some(found);
+                return Some(by_tenant);
             }
-            sleep(GATHER / 2).await;
+            sleep(BATCH_DELAY / 2).await;
         }
     }
 
-    fn arrears(&self, scope: &BacklogScope) -> Option<BTreeMap<TenantId, RepairBacklog>> {
+    fn backlog_by_tenant(&self, scope: &BacklogScope) -> Option<BTreeMap<TenantId, RepairBacklog>> {
         self.step().ok()?;
         let node = &self.node;
         let mut state = self.state.lock();
         let control = node.control();
-        let forgotten = state.queue.forget_absent(|name| control.is_file_abandoned(name.tenant, name.id.0));
+        let forgotten = state.queue.remove_given_up(|name| control.is_file_abandoned(name.tenant, name.id.0));
         state.given_up.0.extend(forgotten);
-        let mut all = state.queue.arrears(scope);
-        all.retain(|tenant, _| node.tenant_group(*tenant).group.has_live_leader());
+        let mut by_tenant = state.queue.backlog_by_tenant(scope);
+        by_tenant.retain(|tenant, _| node.tenant_group(*tenant).group.has_live_leader());
         if let BacklogScope::Tenant(tenant, changes) = scope {
             let followed = state.partitions.get(&node.tenant_partition(*tenant));
-            let has_all = followed.is_some_and(|(source, seen)| source.is_joined && seen.covers(changes));
-            all.retain(|other, _| other == tenant);
-            all.values_mut().for_each(|arrears| arrears.is_partial |= !has_all);
+            let has_all = followed.is_some_and(|(source, seen)| source.is_snapshot_applied && seen.covers(changes));
+            by_tenant.retain(|other, _| other == tenant);
+            by_tenant.values_mut().for_each(|backlog| backlog.is_partial |= !has_all);
         }
-        Some(all)
+        Some(by_tenant)
     }
 
     /// Returns the backlog of all tenants that this node leads.
-    pub(super) fn own_arrears(&self) -> RepairBacklog {
-        let all = self.state.lock().queue.arrears(&BacklogScope::All);
+    pub(super) fn total_backlog(&self) -> RepairBacklog {
+        let by_tenant = self.state.lock().queue.backlog_by_tenant(&BacklogScope::All);
         let mut sum = RepairBacklog::default();
-        all.values().for_each(|arrears| sum.add(arrears));
+        by_tenant.values().for_each(|backlog| sum.add(backlog));
         sum
     }
 
-    pub(super) fn incomplete(&self) -> u64 {
-        self.state.lock().queue.incomplete()
+    pub(super) fn incomplete_count(&self) -> u64 {
+        self.state.lock().queue.incomplete_count()
     }
 
-    pub(super) fn absent_files(&self, tenant: TenantId) -> Vec<([u8; 16], String)> {
+    pub(super) fn missing_files(&self, tenant: TenantId) -> Vec<([u8; 16], String)> {
         let state = self.state.lock();
-        let names = state.queue.absent().filter(|name| name.tenant == tenant);
+        let names = state.queue.unavailable_blobs().filter(|name| name.tenant == tenant);
         names.map(|name| (name.id.0, name.path())).collect()
     }
 
@@ -155,7 +155,7 @@ impl Leader {
         self.step().is_ok_and(|has_more| !has_more) && self.state.lock().queue.is_settled()
     }
 
-    async fn follow(&self) {
+    async fn follow_changes(&self) {
         let mut roles = Vec::new();
         let mut changes = vec![self.node.control.machine.subscribe()];
         loop {
@@ -167,19 +167,19 @@ impl Leader {
             match self.step() {
                 Ok(true) => tokio::task::yield_now().await,
                 Ok(false) => {
-                    let mut any = vec![self.node.data_groups.wait_for_more_than(roles.len()).map(Ok).boxed()];
+                    let mut wakeups = vec![self.node.data_groups.wait_for_more_than(roles.len()).map(Ok).boxed()];
                     for changes in &mut changes {
-                        any.push(changes.changed().boxed());
+                        wakeups.push(changes.changed().boxed());
                     }
                     for role in &mut roles {
-                        any.push(role.changed().boxed());
+                        wakeups.push(role.changed().boxed());
                     }
-                    let _ = futures::future::select_all(any).await;
-                    sleep(GATHER).await;
+                    let _ = futures::future::select_all(wakeups).await;
+                    sleep(BATCH_DELAY).await;
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot read bucket changes; retrying");
-                    sleep(GATHER).await;
+                    sleep(BATCH_DELAY).await;
                 }
             }
         }
@@ -193,21 +193,21 @@ impl Leader {
         let state = &mut *guard;
         let control = node.control();
         if state.epoch != Some(control.topology.epoch) {
-            let placement = Placement::of(&control.topology, node.region.id);
+            let placement = SlotPlacement::from_topology(&control.topology, node.region.id);
             if placement != state.placement {
-                state.queue.void(|_| true);
+                state.queue.invalidate_passes(|_| true);
             }
             state.epoch = Some(control.topology.epoch);
             state.placement = placement;
-            state.queue.hurry();
-            self.may_attempt.notify_one();
+            state.queue.make_all_due();
+            self.task_ready.notify_one();
         }
         if std::mem::replace(&mut state.given_up.1, control.version) != control.version {
             // A file that has come back in another region is needed in this one too.
-            let back = state.given_up.0.extract_if(.., |name| !control.is_file_abandoned(name.tenant, name.id.0));
-            let tenants = BTreeSet::from_iter(back.map(|name| name.tenant));
+            let recovered = state.given_up.0.extract_if(.., |name| !control.is_file_abandoned(name.tenant, name.id.0));
+            let tenants = BTreeSet::from_iter(recovered.map(|name| name.tenant));
             if !tenants.is_empty() {
-                state.queue.void(|tenant| tenants.contains(&tenant));
+                state.queue.invalidate_passes(|tenant| tenants.contains(&tenant));
             }
         }
         let mut buckets = BTreeMap::new();
@@ -217,13 +217,13 @@ impl Leader {
                 continue;
             }
             if (tenant, bucket) == ARCHIVE_BUCKET {
-                buckets.insert(ARCHIVE_BUCKET, Basis { regions: Vec::new(), copied: Some(VersionVector::new()) });
+                buckets.insert(ARCHIVE_BUCKET, PassBasis { regions: Vec::new(), copied: Some(VersionVector::new()) });
             } else {
-                buckets.insert((tenant, bucket), basis(node, &control, tenant)?);
+                buckets.insert((tenant, bucket), pass_basis(node, &control, tenant)?);
                 partitions.insert(node.tenant_partition(tenant));
             }
         }
-        state.queue.watch(buckets);
+        state.queue.set_buckets(buckets);
         state.partitions.retain(|partition, _| partitions.contains(partition));
         self.read_journal(state)?;
         let mut has_more = false;
@@ -231,31 +231,33 @@ impl Leader {
             has_more |= self.read_changes(state, partition)?;
         }
         if state.queue.next_pass().is_some() {
-            self.may_pass.notify_one();
+            self.pass_ready.notify_one();
         }
         Ok(has_more)
     }
 
     /// Queues the new files of the archive, whose last copy their writer has not waited for.
-    fn read_journal(&self, state: &mut State) -> io::Result<()> {
+    fn read_journal(&self, state: &mut LeaderState) -> io::Result<()> {
         if !state.queue.has_bucket(ARCHIVE_BUCKET) {
             state.archive_epoch = None;
             return Ok(());
         }
-        let space = self.node.home_group().machine.read_store();
-        let last = Head::read(&*space)?.map_or(0, |head| head.epoch);
+        let state_store = self.node.home_group().machine.read_store();
+        let last = ArchiveHead::read(&*state_store)?.map_or(0, |head| head.epoch);
         // A new leader makes a pass.
         for epoch in state.archive_epoch.unwrap_or(last) + 1..=last {
-            let Some(journal) = Journal::read(&*space, epoch)? else {
-                state.queue.void(|tenant| tenant == ARCHIVE_BUCKET.0);
+            let Some(journal) = JournalEntry::read(&*state_store, epoch)? else {
+                state.queue.invalidate_passes(|tenant| tenant == ARCHIVE_BUCKET.0);
                 break;
             };
             for id in journal.added {
-                let Some(mut entry) = FileRow::read(&*space, id)?.map(|row| self.archive_entry(&row)) else { continue };
-                entry.need.found.has_majority = true;
-                entry.due = entry.due + OWN_UPLOAD_WAIT;
-                state.queue.add(Entry { change: Some((self.node.region.origin(), epoch)), ..entry });
-                self.may_attempt.notify_one();
+                let Some(mut entry) = FileRow::read(&*state_store, id)?.map(|row| self.archive_entry(&row)) else {
+                    continue;
+                };
+                entry.task.health.has_majority = true;
+                entry.due = entry.due + LOCAL_UPLOAD_DELAY;
+                state.queue.add(RepairEntry { change: Some((self.node.region.origin(), epoch)), ..entry });
+                self.task_ready.notify_one();
             }
             journal.removed.into_iter().for_each(|id| state.queue.remove(BlobName::in_archive(id)));
         }
@@ -263,43 +265,48 @@ impl Leader {
         Ok(())
     }
 
-    fn archive_entry(&self, row: &FileRow) -> Entry {
-        let need = Need::new(row.name(), row.blob(), true);
-        let since_ms = crate::archive::Label(row.id).written_ms();
+    fn archive_entry(&self, row: &FileRow) -> RepairEntry {
+        let task = RepairTask::new(row.blob_name(), row.blob(), true);
+        let since_ms = crate::archive::FileLabel(row.id).written_ms();
         let region = self.node.region.id;
-        Entry { need, recording: row.id, region, since_ms, change: None, attempts: 0, due: Instant::now() }
+        RepairEntry { task, recording: row.id, region, since_ms, change: None, attempts: 0, due: Instant::now() }
     }
 
-    fn read_changes(&self, state: &mut State, partition: PartitionId) -> io::Result<bool> {
+    fn read_changes(&self, state: &mut LeaderState, partition: PartitionId) -> io::Result<bool> {
         let data = &self.node.data_groups[&self.node.partition_group_id(partition)];
         let vector = data.machine.vector(partition);
-        let joined = joined(&data.machine, partition)?;
-        let place = (data.group.id(), data.machine.generation(partition), data.group.deletion_count());
-        let source = Source { place, is_joined: vector.covers(&joined), joined };
+        let snapshot_vector = snapshot_changes(&data.machine, partition)?;
+        let replica_version = (data.group.id(), data.machine.generation(partition), data.group.deletion_count());
+        let source = PartitionSource {
+            replica_version,
+            is_snapshot_applied: vector.covers(&snapshot_vector),
+            snapshot_changes: snapshot_vector,
+        };
         let followed = state.partitions.get(&partition).filter(|(known, _)| *known == source);
         let Some(mut seen) = followed.map(|(_, seen)| seen.clone()) else {
             self.skip_to(state, partition, source, vector);
             return Ok(false);
         };
-        let mut tidy = Tidy::default();
+        let mut message = RepairMessage::default();
         for (origin, last) in vector.clone().iter() {
             let after = seen.get(origin);
             if after >= last {
                 continue;
             }
-            let at = Bound::Excluded(after);
-            let (changes, _) = data.machine.changes_from(partition, origin, at, false, CHANGES_AT_ONCE)?;
-            if changes.is_empty() || !changes.iter().zip(after + 1..).all(|(one, next)| one.header.sequence == next) {
+            let from = Bound::Excluded(after);
+            let (changes, _) = data.machine.changes_from(partition, origin, from, false, BATCH_CHANGES_MAX)?;
+            if changes.is_empty() || !changes.iter().zip(after + 1..).all(|(entry, next)| entry.header.sequence == next)
+            {
                 self.skip_to(state, partition, source, vector);
                 return Ok(false);
             }
             for change in &changes {
-                self.note(&mut state.queue, change, &mut tidy.deleted)?;
+                self.queue_change(&mut state.queue, change, &mut message.deleted)?;
                 seen.raise(origin, change.header.sequence);
             }
         }
-        if !tidy.deleted.is_empty() {
-            self.chores.tell_all(&tidy);
+        if !message.deleted.is_empty() {
+            self.outbox.broadcast(&message);
         }
         let has_more = !seen.covers(&vector);
         state.partitions.insert(partition, (source, seen));
@@ -307,19 +314,19 @@ impl Leader {
     }
 
     /// Continues from `vector`. Passes find the blobs of the skipped changes, and sweeps their deletions.
-    fn skip_to(&self, state: &mut State, partition: PartitionId, source: Source, vector: VersionVector) {
+    fn skip_to(&self, state: &mut LeaderState, partition: PartitionId, source: PartitionSource, vector: VersionVector) {
         state.partitions.insert(partition, (source, vector));
-        state.queue.void(|tenant| self.node.tenant_partition(tenant) == partition);
-        self.chores.tell_all(&Tidy { slots: (0..=u8::MAX).collect(), ..Tidy::default() });
+        state.queue.invalidate_passes(|tenant| self.node.tenant_partition(tenant) == partition);
+        self.outbox.broadcast(&RepairMessage { slots: (0..=u8::MAX).collect(), ..RepairMessage::default() });
     }
 
-    fn note(&self, queue: &mut Queue, change: &Change, deleted: &mut Vec<BlobName>) -> io::Result<()> {
+    fn queue_change(&self, queue: &mut RepairQueue, change: &Change, deleted: &mut Vec<BlobName>) -> io::Result<()> {
         let header = &change.header;
         let tenant = change.header.tenant;
         for op in change.body().into_iter().flat_map(|body| &body.ops) {
             let Some(id) = queue.has_bucket((tenant, op.table)).then(|| Id::parse(&op.key)).flatten() else { continue };
             let name = BlobName { id, tenant, bucket: op.table };
-            let Some(row) = Row::of_op(op) else {
+            let Some(row) = Row::from_op(op) else {
                 // A deletion may have lost against a concurrent write.
                 if self.is_deleted(name)? {
                     queue.remove(name);
@@ -327,15 +334,15 @@ impl Leader {
                 }
                 continue;
             };
-            let Some(mut entry) = self.entry(name, &row, Some(header.origin.region)) else { continue };
+            let Some(mut entry) = self.entry_for_row(name, &row, Some(header.origin.region)) else { continue };
             entry.since_ms = header.hlc.wall_ms();
             entry.change = Some((header.origin, header.sequence));
             if entry.region == self.node.region.id {
-                entry.need.found.has_majority = true;
-                entry.due = entry.due + OWN_UPLOAD_WAIT;
+                entry.task.health.has_majority = true;
+                entry.due = entry.due + LOCAL_UPLOAD_DELAY;
             }
             queue.add(entry);
-            self.may_attempt.notify_one();
+            self.task_ready.notify_one();
         }
         Ok(())
     }
@@ -345,105 +352,111 @@ impl Leader {
         if name.is_archive() {
             return Ok(FileRow::read(&*machine.read_store(), name.id)?.is_none());
         }
-        let is_deleted = record(machine, name)?.is_none_or(|record| !record.exists());
+        let is_deleted = read_record(machine, name)?.is_none_or(|record| !record.exists());
         Ok(is_deleted && machine.is_open_in_store(self.node.tenant_partition(name.tenant)))
     }
 
     /// Returns the entry for the blob of a row. A part does not store its region; without `writer` it counts as local.
-    fn entry(&self, name: BlobName, row: &Row, writer: Option<RegionId>) -> Option<Entry> {
-        let here = self.node.region.id;
+    fn entry_for_row(&self, name: BlobName, row: &Row, writer: Option<RegionId>) -> Option<RepairEntry> {
+        let local_region = self.node.region.id;
         let blob = row.blob()?.1.clone();
         let (recording, region, since_ms) = match row {
             Row::Version(version) | Row::Erasing(version, _) => (version.id, version.region, version.created_ms),
-            Row::Part(part) => (part.upload, writer.unwrap_or(here), part.created_ms),
+            Row::Part(part) => (part.upload, writer.unwrap_or(local_region), part.created_ms),
             _ => return None,
         };
-        let is_alone = self.node.control().tenants.get(&name.tenant).is_some_and(|of| of.allowed_regions == [here]);
-        let need = Need::new(name, blob, region != here || is_alone);
-        Some(Entry { need, recording, region, since_ms, change: None, attempts: 0, due: Instant::now() })
+        let is_single_region = self
+            .node
+            .control()
+            .tenants
+            .get(&name.tenant)
+            .is_some_and(|tenant| tenant.allowed_regions == [local_region]);
+        let task = RepairTask::new(name, blob, region != local_region || is_single_region);
+        Some(RepairEntry { task, recording, region, since_ms, change: None, attempts: 0, due: Instant::now() })
     }
 
-    async fn attempt(&self) {
+    async fn run_tasks(&self) {
         loop {
-            let mut needs = self.state.lock().queue.due(ATTEMPTS_AT_ONCE);
-            if needs.is_empty() {
+            let mut tasks = self.state.lock().queue.due_tasks(BATCH_TASKS_MAX);
+            if tasks.is_empty() {
                 let next = self.state.lock().queue.next_attempt();
-                wait(next, &self.may_attempt).await;
+                wait_until_notified(next, &self.task_ready).await;
                 continue;
             }
             // The change log may omit a deletion, or have it before the row.
-            for gone in needs.extract_if(.., |need| self.is_deleted(need.name).unwrap_or(false)) {
-                self.state.lock().queue.remove(gone.name);
+            for deleted in tasks.extract_if(.., |task| self.is_deleted(task.name).unwrap_or(false)) {
+                self.state.lock().queue.remove(deleted.name);
             }
             let epoch = self.node.topology().epoch;
-            let round = self.state.lock().queue.round();
-            self.mender.mend(&mut needs, true).await;
-            self.mender.leak(&needs).await;
+            let generation = self.state.lock().queue.generation();
+            self.reconciler.reconcile(&mut tasks, true).await;
+            self.reconciler.leak_if_defective(&tasks).await;
             // A recheck that was requested meanwhile may be about files that are back, so those stay due.
-            if self.state.lock().queue.round() != round {
-                needs.retain(|need| !need.found.is_absent);
+            if self.state.lock().queue.generation() != generation {
+                tasks.retain(|task| !task.health.is_unavailable);
             }
             if self.node.topology().epoch == epoch {
-                self.relieve_stand_ins(&needs);
-                for need in needs {
-                    self.state.lock().queue.settle(need);
+                self.release_fallback_copies(&tasks);
+                for task in tasks {
+                    self.state.lock().queue.record_attempt(task);
                 }
                 // The queue may have room for a pass again.
-                self.may_pass.notify_one();
+                self.pass_ready.notify_one();
             }
-            sleep(PAGE_PAUSE).await;
+            sleep(PAGE_DELAY).await;
         }
     }
 
     /// Asks the nodes that may have stored a fallback copy for a holder to sweep its slot, now that the holder has one.
-    fn relieve_stand_ins(&self, needs: &[Need]) {
+    fn release_fallback_copies(&self, tasks: &[RepairTask]) {
         let topology = self.node.topology();
-        let here = self.node.region.id;
-        let repaired = needs.iter().filter(|need| need.was_lacking && need.found.is_complete);
-        let repaired: BTreeSet<u8> = repaired.map(|need| need.name.slot()).collect();
-        for node in topology.nodes_in(here) {
-            let is_foreign = |slot: &u8| !holders(&topology, here, *slot).contains(&node);
+        let local_region = self.node.region.id;
+        let repaired = tasks.iter().filter(|task| task.was_incomplete && task.health.is_complete);
+        let repaired: BTreeSet<u8> = repaired.map(|task| task.name.slot()).collect();
+        for node in topology.nodes_in(local_region) {
+            let is_foreign = |slot: &u8| !holders(&topology, local_region, *slot).contains(&node);
             let slots: BTreeSet<u8> = repaired.iter().copied().filter(is_foreign).collect();
             if !slots.is_empty() {
-                self.chores.tell(node, &Tidy { slots, ..Tidy::default() });
+                self.outbox.enqueue(node, &RepairMessage { slots, ..RepairMessage::default() });
             }
         }
     }
 
-    async fn make_passes(&self) {
+    async fn run_passes(&self) {
         loop {
             let next = self.state.lock().queue.next_pass();
             let Some((_, bucket)) = next.filter(|(due, _)| *due <= Instant::now()) else {
-                wait(next.map(|(due, _)| due), &self.may_pass).await;
+                wait_until_notified(next.map(|(due, _)| due), &self.pass_ready).await;
                 continue;
             };
-            let round = self.state.lock().queue.begin_pass(bucket);
-            if let Some(round) = round {
-                let passed = self.pass(bucket, round).await;
-                let passed = passed.inspect_err(|error| tracing::warn!(%error, "cannot read bucket; retrying"));
-                self.state.lock().queue.end_pass((bucket, round), passed.is_ok());
+            let generation = self.state.lock().queue.start_pass(bucket);
+            if let Some(generation) = generation {
+                let result = self.run_pass(bucket, generation).await;
+                let result = result.inspect_err(|error| tracing::warn!(%error, "cannot read bucket; retrying"));
+                self.state.lock().queue.finish_pass((bucket, generation), result.is_ok());
             }
         }
     }
 
     /// Returns the number of rows in a page, their blobs, and the key after which the next page begins. It goes by the
     /// keys of rows, because a bucket may not have its index.
-    async fn page(&self, (tenant, bucket): Bucket, after: Option<String>) -> io::Result<Page> {
+    async fn read_page(&self, (tenant, bucket): BucketId, after: Option<String>) -> io::Result<PassPage> {
         let machine = Arc::clone(&self.node.tenant_group(tenant).machine);
-        let ended = |problem: api::problem::Problem| io::Error::other(problem.to_string());
+        let to_io_error = |cause: api::problem::Problem| io::Error::other(cause.to_string());
         if (tenant, bucket) == ARCHIVE_BUCKET {
             let from = after.as_deref().and_then(Id::parse).map_or(Bound::Unbounded, Bound::Excluded);
-            let rows =
-                run_blocking(move || FileRow::page(&*machine.read_store(), from, BATCH)).await.map_err(ended)??;
-            let more = rows.get(BATCH - 1).map(|last| last.id.to_string());
-            return Ok((rows.len(), rows.iter().map(|row| self.archive_entry(row)).collect(), more));
+            let rows = run_blocking(move || FileRow::read_page(&*machine.read_store(), from, BATCH_BLOBS_MAX))
+                .await
+                .map_err(to_io_error)??;
+            let next_key = rows.get(BATCH_BLOBS_MAX - 1).map(|last| last.id.to_string());
+            return Ok((rows.len(), rows.iter().map(|row| self.archive_entry(row)).collect(), next_key));
         }
-        let select = RecordSelection::Range { from: String::new(), to: None, after, limit: BATCH as u32 };
-        let page = run_blocking(move || machine.read_local(tenant, bucket, &select)).await.map_err(ended)??;
-        let mut entries = Vec::<Entry>::new();
+        let select = RecordSelection::Range { from: String::new(), to: None, after, limit: BATCH_BLOBS_MAX as u32 };
+        let page = run_blocking(move || machine.read_local(tenant, bucket, &select)).await.map_err(to_io_error)??;
+        let mut entries = Vec::<RepairEntry>::new();
         for (key, record) in &page.records {
-            match (Id::parse(key), Row::of_record(record)) {
-                (Some(id), Ok(row)) => entries.extend(self.entry(BlobName { id, tenant, bucket }, &row, None)),
+            match (Id::parse(key), Row::from_record(record)) {
+                (Some(id), Ok(row)) => entries.extend(self.entry_for_row(BlobName { id, tenant, bucket }, &row, None)),
                 (_, Err(error)) => tracing::error!(%error, %tenant, key, "cannot decode bucket row"),
                 (None, Ok(_)) => {}
             }
@@ -451,74 +464,77 @@ impl Leader {
         Ok((page.records.len(), entries, page.next_cursor))
     }
 
-    async fn pass(&self, bucket: Bucket, round: u64) -> io::Result<()> {
+    async fn run_pass(&self, bucket: BucketId, generation: u64) -> io::Result<()> {
         let mut after = None;
         loop {
-            sleep(PAGE_PAUSE).await;
-            let (rows, entries, more) = self.page(bucket, after).await?;
-            let mut needs: Vec<Need> = entries.iter().map(|entry| entry.need.clone()).collect();
-            self.mender.persist(&mut needs).await;
-            self.end_acceptances(&mut needs).await?;
-            self.relieve_stand_ins(&needs);
-            let left = self.left(entries, needs);
-            if !left.is_empty() {
-                self.may_attempt.notify_one();
+            sleep(PAGE_DELAY).await;
+            let (rows, entries, next_key) = self.read_page(bucket, after).await?;
+            let mut tasks: Vec<RepairTask> = entries.iter().map(|entry| entry.task.clone()).collect();
+            self.reconciler.reconcile_until_idle(&mut tasks).await;
+            self.clear_accepted_losses(&mut tasks).await?;
+            self.release_fallback_copies(&tasks);
+            let unfinished = self.unfinished_entries(entries, tasks);
+            if !unfinished.is_empty() {
+                self.task_ready.notify_one();
             }
-            let counts = self.state.lock().queue.add_page((bucket, round), rows, left);
-            after = more;
-            if !counts || after.is_none() {
+            let is_valid = self.state.lock().queue.add_page((bucket, generation), rows, unfinished);
+            after = next_key;
+            if !is_valid || after.is_none() {
                 return Ok(());
             }
         }
     }
 
     /// Ends the accepted loss of each blob that is back and intact, so that a second loss is reported.
-    async fn end_acceptances(&self, needs: &mut [Need]) -> io::Result<()> {
+    async fn clear_accepted_losses(&self, tasks: &mut [RepairTask]) -> io::Result<()> {
         let node = &self.node;
         let control = self.node.control();
-        let is_back =
-            |need: &&mut Need| !need.found.is_absent && control.is_file_abandoned(need.name.tenant, need.name.id.0);
-        for need in needs.iter_mut().filter(is_back) {
+        let is_recovered = |task: &&mut RepairTask| {
+            !task.health.is_unavailable && control.is_file_abandoned(task.name.tenant, task.name.id.0)
+        };
+        for task in tasks.iter_mut().filter(is_recovered) {
             // A node that has restarted no longer knows that its copy is damaged.
-            self.mender.verify(std::slice::from_ref(need)).await;
-            self.mender.persist(std::slice::from_mut(need)).await;
-            let Some(tenant) = node.tenant_name(need.name.tenant).filter(|_| need.found.has_majority) else { continue };
+            self.reconciler.verify(std::slice::from_ref(task)).await;
+            self.reconciler.reconcile_until_idle(std::slice::from_mut(task)).await;
+            let Some(tenant) = node.tenant_name(task.name.tenant).filter(|_| task.health.has_majority) else {
+                continue;
+            };
             let draft = AuditDraft {
                 resource: Some(format!("tenants/{tenant}/missing")),
                 tenant: Some(tenant),
-                values: Some((None, Some(serde_json::json!({"found": need.name.id.to_string()}).to_string()))),
+                values: Some((None, Some(serde_json::json!({"found": task.name.id.to_string()}).to_string()))),
                 node: node.local.id,
                 ..AuditDraft::new(audit::Action::TenantRecover)
             };
-            let change = GapChange::FileRecovered { tenant: need.name.tenant, file: need.name.id.0 };
-            let ended = node.submit_control(&ControlCommand::Gaps { change, draft }).await;
-            ended.map_err(|problem| io::Error::other(format!("cannot clear an accepted loss: {problem}")))?;
+            let change = GapChange::FileRecovered { tenant: task.name.tenant, file: task.name.id.0 };
+            let result = node.submit_control(&ControlCommand::Gaps { change, draft }).await;
+            result.map_err(|cause| io::Error::other(format!("cannot clear an accepted loss: {cause}")))?;
         }
         Ok(())
     }
 
     /// Returns the entries of a page that are not done. Only for those is the region of the upload worth reading.
-    fn left(&self, entries: Vec<Entry>, needs: Vec<Need>) -> Vec<Entry> {
-        let is_given_up = |need: &Need| {
-            need.found.is_absent && self.node.control().is_file_abandoned(need.name.tenant, need.name.id.0)
+    fn unfinished_entries(&self, entries: Vec<RepairEntry>, tasks: Vec<RepairTask>) -> Vec<RepairEntry> {
+        let is_given_up = |task: &RepairTask| {
+            task.health.is_unavailable && self.node.control().is_file_abandoned(task.name.tenant, task.name.id.0)
         };
-        let mut left = Vec::new();
+        let mut unfinished = Vec::new();
         let mut regions = BTreeMap::new();
-        for (entry, need) in entries.into_iter().zip(needs).filter(|(_, need)| !need.is_done()) {
-            if is_given_up(&need) {
-                self.state.lock().given_up.0.insert(need.name);
+        for (entry, task) in entries.into_iter().zip(tasks).filter(|(_, task)| !task.is_done()) {
+            if is_given_up(&task) {
+                self.state.lock().given_up.0.insert(task.name);
                 continue;
             }
-            let owner = BlobName { id: entry.recording, ..need.name };
-            let region = *regions.entry(owner).or_insert_with(|| self.region_of(owner).unwrap_or(entry.region));
-            left.push(Entry { need, region, ..entry });
+            let owner = BlobName { id: entry.recording, ..task.name };
+            let region = *regions.entry(owner).or_insert_with(|| self.upload_region(owner).unwrap_or(entry.region));
+            unfinished.push(RepairEntry { task, region, ..entry });
         }
-        left
+        unfinished
     }
 
-    fn region_of(&self, name: BlobName) -> Option<RegionId> {
-        let found = record(&self.node.tenant_group(name.tenant).machine, name).ok()??;
-        match Row::of_record(&found).ok()? {
+    fn upload_region(&self, name: BlobName) -> Option<RegionId> {
+        let stored = read_record(&self.node.tenant_group(name.tenant).machine, name).ok()??;
+        match Row::from_record(&stored).ok()? {
             Row::Version(version) | Row::Erasing(version, _) => Some(version.region),
             Row::Upload(upload) => Some(upload.region),
             _ => None,
@@ -526,23 +542,24 @@ impl Leader {
     }
 }
 
-fn basis(node: &Node, control: &ControlState, tenant: TenantId) -> io::Result<Basis> {
+fn pass_basis(node: &Node, control: &ControlState, tenant: TenantId) -> io::Result<PassBasis> {
     let regions = control.tenants.get(&tenant).map(|owner| owner.allowed_regions.clone()).unwrap_or_default();
     let copied = match node.tenant_group(tenant).machine.presence(tenant)? {
-        Some(own)
-            if own.role.has_full_copy() || matches!(own.role, RegionRole::Filling(FillProgress { next: None, .. })) =>
+        Some(presence)
+            if presence.role.has_full_copy()
+                || matches!(presence.role, RegionRole::Filling(FillProgress { next: None, .. })) =>
         {
-            Some(own.copied_vector)
+            Some(presence.copied_vector)
         }
         Some(_) => None,
         None => regions.contains(&node.region.id).then(VersionVector::new),
     };
-    Ok(Basis { regions, copied })
+    Ok(PassBasis { regions, copied })
 }
 
-async fn wait(until: Option<Instant>, notify: &Notify) {
-    match until {
-        Some(until) => timeout_at(until, notify.notified()).await.unwrap_or(()),
+async fn wait_until_notified(deadline: Option<Instant>, notify: &Notify) {
+    match deadline {
+        Some(deadline) => timeout_at(deadline, notify.notified()).await.unwrap_or(()),
         None => notify.notified().await,
     }
 }

@@ -9,9 +9,9 @@
 mod checker;
 mod mover;
 
-use super::chores::Chores;
-use super::holder::Holder;
-use super::mend::Mender;
+use super::holder::BlobHolder;
+use super::outbox::RepairOutbox;
+use super::reconcile::BlobReconciler;
 use super::sweep::Sweeper;
 use crate::copies::ObjectStorage;
 use async_trait::async_trait;
@@ -31,27 +31,27 @@ use transport::Peer;
 /// The interval between two requests that only show whether the store responds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(20);
 /// The time for which the result of a request counts.
-const FRESH: Duration = Duration::from_secs(60);
+const RESULT_TTL: Duration = Duration::from_secs(60);
 
 /// The backups of the region.
 #[async_trait]
-pub trait Backups: Send + Sync {
+pub trait BackupIndex: Send + Sync {
     /// Returns whether they are known to have a blob.
-    async fn has(&self, name: BlobName) -> bool;
+    async fn contains(&self, name: BlobName) -> bool;
 }
 
 /// Tells a holder that the objects of these blobs have just been verified.
 #[derive(Serialize, Deserialize)]
-struct MovedOut(Vec<BlobName>);
+struct ReplaceWithStubs(Vec<BlobName>);
 
-impl Call for MovedOut {
+impl Call for ReplaceWithStubs {
     const NAME: &'static str = "recordings.moved-out";
     type Response = ();
 }
 
 /// The state of the object store, as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ObjectsReport {
+pub struct ObjectStorageReport {
     /// The URL, if the region has a store.
     pub location: Option<String>,
     /// The blobs for which this node has stubs.
@@ -63,51 +63,57 @@ pub struct ObjectsReport {
     /// The number of objects that are lost or damaged, and not replaced yet.
     pub lost: u64,
     /// The reasons why blobs have not moved, and why objects were not removed.
-    pub obstacles: Vec<String>,
+    pub blockers: Vec<String>,
 }
 
 /// The results for one store.
 #[derive(Default)]
-struct State {
-    objects: Option<u64>,
-    obstacle: Option<String>,
+struct OffloadState {
+    object_count: Option<u64>,
+    blocker: Option<String>,
 }
 
-pub(super) struct Offload {
+pub(super) struct BlobOffloader {
     node: Arc<Node>,
-    holder: Arc<Holder>,
-    mender: Arc<Mender>,
-    chores: Arc<Chores>,
+    holder: Arc<BlobHolder>,
+    reconciler: Arc<BlobReconciler>,
+    outbox: Arc<RepairOutbox>,
     sweeper: Arc<Sweeper>,
-    pub(super) backups: OnceLock<Box<dyn Backups>>,
+    pub(super) backups: OnceLock<Box<dyn BackupIndex>>,
     /// Held while objects are written or removed, so that no stub is made for one that is being removed.
-    writing: tokio::sync::Mutex<()>,
-    state: Mutex<State>,
-    check_soon: Notify,
+    write_lock: tokio::sync::Mutex<()>,
+    state: Mutex<OffloadState>,
+    check_requested: Notify,
 }
 
-pub(super) fn register(calls: &mut CallRegistry, holder: &Arc<Holder>) {
-    calls.register(holder, |holder, _: Peer, MovedOut(names)| async move {
+pub(super) fn register(calls: &mut CallRegistry, holder: &Arc<BlobHolder>) {
+    calls.register(holder, |holder, _: Peer, ReplaceWithStubs(names)| async move {
         let storage = holder.copies.object_storage()?;
         let control = holder.node.control();
         // This node may learn before the sender that the blobs are to be recalled.
-        let moves = |name: &BlobName| storage.policy.age_ms(&control, name.tenant, name.bucket).is_some();
-        holder.replace_by_stubs(names.into_iter().filter(moves).collect()).await.ok()
+        let should_offload =
+            |name: &BlobName| storage.policy.offload_age_ms(&control, name.tenant, name.bucket).is_some();
+        holder.replace_with_stubs(names.into_iter().filter(should_offload).collect()).await.ok()
     });
 }
 
-impl Offload {
-    pub(super) fn new(holder: Arc<Holder>, mender: Arc<Mender>, chores: Arc<Chores>, sweeper: Arc<Sweeper>) -> Self {
+impl BlobOffloader {
+    pub(super) fn new(
+        holder: Arc<BlobHolder>,
+        reconciler: Arc<BlobReconciler>,
+        outbox: Arc<RepairOutbox>,
+        sweeper: Arc<Sweeper>,
+    ) -> Self {
         Self {
             node: Arc::clone(&holder.node),
             holder,
-            mender,
-            chores,
+            reconciler,
+            outbox,
             sweeper,
             backups: OnceLock::new(),
-            writing: tokio::sync::Mutex::default(),
+            write_lock: tokio::sync::Mutex::default(),
             state: Mutex::default(),
-            check_soon: Notify::new(),
+            check_requested: Notify::new(),
         }
     }
 
@@ -116,34 +122,34 @@ impl Offload {
         let mut settings = self.holder.copies.object_storage_changes();
         loop {
             let storage = settings.borrow_and_update().clone();
-            *self.state.lock() = State::default();
+            *self.state.lock() = OffloadState::default();
             tokio::select! {
                 biased;
                 _ = settings.changed() => {}
-                () = self.work(storage) => {}
+                () = self.run_with_storage(storage) => {}
             }
         }
     }
 
-    async fn work(&self, storage: Option<Arc<ObjectStorage>>) {
+    async fn run_with_storage(&self, storage: Option<Arc<ObjectStorage>>) {
         let Some(storage) = storage.filter(|storage| !storage.policy.is_read_only) else {
             return std::future::pending().await;
         };
-        futures::join!(self.keep_moving(&storage), self.keep_checking(&storage), probe(&storage));
+        futures::join!(self.run_mover(&storage), self.run_checker(&storage), probe(&storage));
     }
 
     /// Returns `None` if this node has nothing to do with an object store.
-    pub(super) fn report(&self) -> Option<ObjectsReport> {
+    pub(super) fn report(&self) -> Option<ObjectStorageReport> {
         let storage = self.holder.copies.object_storage();
         let stubs = self.sweeper.stubs();
         let state = self.state.lock();
-        (storage.is_some() || stubs.files > 0).then(|| ObjectsReport {
+        (storage.is_some() || stubs.files > 0).then(|| ObjectStorageReport {
             location: storage.as_ref().map(|storage| storage.location()),
             stubs,
-            objects: state.objects,
-            access: storage.and_then(|storage| storage.last_result(FRESH)),
-            lost: self.holder.lost_objects(),
-            obstacles: state.obstacle.iter().cloned().chain(self.holder.removal_error()).collect(),
+            objects: state.object_count,
+            access: storage.and_then(|storage| storage.last_result(RESULT_TTL)),
+            lost: self.holder.lost_object_count(),
+            blockers: state.blocker.iter().cloned().chain(self.holder.removal_error()).collect(),
         })
     }
 
@@ -151,7 +157,7 @@ impl Offload {
         holders(&self.node.topology(), self.node.region.id, slot)
     }
 
-    fn is_first(&self, slot: u8) -> bool {
+    fn is_first_holder(&self, slot: u8) -> bool {
         self.holders(slot).first() == Some(&self.node.local.id)
     }
 }

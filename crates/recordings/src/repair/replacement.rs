@@ -15,8 +15,8 @@ use machine::control::gaps::GapChange;
 use machine::draft::AuditDraft;
 use replica::wait::run_blocking;
 
-pub(crate) struct Replacement<'a> {
-    topic: &'a Recordings,
+pub(crate) struct ReplacementWriter<'a> {
+    recordings: &'a Recordings,
     name: BlobName,
     blob: &'a Blob,
     file: Box<dyn NewFile>,
@@ -28,23 +28,24 @@ fn disk_error(error: std::io::Error) -> Error {
     Error::unavailable(format!("this node cannot store the file: {error}"))
 }
 
-fn mismatch() -> Error {
+fn mismatch_error() -> Error {
     Error::Invalid("the bytes do not match the file's size and hash".into())
 }
 
-impl<'a> Replacement<'a> {
-    pub(crate) async fn begin(topic: &'a Recordings, name: BlobName, blob: &'a Blob) -> Result<Self> {
-        let files = topic.copies.files().cloned().filter(|_| name.is_archive() || topic.copies.has_root_key());
+impl<'a> ReplacementWriter<'a> {
+    pub(crate) async fn create(recordings: &'a Recordings, name: BlobName, blob: &'a Blob) -> Result<Self> {
+        let files =
+            recordings.copies.files().cloned().filter(|_| name.is_archive() || recordings.copies.has_root_key());
         let files = files.ok_or_else(|| Error::unavailable("this node has no root key"))?;
         let size = sealed_size(blob.size);
         let file = run_blocking(move || files.create(name, Some(size))).await?.map_err(disk_error)?;
-        Ok(Self { topic, name, blob, file, hasher: Box::default() })
+        Ok(Self { recordings, name, blob, file, hasher: Box::default() })
     }
 
     /// Appends sealed bytes.
     pub(crate) async fn write(mut self, bytes: Bytes) -> Result<Self> {
         if self.hasher.update(&bytes).count() > sealed_size(self.blob.size) {
-            return Err(mismatch());
+            return Err(mismatch_error());
         }
         let mut file = self.file;
         self.file = run_blocking(move || file.write(&bytes).map(|()| file)).await?.map_err(disk_error)?;
@@ -53,22 +54,22 @@ impl<'a> Replacement<'a> {
 
     /// Audits the restore of the file, and replaces this node's copy with it.
     pub(crate) async fn commit(self, draft: AuditDraft) -> Result<()> {
-        let Self { topic, name, blob, file, hasher } = self;
+        let Self { recordings, name, blob, file, hasher } = self;
         if hasher.finalize() != blob.hash {
-            return Err(mismatch());
+            return Err(mismatch_error());
         }
-        topic.node.write_audit(name.tenant, draft.clone()).await?;
+        recordings.node.write_audit(name.tenant, draft.clone()).await?;
         // The accepted loss is cleared first: after a crash in between, the file is reported as missing again, instead
         // of staying exempt.
-        if topic.node.control().is_file_abandoned(name.tenant, name.id.0) {
+        if recordings.node.control().is_file_abandoned(name.tenant, name.id.0) {
             let change = GapChange::FileRecovered { tenant: name.tenant, file: name.id.0 };
-            topic
+            recordings
                 .node
                 .submit_control(&ControlCommand::Gaps { change, draft: AuditDraft { values: None, ..draft } })
                 .await?;
         }
         run_blocking(move || file.commit(true)).await?.map_err(disk_error)?;
-        topic.repair.adopt(name, blob).await;
+        recordings.repair.adopt_restored_file(name, blob).await;
         Ok(())
     }
 }

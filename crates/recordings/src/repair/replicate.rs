@@ -4,10 +4,10 @@
 //! Invariant: a region confirms a version only after it has applied the upload's change, and has a majority of each
 //! blob whose row still exists.
 
-use super::holder::Look;
-use super::mend::{BATCH, Mender, Need};
+use super::holder::HasCopies;
+use super::reconcile::{BATCH_BLOBS_MAX, BlobReconciler, RepairTask};
 use crate::row::Row;
-use crate::rows::Rows;
+use crate::rows::BucketRows;
 use blobs::placement::holders;
 use blobs::{BlobName, Id};
 use futures::StreamExt as _;
@@ -22,108 +22,114 @@ use tokio::time::{Instant, sleep, timeout};
 use transport::Peer;
 
 /// The timeout for a region that is not fetching, and for the whole replication. Clients wait for a minute.
-const IDLE_WAIT: Duration = Duration::from_secs(5);
-const WHOLE_WAIT: Duration = Duration::from_secs(50);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of attempts of one request: as many as a blob has holders that could fetch it.
 const ATTEMPTS_MAX: usize = 3;
 
 #[derive(Serialize, Deserialize)]
-struct Replicate {
+struct ReplicateVersion {
     version: BlobName,
     changes: VersionVector,
 }
 
 /// New variants go last.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Progress {
+enum ReplicationProgress {
     Durable,
     Fetching,
 }
 
-impl Call for Replicate {
+impl Call for ReplicateVersion {
     const NAME: &'static str = "recordings.replicate";
     const TIMEOUT: Duration = Duration::from_secs(20);
     const CROSSES_REGIONS: bool = true;
-    type Response = Progress;
+    type Response = ReplicationProgress;
 }
 
-pub(super) fn register(calls: &mut CallRegistry, mender: &Arc<Mender>) {
-    calls.register(mender, answer);
+pub(super) fn register(calls: &mut CallRegistry, reconciler: &Arc<BlobReconciler>) {
+    calls.register(reconciler, serve);
 }
 
-async fn answer(mender: Arc<Mender>, peer: Peer, Replicate { version, changes }: Replicate) -> Option<Progress> {
-    let rows = Rows::of(&mender.node, version.tenant, version.bucket)?;
-    (rows.tenant.allows_region(peer.region) && mender.node.check_residency(&rows.tenant).is_ok()).then_some(())?;
+async fn serve(
+    reconciler: Arc<BlobReconciler>,
+    peer: Peer,
+    ReplicateVersion { version, changes }: ReplicateVersion,
+) -> Option<ReplicationProgress> {
+    let rows = BucketRows::for_tenant_id(&reconciler.node, version.tenant, version.bucket)?;
+    (rows.tenant.allows_region(peer.region) && reconciler.node.check_residency(&rows.tenant).is_ok()).then_some(())?;
     rows.catch_up(changes).await.ok()?;
     // A version that is purged by now has nothing to lose.
-    let Some(stored) = rows.get(version.id).await.ok()? else { return Some(Progress::Durable) };
+    let Some(stored) = rows.get(version.id).await.ok()? else { return Some(ReplicationProgress::Durable) };
     let ids: Vec<Id> = match &stored.row {
-        Row::Version(whole) if !whole.parts().is_empty() => whole.parts().iter().map(|part| part.id).collect(),
+        Row::Version(multipart) if !multipart.parts().is_empty() => {
+            multipart.parts().iter().map(|part| part.id).collect()
+        }
         _ => vec![version.id],
     };
-    for ids in ids.chunks(BATCH) {
-        let mut needs = Vec::<Need>::new();
+    for ids in ids.chunks(BATCH_BLOBS_MAX) {
+        let mut tasks = Vec::<RepairTask>::new();
         for stored in rows.get_all(ids).await.ok()?.into_iter().flatten() {
-            needs.extend(stored.row.blob().map(|(id, blob)| Need::new(rows.blob_name(id), blob.clone(), true)));
+            tasks.extend(stored.row.blob().map(|(id, blob)| RepairTask::new(rows.blob_name(id), blob.clone(), true)));
         }
         for _ in 0..ATTEMPTS_MAX {
-            mender.mend(&mut needs, true).await;
-            needs.retain(|need| !need.found.has_majority);
+            reconciler.reconcile(&mut tasks, true).await;
+            tasks.retain(|task| !task.health.has_majority);
         }
-        if !needs.is_empty() {
-            return needs.iter().any(|need| need.found.is_fetching).then_some(Progress::Fetching);
+        if !tasks.is_empty() {
+            return tasks.iter().any(|task| task.health.is_fetching).then_some(ReplicationProgress::Fetching);
         }
     }
-    Some(Progress::Durable)
+    Some(ReplicationProgress::Durable)
 }
 
-/// Returns whether `wanted` other regions have confirmed a version.
-pub(super) async fn ask(
+/// Returns whether `required_regions` other regions have confirmed a version.
+pub(super) async fn replicate_to_regions(
     node: &Node,
     tenant: &Tenant,
     version: BlobName,
     changes: VersionVector,
-    wanted: usize,
+    required_regions: usize,
 ) -> bool {
-    let request = Replicate { version, changes };
+    let request = ReplicateVersion { version, changes };
     let topology = node.topology();
     let mut confirmed = 0;
     let mut regions = FuturesUnordered::new();
     for region in node.other_regions(tenant) {
         if topology.is_serving(region) {
-            regions.push(ask_region(node, region, &request));
+            regions.push(replicate_to_region(node, region, &request));
         }
     }
-    let counting = async {
-        while confirmed < wanted && confirmed + regions.len() >= wanted {
+    let confirmations = async {
+        while confirmed < required_regions && confirmed + regions.len() >= required_regions {
             confirmed += usize::from(regions.next().await == Some(true));
         }
-        confirmed >= wanted
+        confirmed >= required_regions
     };
-    timeout(WHOLE_WAIT, counting).await.unwrap_or(false)
+    timeout(TOTAL_TIMEOUT, confirmations).await.unwrap_or(false)
 }
 
-async fn ask_region(node: &Node, region: RegionId, request: &Replicate) -> bool {
-    let mut deadline = Instant::now() + IDLE_WAIT;
+async fn replicate_to_region(node: &Node, region: RegionId, request: &ReplicateVersion) -> bool {
+    let mut deadline = Instant::now() + IDLE_TIMEOUT;
     while Instant::now() < deadline {
-        if let Some(to) = responding(node, region, request.version.slot()).await {
-            match node.call(to, request).await {
-                Ok(Progress::Durable) => return true,
-                Ok(Progress::Fetching) => deadline = Instant::now() + IDLE_WAIT,
+        if let Some(holder) = first_responding_holder(node, region, request.version.slot()).await {
+            match node.call(holder, request).await {
+                Ok(ReplicationProgress::Durable) => return true,
+                Ok(ReplicationProgress::Fetching) => deadline = Instant::now() + IDLE_TIMEOUT,
                 Err(_) => {}
             }
         }
-        sleep(RETRY_PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
     false
 }
 
 /// Returns the holder that responds first, so that a dead one costs no time.
-async fn responding(node: &Node, region: RegionId, slot: u8) -> Option<NodeId> {
+async fn first_responding_holder(node: &Node, region: RegionId, slot: u8) -> Option<NodeId> {
     let mut calls = FuturesUnordered::new();
-    for to in holders(&node.topology(), region, slot) {
-        calls.push(async move { node.call(to, &Look::default()).await.ok().map(|_| to) });
+    for holder in holders(&node.topology(), region, slot) {
+        calls.push(async move { node.call(holder, &HasCopies::default()).await.ok().map(|_| holder) });
     }
     while let Some(response) = calls.next().await {
         if response.is_some() {

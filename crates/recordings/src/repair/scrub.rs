@@ -5,11 +5,11 @@
 //!
 //! Invariant: the scrub never removes a file. A damaged copy stays until a verified one replaces it.
 
-use super::fate::{self, Fate};
-use super::holder::Holder;
-use super::mend::BATCH;
-use crate::copies::Verdict;
-use crate::rows::Rows;
+use super::holder::BlobHolder;
+use super::reconcile::BATCH_BLOBS_MAX;
+use super::row_status::{self, RowStatus};
+use crate::copies::VerifyOutcome;
+use crate::rows::BucketRows;
 use blobs::BlobName;
 use blobs::placement::holders;
 use machine::draft::AuditDraft;
@@ -22,28 +22,29 @@ use tokio::time::{sleep, timeout};
 /// The window of one slot. All have theirs in 24 days.
 const WINDOW_MS: u64 = 24 * DAY_MS / 256;
 /// An object is read in one of so many rounds, by one node: once a year. Its store checks it too, and charges for reads.
-const OBJECT_ROUNDS: u64 = 15;
+const ROUNDS_PER_OBJECT_READ: u64 = 15;
 /// The highest rate of a scrub that is behind its window.
 const BYTES_PER_MS_MAX: u64 = 32 << 10;
 /// The number of attempts to get the rows of a batch, which then waits for its next window, and the pause between them.
 const ATTEMPTS_MAX: usize = 60;
-const ATTEMPT_PAUSE: Duration = Duration::from_secs(60);
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(60);
 /// The bounds of the backoff before copies that are not replaced yet are tried again.
-const RETRY_MIN: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Runs until the node stops.
-pub(super) async fn run(holder: &Holder) {
+pub(super) async fn run(holder: &BlobHolder) {
     if holder.copies.files().is_some() {
-        futures::join!(scrub(holder), take_reports(holder), replace(holder));
+        futures::join!(scrub(holder), receive_suspects(holder), replace_suspects(holder));
     }
 }
 
-async fn scrub(holder: &Holder) {
+async fn scrub(holder: &BlobHolder) {
     let clock = &holder.node.world.clock;
     let Some(files) = holder.copies.files() else { return };
-    let stored = Arc::clone(files);
-    let mut window = first_window(run_blocking(move || stored.scrub_position()).await.ok().flatten(), clock.wall_ms());
+    let position_store = Arc::clone(files);
+    let mut window =
+        first_window(run_blocking(move || position_store.scrub_position()).await.ok().flatten(), clock.wall_ms());
     loop {
         if scrub_slot(holder, window).await {
             let files = Arc::clone(files);
@@ -52,14 +53,14 @@ async fn scrub(holder: &Holder) {
             }
         }
         window = next_window(window, clock.wall_ms());
-        sleep(until(window * WINDOW_MS, clock.wall_ms())).await;
+        sleep(delay_until(window * WINDOW_MS, clock.wall_ms())).await;
     }
 }
 
 /// Without a stored position, the node may have stopped in the window before.
-fn first_window(scrubbed: Option<u64>, now_ms: u64) -> u64 {
+fn first_window(stored_position: Option<u64>, now_ms: u64) -> u64 {
     let now = now_ms / WINDOW_MS;
-    scrubbed.map_or(now.saturating_sub(1), |last| next_window(last.min(now), now_ms).min(now))
+    stored_position.map_or(now.saturating_sub(1), |last| next_window(last.min(now), now_ms).min(now))
 }
 
 /// A scrub that is behind skips no slot. One that is ahead, because the clock was set back, returns to the clock.
@@ -69,102 +70,106 @@ fn next_window(window: u64, now_ms: u64) -> u64 {
     if next > now { now + 1 } else { now - (now - next) % 256 }
 }
 
-fn until(due_ms: u64, now_ms: u64) -> Duration {
+fn delay_until(due_ms: u64, now_ms: u64) -> Duration {
     Duration::from_millis(due_ms.saturating_sub(now_ms).min(WINDOW_MS))
 }
 
 /// Returns whether the slot has files.
-async fn scrub_slot(holder: &Holder, window: u64) -> bool {
+async fn scrub_slot(holder: &BlobHolder, window: u64) -> bool {
     // The sweep reports a slot that cannot be listed.
     let node = &*holder.node;
     let slot = (window % 256) as u8;
-    let mut all = holder.list(slot).await.unwrap_or_default();
-    let has_files = !all.is_empty();
-    let is_first = holders(&node.topology(), node.region.id, slot).first() == Some(&node.local.id);
-    let has_turn = |name: BlobName| (window / 256 + u64::from(name.id.0[1])).is_multiple_of(OBJECT_ROUNDS);
-    all.retain(|entry| !entry.is_stub || is_first && has_turn(entry.name));
-    let total = all.iter().map(|entry| entry.size).sum::<u64>().max(1);
-    let mut done = 0;
-    for entries in all.chunks(BATCH) {
+    let mut files = holder.list(slot).await.unwrap_or_default();
+    let has_files = !files.is_empty();
+    let is_first_holder = holders(&node.topology(), node.region.id, slot).first() == Some(&node.local.id);
+    let is_object_due =
+        |name: BlobName| (window / 256 + u64::from(name.id.0[1])).is_multiple_of(ROUNDS_PER_OBJECT_READ);
+    files.retain(|entry| !entry.is_stub || is_first_holder && is_object_due(entry.name));
+    let total_bytes = files.iter().map(|entry| entry.size).sum::<u64>().max(1);
+    let mut done_bytes = 0;
+    for entries in files.chunks(BATCH_BLOBS_MAX) {
         let names: Vec<BlobName> = entries.iter().map(|entry| entry.name).collect();
-        let mut fates = fate::ask(node, &names).await;
+        let mut statuses = row_status::load_statuses(node, &names).await;
         for _ in 1..ATTEMPTS_MAX {
-            if fates.len() == names.len() {
+            if statuses.len() == names.len() {
                 break;
             }
-            sleep(ATTEMPT_PAUSE).await;
-            fates.extend(fate::ask(node, &names).await);
+            sleep(ATTEMPT_INTERVAL).await;
+            statuses.extend(row_status::load_statuses(node, &names).await);
         }
         for entry in entries {
-            let due_ms = window * WINDOW_MS + (WINDOW_MS as f64 * done as f64 / total as f64) as u64;
-            let least = Duration::from_millis(1 + entry.size / BYTES_PER_MS_MAX);
-            sleep(until(due_ms, node.world.clock.wall_ms()).max(least)).await;
-            if let Some(Fate::Live(blob)) = fates.get(&entry.name) {
-                holder.inspect(entry.name, blob).await;
+            let due_ms = window * WINDOW_MS + (WINDOW_MS as f64 * done_bytes as f64 / total_bytes as f64) as u64;
+            let delay_min = Duration::from_millis(1 + entry.size / BYTES_PER_MS_MAX);
+            sleep(delay_until(due_ms, node.world.clock.wall_ms()).max(delay_min)).await;
+            if let Some(RowStatus::Live(blob)) = statuses.get(&entry.name) {
+                holder.verify_copy(entry.name, blob).await;
             }
-            done += entry.size;
+            done_bytes += entry.size;
         }
     }
     has_files
 }
 
-async fn take_reports(holder: &Holder) {
+async fn receive_suspects(holder: &BlobHolder) {
     loop {
-        for name in holder.copies.suspects().await {
-            holder.suspect(name);
+        for name in holder.copies.wait_for_suspects().await {
+            holder.add_suspect(name);
         }
     }
 }
 
-async fn replace(holder: &Holder) {
-    let mut pause = RETRY_MIN;
+async fn replace_suspects(holder: &BlobHolder) {
+    let mut backoff = BACKOFF_MIN;
     loop {
         let suspects = holder.suspects();
         if suspects.is_empty() {
-            holder.has_suspect.notified().await;
-            pause = RETRY_MIN;
+            holder.suspect_added.notified().await;
+            backoff = BACKOFF_MIN;
             continue;
         }
-        for names in suspects.chunks(BATCH) {
-            for (name, fate) in fate::ask(&holder.node, names).await {
-                examine(holder, name, fate).await;
+        for names in suspects.chunks(BATCH_BLOBS_MAX) {
+            for (name, status) in row_status::load_statuses(&holder.node, names).await {
+                check_suspect(holder, name, status).await;
             }
         }
-        sleep(RETRY_MIN).await;
+        sleep(BACKOFF_MIN).await;
         if !holder.suspects().is_empty() {
-            let is_new = timeout(pause, holder.has_suspect.notified()).await.is_ok();
-            pause = if is_new { RETRY_MIN } else { RETRY_MAX.min(2 * pause) };
+            let is_new = timeout(backoff, holder.suspect_added.notified()).await.is_ok();
+            backoff = if is_new { BACKOFF_MIN } else { BACKOFF_MAX.min(2 * backoff) };
         }
     }
 }
 
-async fn examine(holder: &Holder, name: BlobName, fate: Fate) {
-    let is_resolved = match fate {
+async fn check_suspect(holder: &BlobHolder, name: BlobName, status: RowStatus) {
+    let is_resolved = match status {
         _ if holder.is_fetching(name) => false,
-        Fate::Live(blob) => {
-            let verdict = holder.inspect(name, &blob).await;
+        RowStatus::Live(blob) => {
+            let outcome = holder.verify_copy(name, &blob).await;
             let is_resolved =
-                verdict == Verdict::Intact || verdict == Verdict::Absent && !holder.is_holder(name.slot());
-            if !is_resolved && verdict != Verdict::Unknown {
-                holder.enqueue(name, blob, true);
+                outcome == VerifyOutcome::Intact || outcome == VerifyOutcome::Missing && !holder.is_holder(name.slot());
+            if !is_resolved && outcome != VerifyOutcome::Unknown {
+                holder.enqueue_fetch(name, blob, true);
             }
             is_resolved
         }
-        Fate::Deleted | Fate::Missing | Fate::Undecided => true,
+        RowStatus::Deleted | RowStatus::Missing | RowStatus::Undecided => true,
     };
-    if holder.is_unaudited(name) && audit(holder, name).await {
-        holder.note_audited(name);
+    if holder.is_unaudited(name) && audit_damage(holder, name).await {
+        holder.mark_audited(name);
     }
     if is_resolved {
-        holder.acquit(name);
+        holder.clear_suspect(name);
     }
 }
 
-async fn audit(holder: &Holder, name: BlobName) -> bool {
+async fn audit_damage(holder: &BlobHolder, name: BlobName) -> bool {
     let node = &*holder.node;
-    let Some(rows) = Rows::of(node, name.tenant, name.bucket) else { return true };
-    let resource =
-        if name.is_archive() { format!("archive/files/{}", name.id) } else { rows.resource(&name.id.to_string()) };
+    let Some(rows) = BucketRows::for_tenant_id(node, name.tenant, name.bucket) else { return true };
+    let resource = if name.is_archive() {
+        format!("archive/files/{}", name.id)
+    } else {
+        rows.audit_resource(&name.id.to_string())
+    };
     let tenant = Some(rows.tenant.name.clone());
     let resource = Some(resource);
     let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordingDamage) };
@@ -176,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_scrub_skips_no_slot_and_an_early_one_returns_to_the_clock() {
+    fn scrub_catches_up_without_skipping_slots() {
         let next = |window, now: u64| next_window(window, now * WINDOW_MS);
         assert_eq!([next(1_000, 1_000), next(1_000, 1_001), next(1_000, 1_100)], [1_001; 3]);
         assert_eq!(next(1_000, 1_300), 1_001 + 256);
@@ -184,8 +189,8 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_scrub_resumes_after_its_stored_position() {
-        let first = |scrubbed| first_window(scrubbed, 1_100 * WINDOW_MS);
+    fn restarted_scrub_resumes_after_stored_position() {
+        let first = |stored_position| first_window(stored_position, 1_100 * WINDOW_MS);
         assert_eq!([None, Some(1_000), Some(1_100), Some(u64::MAX)].map(first), [1_099, 1_001, 1_100, 1_100]);
     }
 }

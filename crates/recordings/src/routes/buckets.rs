@@ -1,6 +1,6 @@
 //! The routes for buckets.
 
-use super::parameters::{InBucket, enter};
+use super::parameters::{BucketPath, require_own_tenant};
 use super::views;
 use crate::Recordings;
 use crate::types::{BucketChanges, BucketList, BucketView, NewBucket, RecordingKeyRotation};
@@ -28,8 +28,8 @@ pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/buckets", tag = "recordings", request_body = NewBucket,
     params(TenantDoc), responses((status = 201, body = BucketView)))]
 async fn create_bucket(
-    topic: State<Recordings>,
-    who: Requester,
+    recordings: State<Recordings>,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<NewBucket>,
@@ -41,55 +41,64 @@ async fn create_bucket(
         move_out_days,
         ..BucketLimits::default()
     };
-    let usual = if object_lock { Versioning::Enabled } else { Versioning::Off };
+    let default_versioning = if object_lock { Versioning::Enabled } else { Versioning::Off };
     let settings = BucketSettings {
-        versioning: versioning.map_or(usual, Versioning::from),
+        versioning: versioning.map_or(default_versioning, Versioning::from),
         has_lock: object_lock,
-        default_retention: default_retention.map(views::default_retention),
+        default_retention: default_retention.map(views::to_default_retention),
         remote_copies,
         ..BucketSettings::default()
     };
     let checked = settings.check(&BucketSettings::default()).and_then(|()| limits.check(&settings));
     checked.map_err(|reason| Problem::invalid("body", reason))?;
-    enter(&topic, &who, &tenant).await?;
-    json(StatusCode::CREATED, &views::bucket(&topic.create_bucket(&who, &name, settings, limits).await?))
+    require_own_tenant(&recordings, &requester, &tenant).await?;
+    json(
+        StatusCode::CREATED,
+        &views::bucket_view(&recordings.create_bucket(&requester, &name, settings, limits).await?),
+    )
 }
 
 /// List the buckets that the session may see
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets", tag = "recordings", params(TenantDoc),
     responses((status = 200, body = BucketList)))]
 async fn buckets(
-    topic: State<Recordings>,
-    who: Requester,
+    recordings: State<Recordings>,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    enter(&topic, &who, &tenant).await?;
-    let visible = topic.buckets(&who).await?;
-    let is_counted = visible.first().is_some_and(|one| {
-        topic.quotas.quota(one.tenant.id).is_some() && topic.node.check_residency(&one.tenant).is_ok()
+    require_own_tenant(&recordings, &requester, &tenant).await?;
+    let visible = recordings.list_buckets(&requester).await?;
+    let has_quota = visible.first().is_some_and(|first| {
+        recordings.quotas.quota(first.tenant.id).is_some() && recordings.node.check_residency(&first.tenant).is_ok()
     });
-    let stored_bytes = if is_counted { topic.quotas.stored_bytes(who.session.tenant()).await.ok() } else { None };
-    json(StatusCode::OK, &BucketList { stored_bytes, buckets: visible.iter().map(views::bucket).collect() })
+    let stored_bytes =
+        if has_quota { recordings.quotas.stored_bytes(requester.session.tenant()).await.ok() } else { None };
+    json(StatusCode::OK, &BucketList { stored_bytes, buckets: visible.iter().map(views::bucket_view).collect() })
 }
 
 /// Get a bucket
-#[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", params(InBucket),
+#[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", params(BucketPath),
     responses((status = 200, body = BucketView)))]
-async fn bucket(topic: State<Recordings>, who: Requester, at: InBucket, _: NoQuery) -> ApiResult<Response> {
-    let found = at.open(&topic, &who, Action::TableRead).await?;
-    let resource = format!("tenants/{}/tables/{}", at.tenant, at.bucket);
-    topic.node.audit_view(&who, &resource).await?;
-    json(StatusCode::OK, &views::bucket(&found))
+async fn bucket(
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    let authorized = path.authorize(&recordings, &requester, Action::TableRead).await?;
+    let resource = format!("tenants/{}/tables/{}", path.tenant, path.bucket);
+    recordings.node.audit_view(&requester, &resource).await?;
+    json(StatusCode::OK, &views::bucket_view(&authorized))
 }
 
 /// Change a bucket
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", request_body = BucketChanges,
-    params(InBucket), responses((status = 200, body = BucketView)))]
+    params(BucketPath), responses((status = 200, body = BucketView)))]
 async fn change_bucket(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     _: NoQuery,
     request: Json<BucketChanges>,
 ) -> ApiResult<Response> {
@@ -108,19 +117,26 @@ async fn change_bucket(
     if changes.remove_move_out && changes.move_out_days.is_some() {
         return Err(Problem::invalid("move_out_days", "it cannot be both set and removed"));
     }
-    enter(&topic, &who, &at.tenant).await?;
-    let changed = topic.configure(&who, &at.bucket, move |settings, limits| apply(changes, settings, limits)).await?;
-    json(StatusCode::OK, &views::bucket(&changed))
+    require_own_tenant(&recordings, &requester, &path.tenant).await?;
+    let changed = recordings
+        .configure_bucket(&requester, &path.bucket, move |settings, limits| apply_changes(changes, settings, limits))
+        .await?;
+    json(StatusCode::OK, &views::bucket_view(&changed))
 }
 
 /// Delete an empty bucket
 ///
 /// It can be restored like a dropped table.
-#[utoipa::path(delete, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", params(InBucket),
+#[utoipa::path(delete, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", params(BucketPath),
     responses((status = 204)))]
-async fn delete_bucket(topic: State<Recordings>, who: Requester, at: InBucket, _: NoQuery) -> ApiResult<Response> {
-    enter(&topic, &who, &at.tenant).await?;
-    topic.delete_bucket(&who, &at.bucket).await?;
+async fn delete_bucket(
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    require_own_tenant(&recordings, &requester, &path.tenant).await?;
+    recordings.delete_bucket(&requester, &path.bucket).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
@@ -130,30 +146,32 @@ async fn delete_bucket(topic: State<Recordings>, who: Requester, at: InBucket, _
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/recording-key", tag = "recordings",
     request_body = RecordingKeyRotation, params(TenantDoc), responses((status = 200, body = RecordingKeyRotation)))]
 async fn rotate_recording_key(
-    topic: State<Recordings>,
-    who: Requester,
+    recordings: State<Recordings>,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<RecordingKeyRotation>,
 ) -> ApiResult<Response> {
-    enter(&topic, &who, &tenant).await?;
+    require_own_tenant(&recordings, &requester, &tenant).await?;
     json(
         StatusCode::OK,
-        &RecordingKeyRotation { resume: topic.rotate_key(&who, request.value.resume.as_deref()).await? },
+        &RecordingKeyRotation { resume: recordings.rotate_key(&requester, request.value.resume.as_deref()).await? },
     )
 }
 
-fn apply(changes: BucketChanges, settings: &mut BucketSettings, limits: &mut BucketLimits) {
+fn apply_changes(changes: BucketChanges, settings: &mut BucketSettings, limits: &mut BucketLimits) {
     limits.longest_lock_days = changes.longest_lock_days.or(limits.longest_lock_days).filter(|days| *days > 0);
     limits.move_out_days = changes.move_out_days.or(limits.move_out_days).filter(|_| !changes.remove_move_out);
     if let Some(rules) = changes.lifecycle {
-        limits.lifecycle = rules.into_iter().map(views::rule).collect();
+        limits.lifecycle = rules.into_iter().map(views::to_lifecycle_rule).collect();
     }
     settings.versioning = changes.versioning.map_or(settings.versioning, Versioning::from);
     settings.has_lock = changes.object_lock.unwrap_or(settings.has_lock);
-    let kept = settings.default_retention.filter(|_| !changes.remove_default_retention);
+    let existing = settings.default_retention.filter(|_| !changes.remove_default_retention);
     // One in years is shown in days, and would lose its leap days if it were sent back.
-    let is_other = |new: &DefaultRetention| kept.is_none_or(|kept| (kept.mode, kept.days) != (new.mode, new.days));
-    settings.default_retention = changes.default_retention.map(views::default_retention).filter(is_other).or(kept);
+    let is_different =
+        |new: &DefaultRetention| existing.is_none_or(|existing| (existing.mode, existing.days) != (new.mode, new.days));
+    settings.default_retention =
+        changes.default_retention.map(views::to_default_retention).filter(is_different).or(existing);
     settings.remote_copies = changes.remote_copies.unwrap_or(settings.remote_copies);
 }

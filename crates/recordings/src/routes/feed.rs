@@ -1,7 +1,7 @@
 //! The route for following the changes of a bucket, by long polling.
 
-use super::parameters::InBucket;
-use crate::feed::Feed;
+use super::parameters::BucketPath;
+use crate::feed::BucketFeed;
 use crate::types::RecordingChangeList;
 use api::ApiResult;
 use api::extract::{Query, State, page_limit};
@@ -17,7 +17,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub fn router() -> OpenApiRouter<Arc<Feed>> {
+pub fn router() -> OpenApiRouter<Arc<BucketFeed>> {
     OpenApiRouter::new().routes(routes!(follow_bucket))
 }
 
@@ -44,20 +44,20 @@ struct FollowQuery {
 /// changes, and the token for those to come. The token works in every region. With `Accept: text/event-stream`, changes
 /// come as server-sent events, as those of a table do.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}/changes", tag = "recordings",
-    params(InBucket, FollowQuery, FeedHeaderDoc),
+    params(BucketPath, FollowQuery, FeedHeaderDoc),
     responses((status = 200, headers(("Holdfast-Session" = String)),
         content((RecordingChangeList = "application/json"), (String = "text/event-stream")))))]
 async fn follow_bucket(
-    topic: State<Feed>,
-    who: Requester,
-    at: InBucket,
+    feed: State<BucketFeed>,
+    requester: Requester,
+    path: BucketPath,
     Query(query): Query<FollowQuery>,
     headers: HeaderMap,
 ) -> ApiResult<Response> {
     let bounds = (parse_wait(query.wait)?, page_limit(query.limit)?);
     let token = consumer_token(&headers)?;
     let token = token.filter(|_| query.now != Some(true));
-    let bucket = at.open(&topic.recordings, &who, Action::RecordRead).await?;
-    let read = topic.follow(&who, &bucket, token.as_deref(), bounds).await?;
+    let bucket = path.authorize(&feed.recordings, &requester, Action::RecordRead).await?;
+    let read = feed.follow(&requester, &bucket, token.as_deref(), bounds).await?;
     changes_response(&headers, &read, &read.value.changes, (read.value.more, false))
 }

@@ -1,12 +1,12 @@
 //! The routes for recordings in JSON: lists, metadata, locks, deletions, and content in small pieces.
 
-use super::parameters::{InBucket, NAME_BYTES_MAX, Unconditional, VersionQuery, checked};
+use super::parameters::{BucketPath, NAME_BYTES_MAX, NoPreconditions, VersionQuery, validate_name_and_version};
 use super::{range, views};
 use crate::Recordings;
 use crate::lifecycle::lock::LockChange;
 use crate::metadata::SUBJECTS_MAX;
-use crate::objects::{Deleted, Listed, Listing, NewObject, Page, Precondition, resolve};
-use crate::row::{Metadata, NULL};
+use crate::objects::{DeleteOutcome, ListPage, ListRequest, ListedVersion, NewObject, Precondition, resolve_version};
+use crate::row::{Metadata, NULL_VERSION_ID};
 use crate::types::{
     NewRecording, RECORDING_BYTES_MAX, RecordingContent, RecordingDeletion, RecordingList, RecordingLockChange,
     RecordingSubjects, RecordingTags, RecordingView,
@@ -102,37 +102,45 @@ struct ContentQuery {
 ///
 /// Larger ones travel over S3. After a `503` it may have been stored.
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/buckets/{bucket}/recordings", tag = "recordings",
-    request_body = NewRecording, params(InBucket), responses((status = 201, body = RecordingView)))]
+    request_body = NewRecording, params(BucketPath), responses((status = 201, body = RecordingView)))]
 async fn put_recording(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     _: NoQuery,
-    _: Unconditional,
+    _: NoPreconditions,
     request: Json<NewRecording>,
 ) -> ApiResult<Response> {
     let NewRecording { name, content, content_type, metadata: user, lock } = request.value;
-    checked(&name, None)?;
+    validate_name_and_version(&name, None)?;
     let bytes = STANDARD.decode(content).map_err(|_| Problem::invalid("content", "expected base64"))?;
     if bytes.len() as u64 > RECORDING_BYTES_MAX {
         return Err(Problem::invalid("content", "at most 1 MiB: upload larger recordings over S3"));
     }
-    let new = NewObject { name, metadata: metadata(content_type, user)?, lock: views::lock(lock), checksum: None };
-    let bucket = at.open(&topic, &who, Action::RecordWrite).await?;
-    topic.check_object(&bucket, &new)?;
-    let mut incoming = topic.receive(&bucket, Some(bytes.len() as u64)).await?;
-    incoming.write(&bytes).await?;
-    let version = topic.put(&who, &bucket, new, &Precondition::Nothing, incoming).await?;
-    json(StatusCode::CREATED, &views::recording(&topic.node, &Listed { version, is_latest: true, is_replaced: false }))
+    let object = NewObject {
+        name,
+        metadata: validate_metadata(content_type, user)?,
+        lock: views::to_lock(lock),
+        checksum: None,
+    };
+    let bucket = path.authorize(&recordings, &requester, Action::RecordWrite).await?;
+    recordings.check_object(&bucket, &object)?;
+    let mut writer = recordings.open_writer(&bucket, Some(bytes.len() as u64)).await?;
+    writer.write(&bytes).await?;
+    let version = recordings.put_object(&requester, &bucket, object, &Precondition::Unconditional, writer).await?;
+    json(
+        StatusCode::CREATED,
+        &views::recording_view(&recordings.node, &ListedVersion { version, is_latest: true, is_replaced: false }),
+    )
 }
 
 /// List the recordings of a bucket, by name
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}/recordings", tag = "recordings",
-    params(InBucket, ListQuery), responses((status = 200, body = RecordingList)))]
+    params(BucketPath, ListQuery), responses((status = 200, body = RecordingList)))]
 async fn list_recordings(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     Query(query): Query<ListQuery>,
 ) -> ApiResult<Response> {
     let prefix = query.prefix.unwrap_or_default();
@@ -145,46 +153,48 @@ async fn list_recordings(
     }
     let has_versions = query.versions == Some(true);
     let route = if has_versions { "recordings/versions" } else { "recordings" };
-    let parameters = [Some(at.bucket.as_str()), Some(prefix.as_str()), delimiter.as_deref()];
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, route, &parameters);
-    let wanted = parse_page(&seal, query.limit, query.page_token.as_deref())?;
+    let parameters = [Some(path.bucket.as_str()), Some(prefix.as_str()), delimiter.as_deref()];
+    let seal = PageSealer::new(recordings.node.page_secrets(), &requester.session, route, &parameters);
+    let paging = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     // A position is `ID:NAME`, without an id unless the page ended among the versions of a name.
-    let position = wanted.after.as_deref().and_then(|position| position.split_once(':'));
+    let position = paging.after.as_deref().and_then(|position| position.split_once(':'));
     let after = position.map(|(_, name)| name.to_owned());
     let after_id = position.map(|(id, _)| id.to_owned()).filter(|id| !id.is_empty());
-    let listing = Listing { prefix, delimiter, after, after_id, limit: wanted.limit };
-    let bucket = at.open(&topic, &who, Action::RecordRead).await?;
-    let found = if has_versions {
-        topic.list_versions(&who, &bucket, &listing, true).await?
+    let request = ListRequest { prefix, delimiter, after, after_id, limit: paging.limit };
+    let bucket = path.authorize(&recordings, &requester, Action::RecordRead).await?;
+    let result = if has_versions {
+        recordings.list_versions(&requester, &bucket, &request, true).await?
     } else {
-        let Page { items, prefixes, next } = topic.list(&who, &bucket, &listing).await?;
-        let items = items.into_iter().map(|version| Listed { version, is_latest: true, is_replaced: false }).collect();
-        Page { items, prefixes, next }
+        let ListPage { items, prefixes, next } = recordings.list_objects(&requester, &bucket, &request).await?;
+        let items =
+            items.into_iter().map(|version| ListedVersion { version, is_latest: true, is_replaced: false }).collect();
+        ListPage { items, prefixes, next }
     };
-    let recordings = found.items.iter().map(|listed| views::recording(&topic.node, listed)).collect();
-    let next = found.next.map(|(name, id)| seal.seal(&format!("{}:{name}", id.unwrap_or_default())));
-    json(StatusCode::OK, &RecordingList { recordings, prefixes: found.prefixes, next })
+    let entries = result.items.iter().map(|listed| views::recording_view(&recordings.node, listed)).collect();
+    let next = result.next.map(|(name, id)| seal.seal(&format!("{}:{name}", id.unwrap_or_default())));
+    json(StatusCode::OK, &RecordingList { recordings: entries, prefixes: result.prefixes, next })
 }
 
 /// Get the metadata and the lock of a recording
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording", tag = "recordings",
-    params(InBucket, VersionQuery), responses((status = 200, body = RecordingView)))]
+    params(BucketPath, VersionQuery), responses((status = 200, body = RecordingView)))]
 async fn get_recording(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     Query(query): Query<VersionQuery>,
 ) -> ApiResult<Response> {
-    let (name, id) = query.checked()?;
-    let bucket = at.open(&topic, &who, Action::RecordRead).await?;
-    let version = topic.find(&who, &bucket, name, id).await?;
-    let rows = topic.rows(&bucket, Action::RecordRead)?;
-    let is_latest = id.is_none() || resolve(&rows, name, None).await?.is_some_and(|newest| newest.id == version.id);
+    let (name, id) = query.validate()?;
+    let bucket = path.authorize(&recordings, &requester, Action::RecordRead).await?;
+    let version = recordings.find_version(&requester, &bucket, name, id).await?;
+    let rows = recordings.bucket_rows(&bucket, Action::RecordRead)?;
+    let is_latest =
+        id.is_none() || resolve_version(&rows, name, None).await?.is_some_and(|newest| newest.id == version.id);
     let may_be_replaced = version.is_null && !is_latest;
-    let is_replaced =
-        may_be_replaced && resolve(&rows, name, Some(NULL)).await?.is_some_and(|newest| newest.id != version.id);
-    topic.viewed(&who, &bucket, &version).await?;
-    json(StatusCode::OK, &views::recording(&topic.node, &Listed { version, is_latest, is_replaced }))
+    let is_replaced = may_be_replaced
+        && resolve_version(&rows, name, Some(NULL_VERSION_ID)).await?.is_some_and(|newest| newest.id != version.id);
+    recordings.audit_view(&requester, &bucket, &version).await?;
+    json(StatusCode::OK, &views::recording_view(&recordings.node, &ListedVersion { version, is_latest, is_replaced }))
 }
 
 /// Delete a recording, or purge one of its versions
@@ -192,22 +202,22 @@ async fn get_recording(
 /// Without `version`, a bucket with versioning gets a delete marker. With it, that version is removed for good, unless
 /// a hold or a retention keeps it. It is no error if there is nothing to delete.
 #[utoipa::path(delete, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording", tag = "recordings",
-    params(InBucket, DeleteQuery), responses((status = 200, body = RecordingDeletion)))]
+    params(BucketPath, DeleteQuery), responses((status = 200, body = RecordingDeletion)))]
 async fn delete_recording(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     Query(query): Query<DeleteQuery>,
     headers: HeaderMap,
 ) -> ApiResult<Response> {
     if headers.keys().any(|name| name.as_str().starts_with("if-")) {
         return Err(Problem::invalid("If-Match", "deletions have no conditions: delete a version by its id"));
     }
-    let (name, id) = checked(&query.name, query.version.as_deref())?;
-    let bucket = at.open(&topic, &who, Action::RecordDelete).await?;
-    let Deleted { version_id, is_marker } = match id {
-        Some(id) => topic.purge(&who, &bucket, name, id, query.bypass == Some(true)).await?,
-        None => topic.delete(&who, &bucket, name).await?,
+    let (name, id) = validate_name_and_version(&query.name, query.version.as_deref())?;
+    let bucket = path.authorize(&recordings, &requester, Action::RecordDelete).await?;
+    let DeleteOutcome { version_id, is_marker } = match id {
+        Some(id) => recordings.purge_version(&requester, &bucket, name, id, query.bypass == Some(true)).await?,
+        None => recordings.delete_object(&requester, &bucket, name).await?,
     };
     json(StatusCode::OK, &RecordingDeletion { version_id, marker: is_marker })
 }
@@ -216,24 +226,24 @@ async fn delete_recording(
 ///
 /// The listen is in the audit log before the response. A range beyond the end is empty.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/content", tag = "recordings",
-    params(InBucket, ContentQuery), responses((status = 200, body = RecordingContent)))]
+    params(BucketPath, ContentQuery), responses((status = 200, body = RecordingContent)))]
 async fn recording_content(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     Query(query): Query<ContentQuery>,
 ) -> ApiResult<Response> {
-    let (name, id) = checked(&query.name, query.version.as_deref())?;
+    let (name, id) = validate_name_and_version(&query.name, query.version.as_deref())?;
     let length = query.length.unwrap_or(RECORDING_BYTES_MAX);
     if !(1..=RECORDING_BYTES_MAX).contains(&length) {
         return Err(Problem::invalid("length", format!("1 to {RECORDING_BYTES_MAX}, not {length}")));
     }
-    let bucket = at.open(&topic, &who, Action::RecordRead).await?;
-    let version = topic.find(&who, &bucket, name, id).await?;
+    let bucket = path.authorize(&recordings, &requester, Action::RecordRead).await?;
+    let version = recordings.find_version(&requester, &bucket, name, id).await?;
     let size = views::size(&version);
     let offset = query.offset.unwrap_or(0).min(size);
-    let download = topic.listen(&who, &bucket, &version, offset..size.min(offset + length), "api").await?;
-    let content = STANDARD.encode(range::collect(download).await?);
+    let download = recordings.listen(&requester, &bucket, &version, offset..size.min(offset + length), "api").await?;
+    let content = STANDARD.encode(range::read_to_end(download).await?);
     json(StatusCode::OK, &RecordingContent { id: version.id.to_string(), size, offset, content })
 }
 
@@ -241,25 +251,25 @@ async fn recording_content(
 ///
 /// The tenant's home region decides it. Every writer of the bucket can tighten a lock; only a custodian can loosen one.
 #[utoipa::path(put, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/lock", tag = "recordings",
-    request_body = RecordingLockChange, params(InBucket, VersionQuery), responses((status = 204)))]
+    request_body = RecordingLockChange, params(BucketPath, VersionQuery), responses((status = 204)))]
 async fn lock_recording(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     Query(query): Query<VersionQuery>,
-    _: Unconditional,
+    _: NoPreconditions,
     request: Json<RecordingLockChange>,
 ) -> ApiResult<Response> {
-    let version = query.checked()?;
+    let version = query.validate()?;
     let RecordingLockChange { hold, retention, remove_retention, bypass } = request.value;
     let change = match (hold, retention, remove_retention) {
         (Some(is_held), None, false) => LockChange::Hold(is_held),
-        (None, Some(retention), false) => LockChange::Retain(Some(views::retention(retention))),
+        (None, Some(retention), false) => LockChange::Retain(Some(views::to_retention(retention))),
         (None, None, true) => LockChange::Retain(None),
         _ => return Err(Problem::invalid("body", "give exactly one of hold, retention and remove_retention")),
     };
-    let bucket = at.open(&topic, &who, Action::RecordWrite).await?;
-    topic.lock(&who, &bucket, version, change, bypass).await?;
+    let bucket = path.authorize(&recordings, &requester, Action::RecordWrite).await?;
+    recordings.change_lock(&requester, &bucket, version, change, bypass).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
@@ -267,18 +277,18 @@ async fn lock_recording(
 ///
 /// The tenant's home region decides it.
 #[utoipa::path(put, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/tags", tag = "recordings",
-    request_body = RecordingTags, params(InBucket, VersionQuery), responses((status = 204)))]
+    request_body = RecordingTags, params(BucketPath, VersionQuery), responses((status = 204)))]
 async fn tag_recording(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     Query(query): Query<VersionQuery>,
-    _: Unconditional,
+    _: NoPreconditions,
     request: Json<RecordingTags>,
 ) -> ApiResult<Response> {
-    let version = query.checked()?;
-    let bucket = at.open(&topic, &who, Action::RecordWrite).await?;
-    topic.tag(&who, &bucket, version, request.value.tags).await?;
+    let version = query.validate()?;
+    let bucket = path.authorize(&recordings, &requester, Action::RecordWrite).await?;
+    recordings.set_tags(&requester, &bucket, version, request.value.tags).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
@@ -286,35 +296,36 @@ async fn tag_recording(
 ///
 /// The version keeps its id, its age and its lock. The tenant's home region decides it.
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/subjects", tag = "recordings",
-    request_body = RecordingSubjects, params(InBucket, VersionQuery), responses((status = 204)))]
+    request_body = RecordingSubjects, params(BucketPath, VersionQuery), responses((status = 204)))]
 async fn add_recording_subjects(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     Query(query): Query<VersionQuery>,
-    _: Unconditional,
+    _: NoPreconditions,
     request: Json<RecordingSubjects>,
 ) -> ApiResult<Response> {
-    let version = query.checked()?;
+    let version = query.validate()?;
     let subjects = request.value.subjects;
-    let is_bad =
-        |one: &String| one.trim().is_empty() || one.contains(|letter: char| letter == ',' || letter.is_control());
-    if !(1..=SUBJECTS_MAX).contains(&subjects.len()) || subjects.iter().any(is_bad) {
+    let is_invalid = |subject: &String| {
+        subject.trim().is_empty() || subject.contains(|character: char| character == ',' || character.is_control())
+    };
+    if !(1..=SUBJECTS_MAX).contains(&subjects.len()) || subjects.iter().any(is_invalid) {
         return Err(Problem::invalid("subjects", "1 to 16 people, each without commas and control characters"));
     }
-    let bucket = at.open(&topic, &who, Action::RecordWrite).await?;
-    topic.add_subjects(&who, &bucket, version, subjects).await?;
+    let bucket = path.authorize(&recordings, &requester, Action::RecordWrite).await?;
+    recordings.add_subjects(&requester, &bucket, version, subjects).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Returns the metadata of an upload if S3 can send all of it as headers.
-fn metadata(content_type: Option<String>, user: BTreeMap<String, String>) -> ApiResult<Metadata> {
+fn validate_metadata(content_type: Option<String>, user: BTreeMap<String, String>) -> ApiResult<Metadata> {
     if content_type.as_ref().is_some_and(|text| !text.bytes().all(|byte| (b' '..=b'~').contains(&byte))) {
         return Err(Problem::invalid("content_type", "expected visible ASCII, such as audio/wav"));
     }
-    let is_letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
+    let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
     for (name, value) in &user {
-        if name.is_empty() || !name.bytes().all(is_letter) || value.contains(char::is_control) {
+        if name.is_empty() || !name.bytes().all(is_name_byte) || value.contains(char::is_control) {
             let message = "a name consists of a-z, 0-9, '-', '_' and '.', and a value has no control characters";
             return Err(Problem::invalid("metadata", message));
         }

@@ -11,20 +11,20 @@ pub(super) const RESPONSE_BYTES_MAX: u64 = 2 << 20;
 
 /// The meaning of a header `Range` (RFC 9110, section 14).
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum RequestedRange {
     /// The header is absent, malformed or has several ranges, and so is ignored.
-    Whole,
+    Full,
     /// These bytes: at least one, and at most [`RESPONSE_BYTES_MAX`].
-    Part(Range<u64>),
+    Partial(Range<u64>),
     Unsatisfiable,
 }
 
-impl Wanted {
-    pub(super) fn of(header: Option<&str>, size: u64) -> Self {
+impl RequestedRange {
+    pub(super) fn from_header(header: Option<&str>, size: u64) -> Self {
         match header.and_then(|header| parse(header, size)) {
-            None => Self::Whole,
+            None => Self::Full,
             Some(range) if range.is_empty() => Self::Unsatisfiable,
-            Some(Range { start, end }) => Self::Part(start..end.min(start.saturating_add(RESPONSE_BYTES_MAX))),
+            Some(Range { start, end }) => Self::Partial(start..end.min(start.saturating_add(RESPONSE_BYTES_MAX))),
         }
     }
 }
@@ -43,7 +43,7 @@ fn parse(header: &str, size: u64) -> Option<Range<u64>> {
 }
 
 /// Reads a download of a bounded range to its end.
-pub(super) async fn collect(mut download: Download) -> Result<Bytes> {
+pub(super) async fn read_to_end(mut download: Download) -> Result<Bytes> {
     let mut bytes = Vec::new();
     while let Some(piece) = download.try_next().await? {
         bytes.extend_from_slice(&piece);
@@ -57,24 +57,24 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn ranges_are_read_as_http_defines_them() {
-        let of = |header: &str| Wanted::of(Some(header), 10);
+    fn range_header_follows_rfc_9110() {
+        let parse_header = |header: &str| RequestedRange::from_header(Some(header), 10);
         assert_eq!(
-            ["bytes=2-4", "bytes=7-", "bytes=-3", "bytes=-30"].map(of),
-            [2..5, 7..10, 7..10, 0..10].map(Wanted::Part)
+            ["bytes=2-4", "bytes=7-", "bytes=-3", "bytes=-30"].map(parse_header),
+            [2..5, 7..10, 7..10, 0..10].map(RequestedRange::Partial)
         );
         for beyond in ["bytes=10-", "bytes=11-12", "bytes=-0"] {
-            assert_eq!(of(beyond), Wanted::Unsatisfiable, "{beyond}");
+            assert_eq!(parse_header(beyond), RequestedRange::Unsatisfiable, "{beyond}");
         }
         for ignored in ["bytes=4-2", "bytes=0-1,3-4", "bytes=-", "lines=1-2"] {
-            assert_eq!(of(ignored), Wanted::Whole, "{ignored}");
+            assert_eq!(parse_header(ignored), RequestedRange::Full, "{ignored}");
         }
     }
 
     proptest! {
         #[test]
-        fn any_range_is_bounded_and_inside(header in "bytes=[0-9]{0,20}-[0-9]{0,20}", size: u64) {
-            if let Wanted::Part(Range { start, end }) = Wanted::of(Some(header.as_str()), size) {
+        fn range_is_bounded_and_within_size(header in "bytes=[0-9]{0,20}-[0-9]{0,20}", size: u64) {
+            if let RequestedRange::Partial(Range { start, end }) = RequestedRange::from_header(Some(header.as_str()), size) {
                 prop_assert!(start < end && end <= size && end - start <= RESPONSE_BYTES_MAX);
             }
         }

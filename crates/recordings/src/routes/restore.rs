@@ -2,7 +2,7 @@
 //!
 //! Invariant: every request is safe to repeat, so an interrupted restore can be run again.
 
-use super::parameters::{InBucket, Unconditional, enter};
+use super::parameters::{BucketPath, NoPreconditions, require_own_tenant};
 use crate::types::{LostEventFiles, RestoreProgress};
 use crate::{Error, Recordings};
 use api::extract::{NoQuery, Path, State};
@@ -30,13 +30,13 @@ pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
         .routes(routes!(restore_event_file))
 }
 
-fn pieces(who: &Requester, body: Body) -> impl Stream<Item = crate::Result<Bytes>> + Unpin {
-    let traffic = &who.caller.traffic;
+fn body_chunks(requester: &Requester, body: Body) -> impl Stream<Item = crate::Result<Bytes>> + Unpin {
+    let traffic = &requester.caller.traffic;
     Box::pin(
         stream::try_unfold(body.into_data_stream(), move |mut body| async move {
             let next = tokio::time::timeout(STALL_TIME_MAX, body.try_next()).await.ok().and_then(Result::ok);
             let next = next.ok_or_else(|| Error::Invalid("the body has stalled, or was cut off".into()))?;
-            Ok(next.inspect(|piece| traffic.add(piece.len() as u64)).map(|piece| (piece, body)))
+            Ok(next.inspect(|chunk| traffic.add(chunk.len() as u64)).map(|chunk| (chunk, body)))
         })
         .fuse(),
     )
@@ -46,39 +46,44 @@ fn pieces(who: &Requester, body: Body) -> impl Stream<Item = crate::Result<Bytes
 ///
 /// `holdfast restore` sends this: the length of a version's description in four bytes, the description as backups store
 /// it, and the bytes of at most one part. It is safe to repeat.
-#[utoipa::path(put, path = "/v1/restores/{tenant}/{bucket}", tag = "recordings", params(InBucket),
+#[utoipa::path(put, path = "/v1/restores/{tenant}/{bucket}", tag = "recordings", params(BucketPath),
     request_body(content = String, content_type = "application/octet-stream"),
     responses((status = 200, body = RestoreProgress)))]
 async fn restore_recording(
-    topic: State<Recordings>,
-    who: Requester,
-    at: InBucket,
+    recordings: State<Recordings>,
+    requester: Requester,
+    path: BucketPath,
     _: NoQuery,
-    _: Unconditional,
+    _: NoPreconditions,
     body: Body,
 ) -> ApiResult<Response> {
-    enter(&topic, &who, &at.tenant).await?;
-    let bucket = topic.bucket_to_restore(&who, &at.bucket).await?;
-    let mut pieces = pieces(&who, body);
-    let mut read = BytesMut::new();
+    require_own_tenant(&recordings, &requester, &path.tenant).await?;
+    let bucket = recordings.authorize_restore(&requester, &path.bucket).await?;
+    let mut chunks = body_chunks(&requester, body);
+    let mut buffer = BytesMut::new();
     let malformed = || Problem::malformed("the body is not in the format that `holdfast restore` sends");
     let head = loop {
-        match read.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
+        match buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
             Some(HEAD_BYTES_MAX..) => return Err(malformed()),
-            Some(length) if read.len() >= 4 + length => break read.split_to(4 + length),
-            _ => read.extend_from_slice(&pieces.try_next().await?.ok_or_else(malformed)?),
+            Some(length) if buffer.len() >= 4 + length => break buffer.split_to(4 + length),
+            _ => buffer.extend_from_slice(&chunks.try_next().await?.ok_or_else(malformed)?),
         }
     };
     let step = model::codec::decode(&head[4..]).map_err(|_| malformed())?;
-    json(StatusCode::OK, &topic.restore(&who, &bucket, step, stream::iter([Ok(read.freeze())]).chain(pieces)).await?)
+    json(
+        StatusCode::OK,
+        &recordings
+            .restore_version(&requester, &bucket, step, stream::iter([Ok(buffer.freeze())]).chain(chunks))
+            .await?,
+    )
 }
 
 /// List lost files of events
 ///
 /// The files of the archive in this node's region of which no intact copy is known, also those whose loss was accepted.
 #[utoipa::path(get, path = "/v1/restores/events", tag = "recordings", responses((status = 200, body = LostEventFiles)))]
-async fn list_lost_event_files(topic: State<Recordings>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.lost_event_files(&who).await?)
+async fn list_lost_event_files(recordings: State<Recordings>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &recordings.lost_event_files(&requester).await?)
 }
 
 /// Restore a file of events from a backup
@@ -89,14 +94,14 @@ async fn list_lost_event_files(topic: State<Recordings>, who: Requester, _: NoQu
     request_body(content = String, content_type = "application/octet-stream"),
     responses((status = 200, body = RestoreProgress)))]
 async fn restore_event_file(
-    topic: State<Recordings>,
-    who: Requester,
+    recordings: State<Recordings>,
+    requester: Requester,
     Path(file): Path<String>,
     _: NoQuery,
-    _: Unconditional,
+    _: NoPreconditions,
     body: Body,
 ) -> ApiResult<Response> {
     let id = Id::parse(&file).ok_or(Problem::not_found("file"))?;
-    let state = topic.restore_event_file(&who, id, pieces(&who, body)).await?;
+    let state = recordings.restore_event_file(&requester, id, body_chunks(&requester, body)).await?;
     json(StatusCode::OK, &RestoreProgress { state, wanted: Vec::new() })
 }

@@ -1,6 +1,6 @@
 //! Converts between rows and the types of the API. The keys and the layout of a version are never shown.
 
-use crate::objects::{Bucket, Listed};
+use crate::objects::{Bucket, ListedVersion};
 use crate::row::{Lock, Retention, Version};
 use crate::types::{BucketRetention, BucketRule, BucketView, RecordingLock, RecordingRetention, RecordingView};
 use model::bucket::{DefaultRetention, LifecycleRule};
@@ -9,15 +9,15 @@ use replica::Node;
 /// The name of the media type among the headers of a version.
 pub(super) const CONTENT_TYPE: &str = "content-type";
 
-pub(super) fn bucket(bucket: &Bucket) -> BucketView {
+pub(super) fn bucket_view(bucket: &Bucket) -> BucketView {
     let settings = bucket.settings;
-    let retention = |one: DefaultRetention| BucketRetention { mode: one.mode.into(), days: one.days };
+    let retention_view = |stored: DefaultRetention| BucketRetention { mode: stored.mode.into(), days: stored.days };
     BucketView {
         name: bucket.name.clone(),
         created_ms: settings.created_ms,
         versioning: settings.versioning.into(),
         object_lock: settings.has_lock,
-        default_retention: settings.default_retention.map(retention),
+        default_retention: settings.default_retention.map(retention_view),
         remote_copies: settings.remote_copies,
         longest_lock_days: bucket.limits.longest_lock_days,
         move_out_days: bucket.limits.move_out_days,
@@ -25,9 +25,12 @@ pub(super) fn bucket(bucket: &Bucket) -> BucketView {
     }
 }
 
-pub(super) fn recording(node: &Node, Listed { version, is_latest, is_replaced }: &Listed) -> RecordingView {
+pub(super) fn recording_view(
+    node: &Node,
+    ListedVersion { version, is_latest, is_replaced }: &ListedVersion,
+) -> RecordingView {
     let content = version.content();
-    let retention = |one: Retention| RecordingRetention { mode: one.mode.into(), until_ms: one.until_ms };
+    let retention_view = |stored: Retention| RecordingRetention { mode: stored.mode.into(), until_ms: stored.until_ms };
     RecordingView {
         id: version.id.to_string(),
         version_id: version.version_id(),
@@ -37,7 +40,7 @@ pub(super) fn recording(node: &Node, Listed { version, is_latest, is_replaced }:
         content_type: content_type(version).map(str::to_owned),
         metadata: content.map(|content| content.metadata.user.clone()).unwrap_or_default(),
         tags: content.map(|content| content.metadata.tags()).unwrap_or_default(),
-        lock: RecordingLock { retention: version.lock.retention.map(retention), hold: version.lock.is_held },
+        lock: RecordingLock { retention: version.lock.retention.map(retention_view), hold: version.lock.is_held },
         region: node.region_name(version.region),
         created_ms: version.created_ms,
         marker: content.is_none(),
@@ -54,16 +57,16 @@ pub(super) fn content_type(version: &Version) -> Option<&str> {
     version.content()?.metadata.headers.get(CONTENT_TYPE).map(String::as_str)
 }
 
-pub(super) fn default_retention(given: BucketRetention) -> DefaultRetention {
-    DefaultRetention { mode: given.mode.into(), days: given.days, is_in_years: false }
+pub(super) fn to_default_retention(view: BucketRetention) -> DefaultRetention {
+    DefaultRetention { mode: view.mode.into(), days: view.days, is_in_years: false }
 }
 
-pub(super) fn retention(given: RecordingRetention) -> Retention {
-    Retention { mode: given.mode.into(), until_ms: given.until_ms }
+pub(super) fn to_retention(view: RecordingRetention) -> Retention {
+    Retention { mode: view.mode.into(), until_ms: view.until_ms }
 }
 
-pub(super) fn lock(given: RecordingLock) -> Lock {
-    Lock { retention: given.retention.map(retention), is_held: given.hold }
+pub(super) fn to_lock(view: RecordingLock) -> Lock {
+    Lock { retention: view.retention.map(to_retention), is_held: view.hold }
 }
 
 impl From<LifecycleRule> for BucketRule {
@@ -81,8 +84,8 @@ impl From<LifecycleRule> for BucketRule {
     }
 }
 
-pub(super) fn rule(given: BucketRule) -> LifecycleRule {
+pub(super) fn to_lifecycle_rule(view: BucketRule) -> LifecycleRule {
     let BucketRule { id, prefix, disabled, expire_days, noncurrent_days, abort_days, purge_markers: purges_markers } =
-        given;
+        view;
     LifecycleRule { id, prefix, is_enabled: !disabled, expire_days, noncurrent_days, abort_days, purges_markers }
 }

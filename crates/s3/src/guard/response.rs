@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
-use recordings::routes::{PLAYER_POLICY, playable};
+use recordings::routes::{PLAYER_CSP, playable_type};
 use s3s::HttpResponse;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -100,8 +100,8 @@ fn set_common_headers(all: &mut HeaderMap, exchange: &Exchange) {
     headers::set(all, "x-amz-request-id", &format!("{:032x}", exchange.id));
     // A browser must run nothing that was uploaded, whatever type it claims.
     headers::set(all, "x-content-type-options", "nosniff");
-    let is_playable = headers::text(all, "content-type").and_then(playable).is_some();
-    headers::set(all, "content-security-policy", if is_playable { PLAYER_POLICY } else { "sandbox" });
+    let is_playable = headers::text(all, "content-type").and_then(playable_type).is_some();
+    headers::set(all, "content-security-policy", if is_playable { PLAYER_CSP } else { "sandbox" });
 }
 
 #[cfg(test)]

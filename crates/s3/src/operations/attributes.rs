@@ -52,9 +52,9 @@ pub async fn view(
     name: &str,
     id: Option<&str>,
 ) -> Result<(Bucket, Version)> {
-    let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
-    let version = endpoint.topic.find(who, &bucket, name, id).await?;
-    endpoint.topic.viewed(who, &bucket, &version).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordRead, bucket).await?;
+    let version = endpoint.topic.find_version(who, &bucket, name, id).await?;
+    endpoint.topic.audit_view(who, &bucket, &version).await?;
     Ok((bucket, version))
 }
 
@@ -75,7 +75,7 @@ async fn parts(
     let start = usize::try_from(input.part_number_marker.unwrap_or(0)).unwrap_or(0).min(all.len());
     let end = (start + limit).min(all.len());
     let ids: Vec<Id> = all[start..end].iter().map(|part| part.id).collect();
-    let rows = endpoint.topic.part_rows(bucket, &ids).await?;
+    let rows = endpoint.topic.load_part_rows(bucket, &ids).await?;
     let has_checksum = content(version).checksum.is_some();
     let parts = (start as i32 + 1..).zip(&rows).map(|(number, part)| {
         let size = Some(part.blob.size.cast_signed());

@@ -17,7 +17,7 @@ pub async fn list(
     request: S3Request<dto::ListBucketsInput>,
 ) -> Result<S3Response<dto::ListBucketsOutput>> {
     let input = request.input;
-    let mut all = endpoint.topic.buckets(who).await?;
+    let mut all = endpoint.topic.list_buckets(who).await?;
     let Some(limit) = usize::try_from(input.max_buckets.unwrap_or(i32::MAX)).ok().filter(|limit| *limit > 0) else {
         return Err(Failure::new(Code::InvalidArgument, "max-buckets must be at least 1"));
     };
@@ -54,7 +54,7 @@ pub async fn create(
     let versioning = if has_lock { Versioning::Enabled } else { Versioning::Off };
     let settings = BucketSettings { versioning, has_lock, ..BucketSettings::default() };
     let bucket = match endpoint.topic.create_bucket(who, name, settings, Default::default()).await {
-        Err(Error::BucketExists) => endpoint.topic.bucket(who, Action::TableRead, name).await?,
+        Err(Error::BucketExists) => endpoint.topic.authorize_bucket(who, Action::TableRead, name).await?,
         created => created?,
     };
     if has_lock && !bucket.settings.has_lock {
@@ -125,6 +125,6 @@ pub async fn set_versioning(
         _ => return Err(Failure::new(Code::MalformedXML, "Status must be Enabled or Suspended")),
     };
     let change = move |settings: &mut BucketSettings, _: &mut _| settings.versioning = versioning;
-    endpoint.topic.configure(who, &request.input.bucket, change).await?;
+    endpoint.topic.configure_bucket(who, &request.input.bucket, change).await?;
     Ok(S3Response::new(dto::PutBucketVersioningOutput {}))
 }

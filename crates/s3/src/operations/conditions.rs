@@ -73,7 +73,7 @@ impl Conditions {
     pub fn check(&self, version: &Version) -> Result<()> {
         match self.judge(version) {
             Verdict::Holds => Ok(()),
-            Verdict::Fails => Err(recordings::Error::Precondition.into()),
+            Verdict::Fails => Err(recordings::Error::PreconditionFailed.into()),
             Verdict::NotModified => Err(Failure::new(Code::NotModified, "Not Modified")
                 .with_header("etag", &format!("\"{}\"", content(version).etag))
                 .with_header("last-modified", &time::http_date(version.created_ms))),
@@ -84,11 +84,11 @@ impl Conditions {
 /// Returns the condition of a write.
 pub fn precondition(sent: &HeaderMap) -> Result<Precondition> {
     Ok(match (Tags::parse(sent, "if-match", false)?, Tags::parse(sent, "if-none-match", true)?) {
-        (None, None) => Precondition::Nothing,
+        (None, None) => Precondition::Unconditional,
         (Some(Tags::Any), None) => Precondition::Exists,
-        (Some(Tags::These(all)), None) => Precondition::Matches(all),
+        (Some(Tags::These(all)), None) => Precondition::Match(all),
         (None, Some(Tags::Any)) => Precondition::Absent,
-        (None, Some(Tags::These(all))) => Precondition::Differs(all),
+        (None, Some(Tags::These(all))) => Precondition::NoneMatch(all),
         (Some(_), Some(_)) => {
             return Err(Failure::new(Code::NotImplemented, "an upload takes If-Match or If-None-Match, not both"));
         }
@@ -136,8 +136,8 @@ mod tests {
         };
         let tags = |all: &[&str]| all.iter().map(|tag| (*tag).to_owned()).collect();
         let list = r#""a,b", W/"c",, d-2"#;
-        assert_eq!(of("if-match", list), Some(Precondition::Matches(tags(&["a,b", "d-2"]))));
-        assert_eq!(of("if-none-match", list), Some(Precondition::Differs(tags(&["a,b", "c", "d-2"]))));
+        assert_eq!(of("if-match", list), Some(Precondition::Match(tags(&["a,b", "d-2"]))));
+        assert_eq!(of("if-none-match", list), Some(Precondition::NoneMatch(tags(&["a,b", "c", "d-2"]))));
         assert_eq!(of("if-none-match", "\"*\""), Some(Precondition::Absent));
         assert_eq!(of("if-none-match", "\"a"), None);
     }

@@ -10,7 +10,7 @@ use crate::time;
 use api::types::Requester;
 use futures::TryStreamExt as _;
 use identity::Action;
-use recordings::objects::{Bucket, Incoming, NewObject};
+use recordings::objects::{Bucket, NewObject, UploadWriter};
 use recordings::row::{Checksum, Version};
 use recordings::{Error, Recordings};
 use s3s::dto::{self, CopySource, MetadataDirective};
@@ -32,7 +32,7 @@ pub async fn object(
     let user = request.input.metadata.take();
     let topic = &endpoint.topic;
     let input = &request.input;
-    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let bucket = topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
     let mut new = metadata::new_object(&input.key, &request.headers, user)?;
     let precondition = precondition(&request.headers)?;
     let requested = Algorithm::requested(&request.headers)?;
@@ -55,12 +55,12 @@ pub async fn object(
     }
     new.metadata.set_tags(&tags);
     topic.check_object(&bucket, &new)?;
-    topic.check_precondition(&bucket, &precondition)?;
+    topic.check_precondition_region(&bucket, &precondition)?;
     let algorithm = requested.or(original.checksum.as_ref().and_then(Algorithm::of));
     let transfer = endpoint.begin_transfer(who)?;
     Exchange::of(&request.extensions).allow_keep_alive();
     let (incoming, checksum) = source.copy(endpoint, who, (&bucket, &transfer), algorithm).await?;
-    let version = topic.put(who, &bucket, NewObject { checksum, ..new }, &precondition, incoming).await?;
+    let version = topic.put_object(who, &bucket, NewObject { checksum, ..new }, &precondition, incoming).await?;
     let checksum = content(&version).checksum.as_ref();
     let result = dto::CopyObjectResult {
         e_tag: Some(metadata::etag(&version)),
@@ -84,10 +84,10 @@ pub async fn part(
 ) -> Result<S3Response<dto::UploadPartCopyOutput>> {
     let topic = &endpoint.topic;
     let input = &request.input;
-    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let bucket = topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
     let number = Recordings::check_part_number(input.part_number)?;
     let range = input.copy_source_range.as_deref().map(parse_range).transpose()?;
-    let upload = topic.upload(&bucket, &input.key, &input.upload_id).await?;
+    let upload = topic.find_upload(&bucket, &input.key, &input.upload_id).await?;
     let source = Source::find(endpoint, who, &input.copy_source, &request.headers, range).await?;
     let algorithm = upload.checksum.as_ref().and_then(Algorithm::of);
     let transfer = endpoint.begin_transfer(who)?;
@@ -117,24 +117,24 @@ impl Source {
             return Err(Failure::new(Code::NotImplemented, "the source of a copy must be BUCKET/KEY, not an ARN"));
         };
         let conditions = Conditions::of_source(sent)?;
-        let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
-        let version = endpoint.topic.find(who, &bucket, key, version_id.as_deref()).await?;
+        let bucket = endpoint.topic.authorize_bucket(who, Action::RecordRead, bucket).await?;
+        let version = endpoint.topic.find_version(who, &bucket, key, version_id.as_deref()).await?;
         let size = content(&version).size;
         let range = range.unwrap_or(0..size);
         let failure = match conditions.judge(&version) {
             Verdict::Holds if range.end <= size => return Ok(Self { bucket, version, range }),
             Verdict::Holds => Failure::new(Code::InvalidRange, "the range ends after the end of the source"),
-            Verdict::Fails | Verdict::NotModified => Error::Precondition.into(),
+            Verdict::Fails | Verdict::NotModified => Error::PreconditionFailed.into(),
         };
         // The error reveals something about the version, so it is audited as a view.
-        endpoint.topic.viewed(who, &bucket, &version).await?;
+        endpoint.topic.audit_view(who, &bucket, &version).await?;
         Err(failure)
     }
 
     /// Refuses a copy that would drop tags or metadata of its request. The error reveals something about the version,
     /// so it is audited as a view.
     async fn refuse<T>(&self, endpoint: &Endpoint, who: &Requester, needs: &str) -> Result<T> {
-        endpoint.topic.viewed(who, &self.bucket, &self.version).await?;
+        endpoint.topic.audit_view(who, &self.bucket, &self.version).await?;
         Err(Failure::new(Code::InvalidRequest, format!("a copy with other {needs}: REPLACE")))
     }
 
@@ -145,8 +145,8 @@ impl Source {
         who: &Requester,
         (target, transfer): (&Bucket, &Transfer),
         algorithm: Option<Algorithm>,
-    ) -> Result<(Incoming, Option<Checksum>)> {
-        let mut incoming = endpoint.topic.receive(target, Some(self.range.end - self.range.start)).await?;
+    ) -> Result<(UploadWriter, Option<Checksum>)> {
+        let mut incoming = endpoint.topic.open_writer(target, Some(self.range.end - self.range.start)).await?;
         let mut download = endpoint.topic.listen(who, &self.bucket, &self.version, self.range.clone(), "copy").await?;
         let mut hasher = algorithm.map(Algorithm::hasher);
         while let Some(bytes) = download.try_next().await? {
@@ -155,7 +155,7 @@ impl Source {
             }
             transfer.write(&mut incoming, &bytes).await?;
         }
-        Ok((incoming.copy_of(&self.bucket, &self.version), hasher.map(Hasher::finish)))
+        Ok((incoming.with_source(&self.bucket, &self.version), hasher.map(Hasher::finish)))
     }
 }
 

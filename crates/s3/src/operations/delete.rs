@@ -5,7 +5,7 @@ use crate::error::{Failure, Result};
 use api::types::Requester;
 use futures::future::join_all;
 use identity::Action;
-use recordings::objects::{Bucket, Deleted};
+use recordings::objects::{Bucket, DeleteOutcome};
 use s3s::dto::{self, ObjectIdentifier};
 use s3s::{S3ErrorCode as Code, S3Request, S3Response};
 
@@ -20,10 +20,10 @@ pub async fn object(
     request: S3Request<dto::DeleteObjectInput>,
 ) -> Result<S3Response<dto::DeleteObjectOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordDelete, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordDelete, &input.bucket).await?;
     let object = ObjectIdentifier { key: input.key, version_id: input.version_id, ..Default::default() };
     let bypasses = input.bypass_governance_retention == Some(true);
-    let Deleted { version_id, is_marker } = delete(endpoint, who, &bucket, &object, bypasses).await?;
+    let DeleteOutcome { version_id, is_marker } = delete(endpoint, who, &bucket, &object, bypasses).await?;
     let delete_marker = is_marker.then_some(true);
     Ok(S3Response::new(dto::DeleteObjectOutput { delete_marker, version_id, request_charged: None }))
 }
@@ -34,7 +34,7 @@ pub async fn objects(
     request: S3Request<dto::DeleteObjectsInput>,
 ) -> Result<S3Response<dto::DeleteObjectsOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordDelete, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordDelete, &input.bucket).await?;
     let objects = input.delete.objects;
     let bypasses = input.bypass_governance_retention == Some(true);
     if !(1..=OBJECTS_MAX).contains(&objects.len()) {
@@ -74,12 +74,12 @@ async fn delete(
     bucket: &Bucket,
     object: &ObjectIdentifier,
     bypasses: bool,
-) -> Result<Deleted> {
+) -> Result<DeleteOutcome> {
     if object.e_tag.is_some() || object.last_modified_time.is_some() || object.size.is_some() {
         return Err(Failure::new(Code::NotImplemented, "deletions have no conditions: delete a version by its id"));
     }
     Ok(match &object.version_id {
-        Some(id) => endpoint.topic.purge(who, bucket, &object.key, id, bypasses).await?,
-        None => endpoint.topic.delete(who, bucket, &object.key).await?,
+        Some(id) => endpoint.topic.purge_version(who, bucket, &object.key, id, bypasses).await?,
+        None => endpoint.topic.delete_object(who, bucket, &object.key).await?,
     })
 }

@@ -6,7 +6,7 @@ use identity::Action;
 use model::TenantId;
 use parking_lot::Mutex;
 use recordings::Recordings;
-use recordings::objects::{Bucket, Incoming};
+use recordings::objects::{Bucket, UploadWriter};
 use replica::Node;
 use s3s::S3ErrorCode as Code;
 use s3s::dto::Owner;
@@ -56,7 +56,7 @@ impl Endpoint {
 
     /// Returns a bucket whose settings are about to be shown.
     pub async fn view_bucket(&self, who: &Requester, name: &str) -> Result<Bucket> {
-        let bucket = self.topic.bucket(who, Action::TableRead, name).await?;
+        let bucket = self.topic.authorize_bucket(who, Action::TableRead, name).await?;
         self.topic.node.audit_view(who, &format!("tenants/{}/tables/{}", bucket.tenant.name, bucket.name)).await?;
         Ok(bucket)
     }
@@ -75,11 +75,11 @@ impl Endpoint {
 impl Transfer {
     /// Waits until the tenant's quota allows these bytes, and counts them.
     pub async fn pace(&self, bytes: usize) {
-        recordings::objects::pace(&self.node, self.slot.tenant, bytes).await;
+        recordings::objects::throttle(&self.node, self.slot.tenant, bytes).await;
     }
 
     /// Adds bytes to an upload, at the rate that the quota allows.
-    pub async fn write(&self, incoming: &mut Incoming, bytes: &[u8]) -> Result<()> {
+    pub async fn write(&self, incoming: &mut UploadWriter, bytes: &[u8]) -> Result<()> {
         self.pace(bytes.len()).await;
         let turn = incoming.size() / TURN_BYTES;
         incoming.write(bytes).await?;

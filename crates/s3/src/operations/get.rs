@@ -70,7 +70,7 @@ pub async fn head(
 ) -> Result<S3Response<dto::HeadObjectOutput>> {
     let request = request.map_input(as_get);
     let Reading { bucket, version, headers, .. } = prepare(endpoint, who, &request).await?;
-    endpoint.topic.viewed(who, &bucket, &version).await?;
+    endpoint.topic.audit_view(who, &bucket, &version).await?;
     let output = dto::HeadObjectOutput { metadata: Some(user_metadata(&version)), ..Default::default() };
     Ok(S3Response::with_headers(output, headers))
 }
@@ -96,18 +96,18 @@ fn as_get(head: dto::HeadObjectInput) -> GetObjectInput {
 async fn prepare(endpoint: &Endpoint, who: &Requester, request: &S3Request<GetObjectInput>) -> Result<Reading> {
     let topic = &endpoint.topic;
     let input = &request.input;
-    let bucket = topic.bucket(who, Action::RecordRead, &input.bucket).await?;
-    let version = topic.find(who, &bucket, &input.key, input.version_id.as_deref()).await?;
+    let bucket = topic.authorize_bucket(who, Action::RecordRead, &input.bucket).await?;
+    let version = topic.find_version(who, &bucket, &input.key, input.version_id.as_deref()).await?;
     let selection = match select(&version, request) {
         Ok(selection) => selection,
         // The error reveals something about the version, so it is audited as a view.
-        Err(failure) => return topic.viewed(who, &bucket, &version).await.map_err(Failure::from).and(Err(failure)),
+        Err(failure) => return topic.audit_view(who, &bucket, &version).await.map_err(Failure::from).and(Err(failure)),
     };
     let wants_checksum = input.checksum_mode.as_ref().is_some_and(|mode| mode.as_str() == dto::ChecksumMode::ENABLED);
     let checksum = match (content(&version).checksum.as_ref().filter(|_| wants_checksum), &selection) {
         (Some(whole), Selection::All) => Some(whole.clone()),
         (Some(whole), Selection::Part(id, _)) => {
-            let own = topic.part_rows(&bucket, &[*id]).await?.pop().and_then(|part| part.checksum);
+            let own = topic.load_part_rows(&bucket, &[*id]).await?.pop().and_then(|part| part.checksum);
             own.map(|own| Checksum { is_composite: whole.is_composite, ..own })
         }
         // Clients would compare the checksum of the whole with the bytes of the range.
@@ -120,7 +120,7 @@ async fn prepare(endpoint: &Endpoint, who: &Requester, request: &S3Request<GetOb
     }
     metadata::describe(&mut all, &version);
     if headers::text(&request.headers, "sec-fetch-dest") == Some("document")
-        && let Some(known) = headers::text(&all, "content-type").and_then(recordings::routes::playable)
+        && let Some(known) = headers::text(&all, "content-type").and_then(recordings::routes::playable_type)
     {
         headers::set(&mut all, "content-type", known);
     }

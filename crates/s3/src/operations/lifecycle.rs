@@ -45,7 +45,7 @@ pub async fn put(
             "only `holdfast retention change` changes the rule holdfast-retention",
         ));
     }
-    endpoint.topic.configure(who, &name, |_, limits| limits.lifecycle = rules).await?;
+    endpoint.topic.configure_bucket(who, &name, |_, limits| limits.lifecycle = rules).await?;
     let transition_default_minimum_object_size = Some(smallest_transition());
     Ok(S3Response::new(dto::PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size }))
 }
@@ -55,7 +55,7 @@ pub async fn delete(
     who: &Requester,
     request: S3Request<dto::DeleteBucketLifecycleInput>,
 ) -> Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
-    endpoint.topic.configure(who, &request.input.bucket, |_, limits| limits.lifecycle.clear()).await?;
+    endpoint.topic.configure_bucket(who, &request.input.bucket, |_, limits| limits.lifecycle.clear()).await?;
     Ok(S3Response::new(Default::default()))
 }
 

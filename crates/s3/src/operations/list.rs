@@ -9,7 +9,7 @@ use api::types::Requester;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use identity::Action;
-use recordings::objects::{Listed, Listing};
+use recordings::objects::{ListRequest, ListedVersion};
 use recordings::row::{Checksum, Upload, Version};
 use s3s::dto::{self, EncodingType, ObjectStorageClass, ObjectVersionStorageClass, Owner, StorageClass};
 use s3s::{S3ErrorCode as Code, S3Request, S3Response};
@@ -30,10 +30,10 @@ pub async fn objects(
     request: S3Request<dto::ListObjectsInput>,
 ) -> Result<S3Response<dto::ListObjectsOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordRead, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordRead, &input.bucket).await?;
     let encoding = Encoding::parse(input.encoding_type.as_ref())?;
     let listing = new_listing(input.prefix, input.delimiter, (input.marker, None), input.max_keys)?;
-    let page = endpoint.topic.list(who, &bucket, &listing).await?;
+    let page = endpoint.topic.list_objects(who, &bucket, &listing).await?;
     let owner = Some(endpoint.owner(who));
     Ok(S3Response::new(dto::ListObjectsOutput {
         name: Some(input.bucket),
@@ -57,12 +57,12 @@ pub async fn objects_v2(
     request: S3Request<dto::ListObjectsV2Input>,
 ) -> Result<S3Response<dto::ListObjectsV2Output>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordRead, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordRead, &input.bucket).await?;
     let encoding = Encoding::parse(input.encoding_type.as_ref())?;
     let token = input.continuation_token.as_deref().filter(|token| !token.is_empty());
     let after = token.map(parse_token).transpose()?.or_else(|| input.start_after.clone());
     let listing = new_listing(input.prefix, input.delimiter, (after, None), input.max_keys)?;
-    let page = endpoint.topic.list(who, &bucket, &listing).await?;
+    let page = endpoint.topic.list_objects(who, &bucket, &listing).await?;
     let owner = (input.fetch_owner == Some(true)).then(|| endpoint.owner(who));
     Ok(S3Response::new(dto::ListObjectsV2Output {
         name: Some(input.bucket),
@@ -87,7 +87,7 @@ pub async fn versions(
     request: S3Request<dto::ListObjectVersionsInput>,
 ) -> Result<S3Response<dto::ListObjectVersionsOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordRead, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordRead, &input.bucket).await?;
     let encoding = Encoding::parse(input.encoding_type.as_ref())?;
     let listing =
         new_listing(input.prefix, input.delimiter, (input.key_marker, input.version_id_marker), input.max_keys)?;
@@ -122,7 +122,7 @@ pub async fn uploads(
     request: S3Request<dto::ListMultipartUploadsInput>,
 ) -> Result<S3Response<dto::ListMultipartUploadsOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordRead, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordRead, &input.bucket).await?;
     let encoding = Encoding::parse(input.encoding_type.as_ref())?;
     let after = (input.key_marker, input.upload_id_marker);
     let listing = new_listing(input.prefix, input.delimiter, after, input.max_uploads)?;
@@ -158,9 +158,9 @@ fn new_listing(
     delimiter: Option<String>,
     (after, after_id): (Option<String>, Option<String>),
     limit: Option<i32>,
-) -> Result<Listing> {
+) -> Result<ListRequest> {
     let [delimiter, after, after_id] = [delimiter, after, after_id].map(|text| text.filter(|text| !text.is_empty()));
-    Ok(Listing { prefix: prefix.unwrap_or_default(), delimiter, after, after_id, limit: page_size(limit)? })
+    Ok(ListRequest { prefix: prefix.unwrap_or_default(), delimiter, after, after_id, limit: page_size(limit)? })
 }
 
 fn parse_token(token: &str) -> Result<String> {
@@ -187,7 +187,7 @@ fn object(version: &Version, encoding: Encoding, owner: Option<Owner>) -> dto::O
     }
 }
 
-fn version(listed: &Listed, encoding: Encoding, owner: &Owner) -> dto::ObjectVersion {
+fn version(listed: &ListedVersion, encoding: Encoding, owner: &Owner) -> dto::ObjectVersion {
     let dto::Object { key, e_tag, size, last_modified, checksum_algorithm, checksum_type, owner, .. } =
         object(&listed.version, encoding, Some(owner.clone()));
     dto::ObjectVersion {
@@ -205,7 +205,7 @@ fn version(listed: &Listed, encoding: Encoding, owner: &Owner) -> dto::ObjectVer
     }
 }
 
-fn marker(listed: &Listed, encoding: Encoding, owner: &Owner) -> dto::DeleteMarkerEntry {
+fn marker(listed: &ListedVersion, encoding: Encoding, owner: &Owner) -> dto::DeleteMarkerEntry {
     dto::DeleteMarkerEntry {
         key: Some(encoding.name(&listed.version.name)),
         version_id: Some(listed.version.version_id()),

@@ -23,7 +23,7 @@ pub async fn settings(
 ) -> Result<S3Response<dto::GetObjectLockConfigurationOutput>> {
     let settings = endpoint.view_bucket(who, &request.input.bucket).await?.settings;
     if !settings.has_lock {
-        return Err(Failure::new(Code::ObjectLockConfigurationNotFoundError, Error::NoLock.to_string()));
+        return Err(Failure::new(Code::ObjectLockConfigurationNotFoundError, Error::ObjectLockDisabled.to_string()));
     }
     let rule = settings.default_retention.map(|DefaultRetention { mode, days, is_in_years }| dto::ObjectLockRule {
         default_retention: Some(dto::DefaultRetention {
@@ -51,7 +51,7 @@ pub async fn enable(
     let change = move |settings: &mut BucketSettings, _: &mut _| {
         *settings = BucketSettings { has_lock: true, default_retention, ..*settings };
     };
-    endpoint.topic.configure(who, &request.input.bucket, change).await?;
+    endpoint.topic.configure_bucket(who, &request.input.bucket, change).await?;
     Ok(S3Response::new(Default::default()))
 }
 
@@ -77,7 +77,7 @@ pub async fn set_retention(
 ) -> Result<S3Response<dto::PutObjectRetentionOutput>> {
     let input = request.input;
     let topic = &endpoint.topic;
-    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let bucket = topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
     let retention = match input.retention.unwrap_or_default() {
         dto::ObjectLockRetention { mode: None, retain_until_date: None } => None,
         dto::ObjectLockRetention { mode, retain_until_date: Some(until) } => {
@@ -87,7 +87,7 @@ pub async fn set_retention(
     };
     let version = (input.key.as_str(), input.version_id.as_deref());
     let change = LockChange::Retain(retention);
-    topic.lock(who, &bucket, version, change, input.bypass_governance_retention == Some(true)).await?;
+    topic.change_lock(who, &bucket, version, change, input.bypass_governance_retention == Some(true)).await?;
     Ok(S3Response::new(Default::default()))
 }
 
@@ -109,21 +109,21 @@ pub async fn set_hold(
 ) -> Result<S3Response<dto::PutObjectLegalHoldOutput>> {
     let input = request.input;
     let topic = &endpoint.topic;
-    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let bucket = topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
     let is_held = input.legal_hold.and_then(|hold| parse_hold(hold.status?.as_str()));
     let change = LockChange::Hold(is_held.ok_or_else(|| malformed("Status must be ON or OFF"))?);
-    topic.lock(who, &bucket, (input.key.as_str(), input.version_id.as_deref()), change, false).await?;
+    topic.change_lock(who, &bucket, (input.key.as_str(), input.version_id.as_deref()), change, false).await?;
     Ok(S3Response::new(Default::default()))
 }
 
 /// Returns the lock of a version, which is about to be shown.
 async fn view(endpoint: &Endpoint, who: &Requester, bucket: &str, name: &str, version: Option<&str>) -> Result<Lock> {
-    let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordRead, bucket).await?;
     if !bucket.settings.has_lock {
-        return Err(Error::NoLock.into());
+        return Err(Error::ObjectLockDisabled.into());
     }
-    let version = endpoint.topic.find(who, &bucket, name, version).await?;
-    endpoint.topic.viewed(who, &bucket, &version).await?;
+    let version = endpoint.topic.find_version(who, &bucket, name, version).await?;
+    endpoint.topic.audit_view(who, &bucket, &version).await?;
     Ok(version.lock)
 }
 

@@ -12,8 +12,8 @@ use api::Problem;
 use api::types::Requester;
 use http::HeaderMap;
 use identity::Action;
-use recordings::objects::{Assembly, Bucket, NewObject};
-use recordings::row::{Checksum, Lock, Part, Upload, Version};
+use recordings::objects::{Bucket, NewObject, UploadCompletion};
+use recordings::row::{Checksum, Lock, Upload, UploadedPart, Version};
 use recordings::{Error, Recordings};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{self, ChecksumType, CompleteMultipartUploadInput, CompletedPart, StorageClass};
@@ -25,12 +25,12 @@ pub async fn create(
     request: S3Request<dto::CreateMultipartUploadInput>,
 ) -> Result<S3Response<dto::CreateMultipartUploadOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
     let new = metadata::new_object(&input.key, &request.headers, input.metadata)?;
     let checksum = choose(Algorithm::requested(&request.headers)?, &request.headers)?;
     // Some clients state their condition only here. Others repeat it in the completion, which decides.
-    endpoint.topic.check_current(&bucket, &input.key, &precondition(&request.headers)?).await?;
-    let upload = endpoint.topic.begin_upload(who, &bucket, NewObject { checksum, ..new }).await?;
+    endpoint.topic.check_precondition_now(&bucket, &input.key, &precondition(&request.headers)?).await?;
+    let upload = endpoint.topic.create_upload(who, &bucket, NewObject { checksum, ..new }).await?;
     Ok(S3Response::new(dto::CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
         key: Some(input.key),
@@ -48,10 +48,10 @@ pub async fn parts(
     request: S3Request<dto::ListPartsInput>,
 ) -> Result<S3Response<dto::ListPartsOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
     let limit = page_size(input.max_parts)?;
     let after = input.part_number_marker.unwrap_or(0);
-    let (upload, mut parts) = endpoint.topic.parts(who, &bucket, &input.key, &input.upload_id).await?;
+    let (upload, mut parts) = endpoint.topic.list_parts(who, &bucket, &input.key, &input.upload_id).await?;
     parts.retain(|part| i32::from(part.number) > after);
     let is_truncated = limit > 0 && parts.len() > limit;
     parts.truncate(limit);
@@ -81,7 +81,7 @@ pub async fn complete(
 ) -> Result<S3Response<dto::CompleteMultipartUploadOutput>> {
     let topic = &endpoint.topic;
     let input = &request.input;
-    let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let bucket = topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
     let listed = listed_parts(input).iter().map(number_and_etag).collect::<Result<Vec<_>>>()?;
     if listed.is_empty() {
         return Err(Failure::new(Code::MalformedXML, "a completion must list at least one part"));
@@ -90,7 +90,7 @@ pub async fn complete(
         // A client repeats a completion whose response it has missed.
         Err(failure) if *failure.0.code() == Code::NoSuchUpload => {
             let numbers: Vec<u16> = listed.iter().map(|(number, _)| *number).collect();
-            let earlier = topic.completed(&bucket, &input.key, &input.upload_id, &numbers).await?;
+            let earlier = topic.find_completed_upload(&bucket, &input.key, &input.upload_id, &numbers).await?;
             earlier.filter(|version| content(version).etag == joint_etag(&listed)).ok_or(failure)?
         }
         committed => committed?,
@@ -116,8 +116,8 @@ pub async fn abort(
     request: S3Request<dto::AbortMultipartUploadInput>,
 ) -> Result<S3Response<dto::AbortMultipartUploadOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
-    endpoint.topic.abort(who, &bucket, &input.key, &input.upload_id).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
+    endpoint.topic.abort_upload(who, &bucket, &input.key, &input.upload_id).await?;
     Ok(S3Response::new(Default::default()))
 }
 
@@ -131,8 +131,8 @@ async fn commit(
     let topic = &endpoint.topic;
     let input = &request.input;
     let precondition = precondition(&request.headers)?;
-    topic.check_precondition(bucket, &precondition)?;
-    let assembly = topic.assemble(bucket, &input.key, &input.upload_id, listed).await?;
+    topic.check_precondition_region(bucket, &precondition)?;
+    let assembly = topic.prepare_completion(bucket, &input.key, &input.upload_id, listed).await?;
     if let Some((part, _)) = assembly.parts.iter().zip(listed_parts(input)).find(|(part, sent)| !agrees(part, sent)) {
         return Err(Failure::new(Code::InvalidPart, format!("part {} has another checksum", part.number)));
     }
@@ -143,7 +143,7 @@ async fn commit(
     }
     let checksum = whole_checksum(&assembly, &request.headers).await?;
     Exchange::of(&request.extensions).allow_keep_alive();
-    Ok(topic.complete(who, bucket, assembly, checksum, &precondition).await?)
+    Ok(topic.complete_upload(who, bucket, assembly, checksum, &precondition).await?)
 }
 
 /// Refuses a completion whose metadata, tags or lock differ from those of the upload's first request.
@@ -162,7 +162,7 @@ fn check_description(upload: &Upload, sent: &HeaderMap) -> Result<()> {
 }
 
 /// Returns the checksum of the object that the parts make up, after comparing it with the client's.
-async fn whole_checksum(assembly: &Assembly, sent: &HeaderMap) -> Result<Option<Checksum>> {
+async fn whole_checksum(assembly: &UploadCompletion, sent: &HeaderMap) -> Result<Option<Checksum>> {
     let declared = Algorithm::declared(sent)?;
     let chosen = match (&assembly.upload.checksum, &declared) {
         (Some(chosen), _) => Some(chosen.clone()),
@@ -170,7 +170,7 @@ async fn whole_checksum(assembly: &Assembly, sent: &HeaderMap) -> Result<Option<
         (None, None) => None,
     };
     let Some((algorithm, chosen)) = chosen.as_ref().and_then(Algorithm::of).zip(chosen) else { return Ok(None) };
-    let value = |part: &Part| {
+    let value = |part: &UploadedPart| {
         let own = part.checksum.as_ref().filter(|own| Algorithm::of(own) == Some(algorithm))?;
         Some((own.value.clone(), part.blob.size))
     };
@@ -219,7 +219,7 @@ fn number_and_etag(part: &CompletedPart) -> Result<(u16, String)> {
 }
 
 /// Returns whether a part has every checksum that a completion lists for it.
-fn agrees(part: &Part, sent: &CompletedPart) -> bool {
+fn agrees(part: &UploadedPart, sent: &CompletedPart) -> bool {
     let own = with_checksum!(CompletedPart::default(), part.checksum.as_ref());
     let pairs = [
         (&sent.checksum_crc32, own.checksum_crc32),
@@ -237,7 +237,7 @@ fn joint_etag(listed: &[(u16, String)]) -> String {
     format!("{}-{}", hex::encode(Md5::checksum(&digests)), listed.len())
 }
 
-fn entry(part: &Part) -> dto::Part {
+fn entry(part: &UploadedPart) -> dto::Part {
     let entry = dto::Part {
         part_number: Some(part.number.into()),
         e_tag: Some(metadata::part_etag(part.md5)),

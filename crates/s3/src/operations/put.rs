@@ -10,7 +10,7 @@ use api::types::Requester;
 use http::HeaderMap;
 use identity::Action;
 use recordings::Recordings;
-use recordings::objects::{Incoming, NewObject};
+use recordings::objects::{NewObject, UploadWriter};
 use recordings::row::Checksum;
 use s3s::{S3Request, S3Response, dto};
 
@@ -22,17 +22,17 @@ pub async fn object(
     let topic = &endpoint.topic;
     let body = request.input.body.take();
     let user = request.input.metadata.take();
-    let bucket = topic.bucket(who, Action::RecordWrite, &request.input.bucket).await?;
+    let bucket = topic.authorize_bucket(who, Action::RecordWrite, &request.input.bucket).await?;
     let new = metadata::new_object(&request.input.key, &request.headers, user)?;
     let precondition = precondition(&request.headers)?;
     topic.check_object(&bucket, &new)?;
-    topic.check_precondition(&bucket, &precondition)?;
+    topic.check_precondition_region(&bucket, &precondition)?;
     let payload = Payload::new(&request, body, None)?;
     let transfer = endpoint.begin_transfer(who)?;
-    let mut incoming = topic.receive(&bucket, payload.size()).await?;
+    let mut incoming = topic.open_writer(&bucket, payload.size()).await?;
     let checksum = receive(payload, &transfer, &mut incoming).await?;
     let mut headers = checksum_headers(checksum.as_ref());
-    let version = topic.put(who, &bucket, NewObject { checksum, ..new }, &precondition, incoming).await?;
+    let version = topic.put_object(who, &bucket, NewObject { checksum, ..new }, &precondition, incoming).await?;
     super::lifecycle::set_expiration(endpoint, &mut headers, &bucket, &version);
     let output = dto::PutObjectOutput {
         e_tag: Some(metadata::etag(&version)),
@@ -50,12 +50,12 @@ pub async fn part(
 ) -> Result<S3Response<dto::UploadPartOutput>> {
     let topic = &endpoint.topic;
     let body = request.input.body.take();
-    let bucket = topic.bucket(who, Action::RecordWrite, &request.input.bucket).await?;
+    let bucket = topic.authorize_bucket(who, Action::RecordWrite, &request.input.bucket).await?;
     let number = Recordings::check_part_number(request.input.part_number)?;
-    let upload = topic.upload(&bucket, &request.input.key, &request.input.upload_id).await?;
+    let upload = topic.find_upload(&bucket, &request.input.key, &request.input.upload_id).await?;
     let payload = Payload::new(&request, body, upload.checksum.as_ref().and_then(Algorithm::of))?;
     let transfer = endpoint.begin_transfer(who)?;
-    let mut incoming = topic.receive(&bucket, payload.size()).await?;
+    let mut incoming = topic.open_writer(&bucket, payload.size()).await?;
     let checksum = receive(payload, &transfer, &mut incoming).await?;
     let part = topic.put_part(who, &bucket, (&upload, number), checksum, incoming).await?;
     let mut headers = HeaderMap::new();
@@ -68,7 +68,7 @@ pub async fn part(
 }
 
 /// Streams a body to the nodes that keep it, and verifies it. Returns its checksum.
-async fn receive(mut payload: Payload, transfer: &Transfer, incoming: &mut Incoming) -> Result<Option<Checksum>> {
+async fn receive(mut payload: Payload, transfer: &Transfer, incoming: &mut UploadWriter) -> Result<Option<Checksum>> {
     while let Some(bytes) = payload.read().await? {
         transfer.write(incoming, &bytes).await?;
     }

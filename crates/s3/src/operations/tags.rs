@@ -30,11 +30,13 @@ pub async fn put(
     request: S3Request<dto::PutObjectTaggingInput>,
 ) -> Result<S3Response<dto::PutObjectTaggingOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
     let pairs =
         input.tagging.tag_set.into_iter().map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()));
-    let version =
-        endpoint.topic.tag(who, &bucket, (&input.key, input.version_id.as_deref()), distinct(pairs.collect())?).await?;
+    let version = endpoint
+        .topic
+        .set_tags(who, &bucket, (&input.key, input.version_id.as_deref()), distinct(pairs.collect())?)
+        .await?;
     Ok(S3Response::new(dto::PutObjectTaggingOutput { version_id: own_id(&version) }))
 }
 
@@ -44,7 +46,7 @@ pub async fn delete(
     request: S3Request<dto::DeleteObjectTaggingInput>,
 ) -> Result<S3Response<dto::DeleteObjectTaggingOutput>> {
     let input = request.input;
-    let bucket = endpoint.topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
-    let version = endpoint.topic.tag(who, &bucket, (&input.key, input.version_id.as_deref()), Tags::new()).await?;
+    let bucket = endpoint.topic.authorize_bucket(who, Action::RecordWrite, &input.bucket).await?;
+    let version = endpoint.topic.set_tags(who, &bucket, (&input.key, input.version_id.as_deref()), Tags::new()).await?;
     Ok(S3Response::new(dto::DeleteObjectTaggingOutput { version_id: own_id(&version) }))
 }

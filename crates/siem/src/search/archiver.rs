@@ -75,7 +75,7 @@ impl Search {
     /// `WouldBlock` while a full backup of this node would lack events.
     pub fn export(&self) -> io::Result<Option<ArchiveExport>> {
         let Some(worker) = self.archive() else { return Ok(None) };
-        if recordings::archive::Head::read(&*self.node.home_group().machine.read_store())?
+        if recordings::archive::ArchiveHead::read(&*self.node.home_group().machine.read_store())?
             .is_some_and(|head| head.has_inherited())
         {
             return Ok(None);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use recordings::Recordings;
-use recordings::archive::{Content, FileRow, Head, Journal, Label};
+use recordings::archive::{ArchiveHead, FileLabel, FileRow, FileSummary, JournalEntry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::{Bound, Range};
@@ -28,7 +28,7 @@ pub struct Catalog {
     pub archive: Arc<Archive>,
     pub(super) blobs: Arc<Blobs>,
     /// The last commit that was applied.
-    head: Mutex<Option<Head>>,
+    head: Mutex<Option<ArchiveHead>>,
     /// Held while commits are read, which takes long after a start.
     refreshing: Mutex<()>,
 }
@@ -47,7 +47,7 @@ impl Catalog {
     }
 
     /// Returns `None` until the region has created its archive.
-    pub fn head(&self) -> Option<Head> {
+    pub fn head(&self) -> Option<ArchiveHead> {
         self.head.lock().clone()
     }
 
@@ -55,7 +55,7 @@ impl Catalog {
     pub async fn refresh(self: &Arc<Self>) -> io::Result<()> {
         let catalog = Arc::clone(self);
         let space = self.blobs.recordings.node.home_group().machine.read_store();
-        if Head::read(&*space)?.is_none_or(|head| self.head.lock().as_ref() == Some(&head)) {
+        if ArchiveHead::read(&*space)?.is_none_or(|head| self.head.lock().as_ref() == Some(&head)) {
             return Ok(());
         }
         replica::wait::run_blocking(move || catalog.read(&*space)).await.map_err(io::Error::other)?
@@ -63,27 +63,27 @@ impl Catalog {
 
     fn read(&self, space: &dyn StateStore) -> io::Result<()> {
         let _refreshing = self.refreshing.lock();
-        let head = || Head::read(space)?.ok_or(io::Error::from(io::ErrorKind::NotFound));
+        let head = || ArchiveHead::read(space)?.ok_or(io::Error::from(io::ErrorKind::NotFound));
         let mut last = head()?;
         let mut added = BTreeMap::new();
         let mut removed = BTreeSet::new();
         let known = self.head().map(|known| known.epoch);
         // The journal is trimmed. If it no longer has the next commit, all rows are read instead.
         let can_follow = match known {
-            Some(known) => known == last.epoch || Journal::read(space, known + 1)?.is_some(),
+            Some(known) => known == last.epoch || JournalEntry::read(space, known + 1)?.is_some(),
             None => false,
         };
         let mut epoch = known.filter(|_| can_follow).unwrap_or(last.epoch);
         let mut from = (!can_follow).then_some(Bound::Unbounded);
         while let Some(start) = from {
-            let rows = FileRow::page(space, start, PAGE_ROWS)?;
+            let rows = FileRow::read_page(space, start, PAGE_ROWS)?;
             from = rows.last().map(|row| Bound::Excluded(row.id));
             added.extend(rows.into_iter().map(|row| (row.id, self.entry(row))));
         }
         // The rows may change while they are read, so the journal is replayed until the head no longer moves.
         loop {
             for epoch in epoch + 1..=last.epoch {
-                let journal = Journal::read(space, epoch)?.ok_or(io::ErrorKind::NotFound)?;
+                let journal = JournalEntry::read(space, epoch)?.ok_or(io::ErrorKind::NotFound)?;
                 for id in journal.added {
                     added.extend(FileRow::read(space, id)?.map(|row| (id, self.entry(row))));
                 }
@@ -95,7 +95,8 @@ impl Catalog {
             }
         }
         let is_removed = |file: &FileEntry| !can_follow || removed.contains(&id_of(file));
-        let checkpoint = Checkpoint { epoch, next: last.next.clone(), complete_since_ms: last.complete_since_ms };
+        let checkpoint =
+            Checkpoint { epoch, next: last.next_sequences.clone(), complete_since_ms: last.complete_since_ms };
         let has_removals = !can_follow || !removed.is_empty();
         self.archive.apply(checkpoint, added.into_values().collect(), has_removals.then_some(&is_removed));
         *self.head.lock() = Some(last);
@@ -103,9 +104,9 @@ impl Catalog {
     }
 
     fn entry(&self, FileRow { id, size, key, content, .. }: FileRow) -> Arc<FileEntry> {
-        let Content { tenant, hour, stray, rows, decoded_bytes } = content;
+        let FileSummary { tenant, hour, stray, rows, decoded_bytes } = content;
         // The time of its writing orders the files of an hour, as an epoch does.
-        let name = FileName { epoch: Label(id).written_ms() / 1_000, rows, stray, hash: id.to_string() };
+        let name = FileName { epoch: FileLabel(id).written_ms() / 1_000, rows, stray, hash: id.to_string() };
         let blob = (Blob { id: id.0, key, size_bytes: size }, Arc::clone(&self.blobs) as Arc<dyn BlobSource>);
         FileEntry::from_blob(Partition { tenant: tenant.into(), hour }, name, decoded_bytes, blob)
     }
@@ -125,8 +126,8 @@ impl Catalog {
             let tenant = file.partition.tenant.to_string();
             let hour = file.partition.hour;
             let content =
-                Content { tenant, hour, stray: file.stray, rows: file.rows, decoded_bytes: file.decoded_bytes() };
-            recordings::archive::store(&recordings.node, &recordings.copies, content, file.bytes).await
+                FileSummary { tenant, hour, stray: file.stray, rows: file.rows, decoded_bytes: file.decoded_bytes() };
+            recordings::archive::store_file(&recordings.node, &recordings.copies, content, file.bytes).await
         };
         let mut stored = stream::iter(files).map(store).buffered(WRITES_AT_ONCE).boxed();
         while let Some(result) = stored.next().await.filter(|_| failure.is_none()) {
@@ -140,7 +141,7 @@ impl Catalog {
         }
         let Some(failure) = failure else { return Ok(rows) };
         drop(stored);
-        recordings.copies.discard(rows.iter().map(FileRow::name).collect()).await;
+        recordings.copies.discard(rows.iter().map(FileRow::blob_name).collect()).await;
         Err(io::Error::other(failure))
     }
 }
@@ -158,7 +159,7 @@ impl Blobs {
         let name = BlobName::in_archive(Id(blob.id));
         let Recordings { node, copies, .. } = &*self.recordings;
         // The tag of each chunk is checked, so no hash is needed.
-        let sized = recordings::row::Blob::unkeyed(blob.size_bytes, [0; 32]);
+        let sized = recordings::row::Blob::without_key(blob.size_bytes, [0; 32]);
         match copies.read(name, &sized, &blob.key, range).try_collect::<Vec<Bytes>>().await {
             Ok(chunks) => Ok(Some(chunks.concat().into())),
             Err(_) if node.control().is_file_abandoned(name.tenant, blob.id) => Ok(None),

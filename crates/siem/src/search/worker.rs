@@ -113,7 +113,7 @@ impl ArchiveWorker {
     /// Returns the settings of the region's archive. Those of other nodes count as the writer has last stored them.
     pub(super) fn shared_config(&self, node: &Node) -> io::Result<ArchiveConfig> {
         let mut stored =
-            recordings::archive::settings::<Option<ArchiveConfig>>(&*node.home_group().machine.read_store())?;
+            recordings::archive::read_settings::<Option<ArchiveConfig>>(&*node.home_group().machine.read_store())?;
         stored.remove(&node.local.id);
         Ok(policy::of_region(node, &self.config, stored.into_values().flatten()))
     }

@@ -24,7 +24,7 @@ use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::topology::NodeState;
 use model::{NodeId, TenantId};
-use recordings::archive::{FileRow, Head, Journal, TASK};
+use recordings::archive::{ArchiveHead, FileRow, JournalEntry, TASK};
 use replica::Node;
 use replica::call::{Call, CallRegistry};
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
@@ -198,12 +198,22 @@ impl Writer<'_> {
             let gap_ms = if is_purged || node.region.incarnation > 0 { node.world.clock.wall_ms() } else { 0 };
             let inherited_since_ms = began.is_none().then_some(gap_ms);
             let began = began.unwrap_or_default();
-            self.commit(Head { next: began.clone(), began, inherited_since_ms, ..Head::default() }, &[], &[]).await?;
+            self.commit(
+                ArchiveHead {
+                    next_sequences: began.clone(),
+                    start_sequences: began,
+                    inherited_since_ms,
+                    ..ArchiveHead::default()
+                },
+                &[],
+                &[],
+            )
+            .await?;
         }
         Ok(())
     }
 
-    fn head(&self) -> Head {
+    fn head(&self) -> ArchiveHead {
         self.worker.catalog.head().expect("the region's archive is initialised")
     }
 
@@ -220,13 +230,19 @@ impl Writer<'_> {
     }
 
     /// Commits stored files in the place of others, as the commit after `head`.
-    async fn commit(&mut self, head: Head, added: &[FileRow], removed: &[Arc<FileEntry>]) -> Result<(), LeaseLost> {
-        let head = Head { epoch: head.epoch + 1, ..head };
+    async fn commit(
+        &mut self,
+        head: ArchiveHead,
+        added: &[FileRow],
+        removed: &[Arc<FileEntry>],
+    ) -> Result<(), LeaseLost> {
+        let head = ArchiveHead { epoch: head.epoch + 1, ..head };
         let removed = Vec::from_iter(removed.iter().map(|file| id_of(file)));
         let mut rows =
-            Vec::from_iter(added.iter().map(FileRow::write).chain(removed.iter().copied().map(FileRow::delete)));
-        let journal = Journal { at_ms: self.node.now_ms(), added: added.iter().map(|row| row.id).collect(), removed };
-        rows.extend([journal.write(head.epoch), head.write()]);
+            Vec::from_iter(added.iter().map(FileRow::to_row).chain(removed.iter().copied().map(FileRow::deletion_row)));
+        let journal =
+            JournalEntry { at_ms: self.node.now_ms(), added: added.iter().map(|row| row.id).collect(), removed };
+        rows.extend([journal.to_row(head.epoch), head.to_row()]);
         self.report(rows).await?;
         self.refresh().await?;
         assert!(self.head().epoch >= head.epoch, "a checkpoint is applied on its node before it returns");
@@ -252,7 +268,11 @@ impl Writer<'_> {
                 self.commit(self.head(), &std::mem::take(&mut rows), &[]).await?;
                 sleep(RETRY).await;
             }
-            let head = Head { next: checkpoint.next, complete_since_ms: checkpoint.complete_since_ms, ..self.head() };
+            let head = ArchiveHead {
+                next_sequences: checkpoint.next,
+                complete_since_ms: checkpoint.complete_since_ms,
+                ..self.head()
+            };
             self.commit(head, &rows, &[]).await?;
         }
         Ok(self.worker.note_write(self.node, Ok(())))
@@ -283,9 +303,9 @@ impl Writer<'_> {
         let node = self.node;
         let head = self.head();
         // A local archive that ends before the region's archive starts does not close the gap between them.
-        if covers(&summary.next, &head.began) {
+        if covers(&summary.next, &head.start_sequences) {
             let since_ms = head.inherited_since_ms.unwrap_or(u64::MAX).min(summary.complete_since_ms);
-            self.commit(Head { inherited_since_ms: Some(since_ms), ..head }, &[], &[]).await?;
+            self.commit(ArchiveHead { inherited_since_ms: Some(since_ms), ..head }, &[], &[]).await?;
         }
         let name = node.node_name(from);
         let Summary { events, damaged_files, .. } = summary;

@@ -121,14 +121,14 @@ fn live(node: &Node) -> Vec<(BlobName, Blob)> {
         let space = node.tenant_group(tenant).machine.read_store();
         for (_, value) in rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&start)) {
             let record = decode::<Record>(&value).ok().filter(Record::exists);
-            let row = record.and_then(|record| Row::of_record(&record).ok());
+            let row = record.and_then(|record| Row::from_record(&record).ok());
             let blob = row.as_ref().and_then(Row::blob);
             blobs.extend(blob.map(|(id, blob)| (BlobName { id, tenant, bucket }, blob.clone())));
         }
     }
     let archived =
-        FileRow::page(&*node.home_group().machine.read_store(), Bound::Unbounded, usize::MAX).unwrap_or_default();
-    blobs.extend(archived.iter().map(|row| (row.name(), row.blob())));
+        FileRow::read_page(&*node.home_group().machine.read_store(), Bound::Unbounded, usize::MAX).unwrap_or_default();
+    blobs.extend(archived.iter().map(|row| (row.blob_name(), row.blob())));
     blobs
 }
 

@@ -6,12 +6,12 @@ use blobs::BlobName;
 use blobs::files::Files as _;
 use model::NodeId;
 use recordings::Recordings;
-use recordings::copies::{ObjectStorage, Policy};
+use recordings::copies::{ObjectStorage, OffloadPolicy};
 use std::sync::Arc;
 
 /// Returns the rules of each region's object store. Files of the archive move as soon as a backup has them.
-pub(super) fn policy() -> Policy {
-    Policy { archive_days: Some(0), ..Policy::default() }
+pub(super) fn policy() -> OffloadPolicy {
+    OffloadPolicy { archive_days: Some(0), ..OffloadPolicy::default() }
 }
 
 impl World {

@@ -9,7 +9,7 @@ use machine::control::erasure::ErasureScope;
 use model::{Table, TableId, Tenant};
 use recordings::Id;
 use recordings::row::Row;
-use recordings::rows::Rows;
+use recordings::rows::BucketRows;
 use replica::Node;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -57,7 +57,7 @@ impl Sought {
         for (id, keys) in keys {
             let id = TableId::new(id);
             if control.is_bucket(tenant.id, id) {
-                sought.versions.keys.extend(with_sources(&Rows::new(node, Arc::clone(tenant), id), keys).await?);
+                sought.versions.keys.extend(with_sources(&BucketRows::new(node, Arc::clone(tenant), id), keys).await?);
                 continue;
             }
             let relatives = control.related_tables(tenant.id, id);
@@ -118,7 +118,7 @@ impl Sought {
                 continue;
             };
             let ids: Vec<Id> = listens.iter().filter(|(_, reader)| reader.table == *name).map(|(id, _)| *id).collect();
-            let rows = Rows::new(node, Arc::clone(tenant), bucket).get_all(&ids).await.unwrap_or_default();
+            let rows = BucketRows::new(node, Arc::clone(tenant), bucket).get_all(&ids).await.unwrap_or_default();
             for (id, stored) in ids.into_iter().zip(rows) {
                 if stored.is_some_and(|stored| matches!(stored.row, Row::Version(_))) {
                     listens.retain(|(other, _)| *other != id);
@@ -167,7 +167,7 @@ impl Read<'_> {
 }
 
 /// Adds the versions that these were copied from, because a move gives a recording another id.
-async fn with_sources(rows: &Rows<'_>, mut keys: BTreeSet<String>) -> ApiResult<BTreeSet<String>> {
+async fn with_sources(rows: &BucketRows<'_>, mut keys: BTreeSet<String>) -> ApiResult<BTreeSet<String>> {
     let ids: Vec<Id> = keys.iter().filter_map(|key| Id::parse(key)).collect();
     for stored in rows.get_all(&ids).await?.into_iter().flatten() {
         if let Row::Version(version) | Row::Erasing(version, _) = stored.row {

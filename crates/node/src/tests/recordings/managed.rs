@@ -3,17 +3,17 @@
 use super::*;
 use model::bucket::{BucketLimits, LifecycleRule};
 use model::duration::DAY_MS;
-use recordings::row::{Body, Content, Layout, Row};
-use recordings::rows::{Rows, Write};
+use recordings::row::{Content, Layout, Row, VersionBody};
+use recordings::rows::{BucketRows, RowWrite};
 
 impl Exchange {
-    fn rows(&self, at: usize) -> Rows<'_> {
-        Rows::of(self.node(at), self.tenant, self.bucket).unwrap()
+    fn rows(&self, at: usize) -> BucketRows<'_> {
+        BucketRows::for_tenant_id(self.node(at), self.tenant, self.bucket).unwrap()
     }
 
     async fn rewrite(&self, versions: impl IntoIterator<Item = Version>) {
-        let ops = versions.into_iter().map(|version| Row::Version(version).write(self.bucket, None)).collect();
-        self.rows(0).write(Write { ops, ..Write::default() }).await.unwrap().unwrap();
+        let ops = versions.into_iter().map(|version| Row::Version(version).to_op(self.bucket, None)).collect();
+        self.rows(0).write(RowWrite { ops, ..RowWrite::default() }).await.unwrap().unwrap();
     }
 }
 
@@ -29,7 +29,7 @@ async fn the_quota_counts_stored_running_and_unannounced_bytes_until_they_are_go
     })
     .await;
     pbx.has_files(1).await;
-    let begin = async |at, size| pbx.topic(at).receive(&pbx.open(at, Action::RecordWrite).await, size).await;
+    let begin = async |at, size| pbx.topic(at).open_writer(&pbx.open(at, Action::RecordWrite).await, size).await;
     assert_eq!(begin(1, Some(7_000)).await.err(), Some(Error::OverQuota));
     let running = begin(0, Some(4_000)).await.unwrap();
     assert_eq!(begin(0, Some(4_000)).await.err(), Some(Error::OverQuota));
@@ -58,9 +58,9 @@ async fn a_subject_that_was_added_in_place_or_by_a_copy_erases_the_first_upload(
     let to = pbx.open(0, Action::RecordWrite).await;
     for (source, name) in [("call", "call"), ("greeting", "greeting-for-c-9")] {
         let incoming = pbx.send(&to, b"one").await;
-        let incoming = incoming.copy_of(&from, &pbx.put(named(source), b"one").await);
+        let incoming = incoming.with_source(&from, &pbx.put(named(source), b"one").await);
         let new = of_subject("c-9", named(name));
-        pbx.topic(0).put(&pbx.agents[0], &to, new, &Precondition::Nothing, incoming).await.unwrap();
+        pbx.topic(0).put_object(&pbx.agents[0], &to, new, &Precondition::Unconditional, incoming).await.unwrap();
     }
     pbx.put(of_subject("c-1,c-1,c-1", named("conference")), b"two").await;
     pbx.has_files(5).await;
@@ -94,7 +94,12 @@ async fn lifecycle_rules_purge_by_prefix_and_successor_and_spare_locks() {
     };
     let lifecycle = vec![rule("tmp/", Some(3), 1), rule("", None, 10), rule("old", Some(1), 1)];
     let admin = pbx.administrator("tom", pbx.tenant, Role::TenantAdmin).await;
-    assert!(pbx.topic(0).configure(&admin, AUDIO, |_, limits| limits.lifecycle.clone_from(&lifecycle)).await.is_err());
+    assert!(
+        pbx.topic(0)
+            .configure_bucket(&admin, AUDIO, |_, limits| limits.lifecycle.clone_from(&lifecycle))
+            .await
+            .is_err()
+    );
     let changes = vec![
         TableChange::SetBucket(lockable()),
         TableChange::SetBucketLimits(BucketLimits { lifecycle, longest_lock_days: Some(1), move_out_days: None }),
@@ -126,10 +131,13 @@ async fn after_a_rotation_no_row_needs_the_old_key() {
     let topic = pbx.topic(0);
     let who = &pbx.agents[0];
     let bucket = pbx.open(0, Action::RecordWrite).await;
-    let upload = topic.begin_upload(who, &bucket, named("parts")).await.unwrap();
+    let upload = topic.create_upload(who, &bucket, named("parts")).await.unwrap();
     let part = topic.put_part(who, &bucket, (&upload, 1), None, pbx.send(&bucket, b"part").await).await.unwrap();
-    let all = topic.assemble(&bucket, "parts", &upload.id.to_string(), &[(1, hex::encode(part.md5))]).await.unwrap();
-    topic.complete(who, &bucket, all, None, &Precondition::Nothing).await.unwrap();
+    let all = topic
+        .prepare_completion(&bucket, "parts", &upload.id.to_string(), &[(1, hex::encode(part.md5))])
+        .await
+        .unwrap();
+    topic.complete_upload(who, &bucket, all, None, &Precondition::Unconditional).await.unwrap();
     assert!(topic.rotate_key(who, None).await.is_err());
     let admin = pbx.administrator("tom", pbx.tenant, Role::TenantAdmin).await;
     let mut position = None;
@@ -138,7 +146,7 @@ async fn after_a_rotation_no_row_needs_the_old_key() {
     }
     pbx.put(named("new"), b"x").await;
     pbx.has_files(72).await;
-    let (rows, _) = pbx.rows(1).by_key(None, 100).await.unwrap();
+    let (rows, _) = pbx.rows(1).page_by_key(None, 100).await.unwrap();
     let keys: BTreeSet<_> = rows.iter().filter_map(Row::blob).map(|(_, blob)| blob.tenant_key).collect();
     assert!(keys.len() == 1 && !keys.contains(&part.blob.tenant_key));
     assert_eq!((pbx.get(1, "69").await.unwrap(), pbx.get(1, "parts").await.unwrap()), (vec![69], b"part".into()));
@@ -149,7 +157,9 @@ async fn after_a_rotation_no_row_needs_the_old_key() {
 async fn a_recording_whose_key_has_not_arrived_is_unavailable() {
     let pbx = Exchange::start(2, BucketSettings::default()).await;
     let mut version = pbx.put(named("a"), b"x").await;
-    let Body::Content(Content { layout: Layout::Whole(blob), .. }) = &mut version.body else { panic!("{version:?}") };
+    let VersionBody::Content(Content { layout: Layout::Whole(blob), .. }) = &mut version.body else {
+        panic!("{version:?}")
+    };
     blob.tenant_key = blobs::Id([0; 16]);
     pbx.rewrite([version]).await;
     let read = pbx.get(0, "a").await;
@@ -164,15 +174,15 @@ async fn an_upload_that_a_later_deletion_hides_does_not_return() {
     pbx.has_files(1).await;
     pbx.network.partition(&[NodeId::new(1), NodeId::new(3)], &[NodeId::new(2)]);
     let bucket = pbx.open(1, Action::RecordWrite).await;
-    let incoming = pbx.topic(1).receive(&bucket, None).await.unwrap();
-    pbx.topic(1).put(&pbx.agents[1], &bucket, named("a"), &Precondition::Nothing, incoming).await.unwrap();
+    let incoming = pbx.topic(1).open_writer(&bucket, None).await.unwrap();
+    pbx.topic(1).put_object(&pbx.agents[1], &bucket, named("a"), &Precondition::Unconditional, incoming).await.unwrap();
     sleep(MINUTE / 6).await;
     pbx.delete("a").await;
     sleep(MINUTE / 2).await;
     pbx.network.heal_all();
     sleep(2 * MINUTE).await;
     for at in 0..2 {
-        assert!(pbx.rows(at).by_key(None, 9).await.unwrap().0.is_empty());
+        assert!(pbx.rows(at).page_by_key(None, 9).await.unwrap().0.is_empty());
     }
     pbx.stop().await;
 }
@@ -181,7 +191,7 @@ async fn an_upload_that_a_later_deletion_hides_does_not_return() {
 async fn the_search_for_locks_resumes_and_a_bucket_that_they_keep_can_be_restored() {
     use store::retention::RecordingBuckets as _;
     let pbx = Exchange::start(3, lockable()).await;
-    let one = Version { body: Body::Marker, ..pbx.put(named("a"), b"x").await };
+    let one = Version { body: VersionBody::Marker, ..pbx.put(named("a"), b"x").await };
     for batch in 0..110_u128 {
         pbx.rewrite((0..100).map(|at| Version { id: blobs::Id((batch * 100 + at).to_be_bytes()), ..one.clone() }))
             .await;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use model::register::{EntryContent, RegisterChange, kind, safeguard};
 use parking_lot::Mutex;
-use recordings::copies::{ObjectStorage, Policy};
+use recordings::copies::{ObjectStorage, OffloadPolicy};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io;
@@ -67,12 +67,12 @@ async fn objects_follow_recipients_restrictions_erasures_holds_and_retention() {
     let required =
         EntryContent { kind: kind::SAFEGUARD.into(), id: safeguard::RECIPIENTS.into(), ..EntryContent::default() };
     register(RegisterChange::Put(required.clone())).await;
-    let storage = ObjectStorage::new(Arc::clone(&store) as Arc<dyn ObjectTier>, Policy::default());
+    let storage = ObjectStorage::new(Arc::clone(&store) as Arc<dyn ObjectTier>, OffloadPolicy::default());
     pbx.topic(0).copies.set_object_storage(Some(storage));
     pbx.put(named("call"), b"one").await;
     pbx.put(of_subject("c-9", named("erased")), b"two").await;
     let admin = pbx.request_for("call").await;
-    pbx.topic(0).configure(&admin, AUDIO, |_, limits| limits.move_out_days = Some(0)).await.unwrap();
+    pbx.topic(0).configure_bucket(&admin, AUDIO, |_, limits| limits.move_out_days = Some(0)).await.unwrap();
     pbx.has_files(2).await;
     sleep(MINUTE).await;
     assert_eq!(objects(), 0, "the store names no recipient");

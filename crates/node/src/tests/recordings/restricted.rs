@@ -24,23 +24,24 @@ impl Exchange {
 
     async fn overwrite(&self, at: usize, name: &str) -> Result<Version, Error> {
         let bucket = self.open(at, Action::RecordWrite).await;
-        let incoming = self.topic(at).receive(&bucket, Some(0)).await?;
-        self.topic(at).put(&self.agents[at], &bucket, named(name), &Precondition::Nothing, incoming).await
+        let incoming = self.topic(at).open_writer(&bucket, Some(0)).await?;
+        self.topic(at).put_object(&self.agents[at], &bucket, named(name), &Precondition::Unconditional, incoming).await
     }
 
     async fn move_in_parts(&self, source: &Version, new: NewObject) -> Version {
         let topic = self.topic(0);
         let who = &self.agents[0];
         let bucket = self.open(0, Action::RecordWrite).await;
-        let upload = topic.begin_upload(who, &bucket, new).await.unwrap();
+        let upload = topic.create_upload(who, &bucket, new).await.unwrap();
         let id = upload.id.to_string();
-        let incoming = self.send(&bucket, b"one").await.copy_of(&bucket, source);
+        let incoming = self.send(&bucket, b"one").await.with_source(&bucket, source);
         let part = topic.put_part(who, &bucket, (&upload, 1), None, incoming).await.unwrap();
-        let open = topic.upload(&bucket, &upload.name, &id).await.unwrap().metadata;
+        let open = topic.find_upload(&bucket, &upload.name, &id).await.unwrap().metadata;
         assert!(source.content().unwrap().metadata.subjects().all(|one| open.subjects().any(|own| own == one)));
-        let assembly = topic.assemble(&bucket, &upload.name, &id, &[(1, hex::encode(part.md5))]).await.unwrap();
+        let assembly =
+            topic.prepare_completion(&bucket, &upload.name, &id, &[(1, hex::encode(part.md5))]).await.unwrap();
         self.delete(&source.name).await;
-        topic.complete(who, &bucket, assembly, None, &Precondition::Nothing).await.unwrap()
+        topic.complete_upload(who, &bucket, assembly, None, &Precondition::Unconditional).await.unwrap()
     }
 }
 
@@ -56,12 +57,19 @@ async fn a_restricted_recording_is_neither_overwritten_nor_deleted_nor_described
         let who = &pbx.agents[0];
         pbx.take_step(&admin, json!({"step": "restrict"})).await;
         assert_restricted(pbx.overwrite(0, "call").await);
-        assert_restricted(topic.delete(who, &pbx.open(0, Action::RecordDelete).await, "call").await);
-        let listing = Listing { limit: 1, ..Listing::default() };
-        let listed = topic.list(who, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap();
+        assert_restricted(topic.delete_object(who, &pbx.open(0, Action::RecordDelete).await, "call").await);
+        let listing = ListRequest { limit: 1, ..ListRequest::default() };
+        let listed = topic.list_objects(who, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap();
         assert!(listed.items[0].content().unwrap().metadata.user.keys().eq([Metadata::SUBJECT]));
         let reader = pbx.administrator("rita", pbx.tenant, Role::Reader).await;
-        assert!(topic.list(&reader, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap().items.is_empty());
+        assert!(
+            topic
+                .list_objects(&reader, &pbx.open(0, Action::RecordRead).await, &listing)
+                .await
+                .unwrap()
+                .items
+                .is_empty()
+        );
         pbx.overwrite(0, "other").await.unwrap();
         pbx.take_step(&admin, json!({"step": "lift"})).await;
         assert_eq!(pbx.get(0, "call").await.unwrap(), b"one");
@@ -81,7 +89,7 @@ async fn an_upload_or_a_deletion_in_an_unaware_region_takes_effect_at_the_lift()
         pbx.take_step(&admin, json!({"step": "restrict"})).await;
         sleep(MINUTE / 60).await;
         if deletes {
-            pbx.topic(1).delete(&pbx.agents[1], &pbx.open(1, Action::RecordDelete).await, "call").await.unwrap();
+            pbx.topic(1).delete_object(&pbx.agents[1], &pbx.open(1, Action::RecordDelete).await, "call").await.unwrap();
         } else {
             pbx.overwrite(1, "call").await.unwrap();
         }
@@ -134,7 +142,7 @@ async fn a_restricted_upload_is_neither_completed_nor_aborted() {
     let topic = pbx.topic(0);
     let who = &pbx.agents[0];
     let bucket = pbx.open(0, Action::RecordWrite).await;
-    let upload = topic.begin_upload(who, &bucket, of_subject("ann@example.com", named("open"))).await.unwrap();
+    let upload = topic.create_upload(who, &bucket, of_subject("ann@example.com", named("open"))).await.unwrap();
     let part = topic.put_part(who, &bucket, (&upload, 1), None, pbx.send(&bucket, b"two").await).await.unwrap();
     let admin = pbx.request_for("call").await;
     let id = upload.id.to_string();
@@ -142,11 +150,11 @@ async fn a_restricted_upload_is_neither_completed_nor_aborted() {
     pbx.take_step(&admin, json!({"step": "restrict"})).await;
     let complete = async || {
         let bucket = pbx.open(0, Action::RecordWrite).await;
-        let assembly = topic.assemble(&bucket, "open", &id, &[(1, hex::encode(part.md5))]).await?;
-        topic.complete(who, &bucket, assembly, None, &Precondition::Nothing).await
+        let assembly = topic.prepare_completion(&bucket, "open", &id, &[(1, hex::encode(part.md5))]).await?;
+        topic.complete_upload(who, &bucket, assembly, None, &Precondition::Unconditional).await
     };
     assert_restricted(complete().await);
-    assert_restricted(topic.abort(who, &pbx.open(0, Action::RecordWrite).await, "open", &id).await);
+    assert_restricted(topic.abort_upload(who, &pbx.open(0, Action::RecordWrite).await, "open", &id).await);
     pbx.take_step(&admin, json!({"step": "lift"})).await;
     complete().await.unwrap();
     pbx.stop().await;

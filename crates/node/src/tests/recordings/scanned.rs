@@ -20,7 +20,7 @@ fn start_daemon(folder: &std::path::Path, limits: &str) -> tokio::process::Child
 async fn a_scanner_that_passes_large_files_unread_fails_its_test() {
     let folder = tempfile::tempdir().unwrap();
     let pbx = Exchange::start(1, BucketSettings::default()).await;
-    pbx.topic(0).scanner.set(folder.path().join("clamd")).unwrap();
+    pbx.topic(0).scanner_socket.set(folder.path().join("clamd")).unwrap();
     for (limits, finding) in [
         ("MaxFileSize 25M", "26 MiB pass unread"),
         ("MaxFileSize 25M\nAlertExceedsMax yes", "no large file unread"),
@@ -48,11 +48,11 @@ async fn only_uploads_that_the_scanner_has_cleared_become_versions() {
     let who = &pbx.agents[0];
     let bucket = pbx.open(0, Action::RecordWrite).await;
     assert!(topic.test_scanner().await.is_err());
-    topic.scanner.set(socket).unwrap();
+    topic.scanner_socket.set(socket).unwrap();
     until("the scanner finds the test file", async || topic.test_scanner().await.ok()).await;
     let refusal = async |bytes: &[u8]| {
         topic
-            .put(who, &bucket, named("call"), &Precondition::Nothing, pbx.send(&bucket, bytes).await)
+            .put_object(who, &bucket, named("call"), &Precondition::Unconditional, pbx.send(&bucket, bytes).await)
             .await
             .unwrap_err()
             .to_string()
@@ -61,21 +61,29 @@ async fn only_uploads_that_the_scanner_has_cleared_become_versions() {
     assert!(refusal(b"a forbidden tune").await.contains("found Made.Up"));
     assert!(refusal(&vec![1; 8 << 20]).await.contains("StreamMaxLength"));
 
-    let upload = topic.begin_upload(who, &bucket, named("call")).await.unwrap();
+    let upload = topic.create_upload(who, &bucket, named("call")).await.unwrap();
     let mut listed = Vec::new();
     for (number, bytes) in [(1, [&vec![1; 5 << 20], &b"forbidden"[..]].concat()), (2, b" tune".to_vec())] {
         let part = topic.put_part(who, &bucket, (&upload, number), None, pbx.send(&bucket, &bytes).await).await;
         listed.push((number, hex::encode(part.unwrap().md5)));
     }
-    let parts = topic.assemble(&bucket, "call", &upload.id.to_string(), &listed).await.unwrap();
-    let whole = topic.complete(who, &bucket, parts, None, &Precondition::Nothing).await;
+    let parts = topic.prepare_completion(&bucket, "call", &upload.id.to_string(), &listed).await.unwrap();
+    let whole = topic.complete_upload(who, &bucket, parts, None, &Precondition::Unconditional).await;
     assert!(whole.unwrap_err().to_string().contains("found Made.Up"));
 
     daemon.kill().await.unwrap();
     assert!(
         topic.test_scanner().await.is_err()
             && matches!(
-                topic.put(who, &bucket, named("call"), &Precondition::Nothing, pbx.send(&bucket, b"x").await).await,
+                topic
+                    .put_object(
+                        who,
+                        &bucket,
+                        named("call"),
+                        &Precondition::Unconditional,
+                        pbx.send(&bucket, b"x").await
+                    )
+                    .await,
                 Err(Error::Problem(api::Problem::Unavailable { .. }))
             )
     );

@@ -3,7 +3,7 @@
 //! Invariant: the stub of a deleted blob is removed only after its object, so a crash cannot make the object be
 //! forgotten.
 
-use super::Holder;
+use super::BlobHolder;
 use crate::copies::ObjectStorage;
 use crate::defects;
 use crate::row::Blob;
@@ -14,9 +14,9 @@ use replica::wait::run_blocking;
 use std::io;
 
 /// The largest number of objects that S3 removes with one request.
-const REMOVED_AT_ONCE: usize = 1_000;
+const BATCH_REMOVALS_MAX: usize = 1_000;
 
-impl Holder {
+impl BlobHolder {
     async fn with_files<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Files) -> io::Result<T> + Send + 'static,
@@ -26,14 +26,14 @@ impl Holder {
     }
 
     /// Replaces those of these files that exist. Their objects must have been verified.
-    pub(in crate::repair) async fn replace_by_stubs(&self, names: Vec<BlobName>) -> io::Result<()> {
+    pub(in crate::repair) async fn replace_with_stubs(&self, names: Vec<BlobName>) -> io::Result<()> {
         let replace =
             |files: &dyn Files, name| files.open(name)?.map_or(Ok(()), |file| files.put_stub(name, file.size()));
         self.with_files(move |files| names.into_iter().try_for_each(|name| replace(files, name))).await
     }
 
     /// Makes a stub for a blob that is in the object store. Returns `false` if this node has a file or a stub of it.
-    pub(in crate::repair) async fn adopt(&self, name: BlobName, blob: &Blob) -> io::Result<bool> {
+    pub(in crate::repair) async fn create_stub(&self, name: BlobName, blob: &Blob) -> io::Result<bool> {
         let size = sealed_size(blob.size);
         self.with_files(move |files| match files.open(name)? {
             Some(_) => Ok(false),
@@ -42,18 +42,18 @@ impl Holder {
         .await
     }
 
-    pub(in crate::repair) async fn bring_back(&self, name: BlobName, blob: &Blob) -> crate::Result<()> {
-        self.copies.bring_back(name, blob).await.inspect(|()| self.end_fetch(name, true))
+    pub(in crate::repair) async fn recall(&self, name: BlobName, blob: &Blob) -> crate::Result<()> {
+        self.copies.recall(name, blob).await.inspect(|()| self.finish_fetch(name, true))
     }
 
     /// Removes the stubs among these deleted blobs, each after its object.
     pub(in crate::repair) async fn delete_stubs(&self, names: &[BlobName]) -> io::Result<()> {
         let are_stubs = self.copies.has_stubs(names.to_vec()).await?;
         let stubs = names.iter().zip(are_stubs).filter(|(name, is_stub)| *is_stub && !self.is_pinned(**name));
-        for batch in Vec::from_iter(stubs.map(|(name, _)| *name)).chunks(REMOVED_AT_ONCE) {
+        for batch in Vec::from_iter(stubs.map(|(name, _)| *name)).chunks(BATCH_REMOVALS_MAX) {
             let storage = self.copies.object_storage().filter(|storage| !storage.is_failing());
             self.remove_objects(&*storage.ok_or(io::ErrorKind::NotConnected)?, batch).await?;
-            self.remove(batch.to_vec()).await?;
+            self.remove_now(batch.to_vec()).await?;
         }
         Ok(())
     }
@@ -77,10 +77,10 @@ impl Holder {
     }
 
     /// Returns the number of damaged copies that are stubs.
-    pub(in crate::repair) fn lost_objects(&self) -> u64 {
+    pub(in crate::repair) fn lost_object_count(&self) -> u64 {
         let state = &mut *self.state.lock();
         state.lost_objects.retain(|name| state.damaged.contains(name));
-        self.count_wanted(&state.lost_objects)
+        self.count_unless_given_up(&state.lost_objects)
     }
 
     pub(in crate::repair) fn is_unverified(&self, name: BlobName) -> bool {

@@ -12,7 +12,7 @@ use archive::{FileEntry, compact};
 use blobs::BlobName;
 use model::NodeId;
 use model::duration::HOUR_MS;
-use recordings::archive::{self as rows, Journal};
+use recordings::archive::{self as rows, JournalEntry};
 use replica::backlog::ARCHIVE_BUCKET;
 use replica::leases::handle::LeaseLost;
 use std::collections::BTreeMap;
@@ -45,8 +45,8 @@ impl Writer<'_> {
             head.inherited_since_ms.get_or_insert(now_ms);
         }
         let storage = self.worker.catalog.blobs.recordings.copies.object_storage();
-        if let Some(age_ms) =
-            storage.and_then(|storage| storage.policy.age_ms(&node.control(), ARCHIVE_BUCKET.0, ARCHIVE_BUCKET.1))
+        if let Some(age_ms) = storage
+            .and_then(|storage| storage.policy.offload_age_ms(&node.control(), ARCHIVE_BUCKET.0, ARCHIVE_BUCKET.1))
         {
             // It never goes back, so that bringing files back deletes none.
             head.moved_before_ms = head.moved_before_ms.max(now_ms.saturating_sub(age_ms) / HOUR_MS * HOUR_MS);
@@ -78,12 +78,12 @@ impl Writer<'_> {
     /// Stores the settings of the nodes that have responded. Returns whether those of all are known.
     async fn store_settings(&mut self, survey: &Survey) -> Result<bool, LeaseLost> {
         let stored: BTreeMap<NodeId, Option<ArchiveConfig>> =
-            or_restart(rows::settings(&*self.node.home_group().machine.read_store()))?;
+            or_restart(rows::read_settings(&*self.node.home_group().machine.read_store()))?;
         let gone = stored.keys().filter(|id| self.node.topology().node_region(**id) != Some(self.node.region.id));
-        let mut changes = Vec::from_iter(gone.map(|id| rows::write_settings(*id, None::<&()>)));
+        let mut changes = Vec::from_iter(gone.map(|id| rows::settings_row(*id, None::<&()>)));
         for (id, report) in survey {
             if let Some(report) = report.as_ref().ok().filter(|report| stored.get(id) != Some(&report.config)) {
-                changes.push(rows::write_settings(*id, Some(&report.config)));
+                changes.push(rows::settings_row(*id, Some(&report.config)));
             }
         }
         if !changes.is_empty() {
@@ -155,7 +155,8 @@ impl Writer<'_> {
     /// Trims the journal, and has the blobs deleted that its entries have removed.
     async fn delete_blobs(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
         loop {
-            let mut old = or_restart(Journal::oldest(&*self.node.home_group().machine.read_store(), JOURNAL_AT_ONCE))?;
+            let mut old =
+                or_restart(JournalEntry::read_oldest(&*self.node.home_group().machine.read_store(), JOURNAL_AT_ONCE))?;
             old.truncate(
                 old.iter()
                     .take_while(|(_, journal)| now_ms.abs_diff(journal.at_ms) >= self.worker.pace.grace_ms)
@@ -164,9 +165,9 @@ impl Writer<'_> {
             if old.is_empty() {
                 return Ok(());
             }
-            self.report(old.iter().map(|(epoch, _)| Journal::delete(*epoch)).collect()).await?;
+            self.report(old.iter().map(|(epoch, _)| JournalEntry::deletion_row(*epoch)).collect()).await?;
             let removed = old.into_iter().flat_map(|(_, journal)| journal.removed);
-            self.worker.catalog.blobs.recordings.repair.delete(removed.map(BlobName::in_archive).collect());
+            self.worker.catalog.blobs.recordings.repair.delete_files(removed.map(BlobName::in_archive).collect());
         }
     }
 }

@@ -203,21 +203,21 @@ impl Client<'_> {
             let caller = Caller { bearer: Some(self.desk.token.clone()), ..Caller::new(setup::address(), None) };
             let topic = &handle.topics.recordings;
             let who = &handle.topics.node.authenticate(caller).await.ok()?;
-            let from = topic.bucket(who, Action::RecordRead, self.pick(BUCKETS)).await.ok()?;
-            let to = topic.bucket(who, Action::RecordWrite, self.pick(BUCKETS)).await.ok()?;
-            let source = topic.find(who, &from, &self.recording_name(person), None).await.ok()?;
+            let from = topic.authorize_bucket(who, Action::RecordRead, self.pick(BUCKETS)).await.ok()?;
+            let to = topic.authorize_bucket(who, Action::RecordWrite, self.pick(BUCKETS)).await.ok()?;
+            let source = topic.find_version(who, &from, &self.recording_name(person), None).await.ok()?;
             let (metadata, lock, checksum) = Default::default();
             let new = NewObject { name: format!("{}-copy.wav", person.name), metadata, lock, checksum };
-            let upload = topic.begin_upload(who, &to, new).await.ok()?;
-            let mut bytes = topic.receive(&to, None).await.ok()?.copy_of(&from, &source);
+            let upload = topic.create_upload(who, &to, new).await.ok()?;
+            let mut bytes = topic.open_writer(&to, None).await.ok()?.with_source(&from, &source);
             bytes.write(b"RIFF").await.ok()?;
             let part = topic.put_part(who, &to, (&upload, 1), None, bytes).await.ok()?;
             self.desk.copies.lock().push((person.name, part.id.to_string()));
             self.desk.payments.lock().extend((from.name == BUCKETS[0]).then(|| upload.id.to_string()));
             if self.random.percent(60) {
                 let listed = [(1, format!("{:032x}", u128::from_be_bytes(part.md5)))];
-                let parts = topic.assemble(&to, &upload.name, &upload.id.to_string(), &listed).await.ok()?;
-                topic.complete(who, &to, parts, None, &Precondition::Nothing).await.ok()?;
+                let parts = topic.prepare_completion(&to, &upload.name, &upload.id.to_string(), &listed).await.ok()?;
+                topic.complete_upload(who, &to, parts, None, &Precondition::Unconditional).await.ok()?;
             }
             Some(())
         };

@@ -15,12 +15,12 @@ const FLOOR_BYTES_PER_SECOND: f64 = 10e6;
 
 thread_local! {
     /// The bytes that this thread handles before it yields again.
-    static CREDIT: Cell<u64> = const { Cell::new(PIECE_BYTES) };
+    static CREDIT_BYTES: Cell<u64> = const { Cell::new(PIECE_BYTES) };
 }
 
 /// Counts bytes that this thread is about to handle, and yields after each piece. No lock may be held.
-pub(super) fn give_way(clock: &dyn Clock, bytes: usize) {
-    spend(bytes as u64, || {
+pub(super) fn yield_periodically(clock: &dyn Clock, bytes: usize) {
+    spend_credit(bytes as u64, || {
         let start = clock.monotonic();
         if std::thread::current().name() == Some(THREAD_NAME) {
             std::thread::yield_now();
@@ -29,9 +29,9 @@ pub(super) fn give_way(clock: &dyn Clock, bytes: usize) {
     });
 }
 
-fn spend(bytes: u64, pause: impl FnOnce() -> Duration) {
-    let earn = || PIECE_BYTES.max((pause().as_secs_f64() * FLOOR_BYTES_PER_SECOND) as u64);
-    CREDIT.set(CREDIT.get().checked_sub(bytes).unwrap_or_else(earn));
+fn spend_credit(bytes: u64, pause: impl FnOnce() -> Duration) {
+    let pause_and_refill = || PIECE_BYTES.max((pause().as_secs_f64() * FLOOR_BYTES_PER_SECOND) as u64);
+    CREDIT_BYTES.set(CREDIT_BYTES.get().checked_sub(bytes).unwrap_or_else(pause_and_refill));
 }
 
 #[cfg(test)]
@@ -39,11 +39,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_yields_less_often_the_longer_it_has_to_wait() {
+    fn longer_pauses_make_yields_rarer() {
         let pauses_in_ten_megabytes = |pause_ms| {
             let mut count = 0;
             for _ in 0..1_000 {
-                spend(10_000, || {
+                spend_credit(10_000, || {
                     count += 1;
                     Duration::from_millis(pause_ms)
                 });

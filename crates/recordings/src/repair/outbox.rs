@@ -17,12 +17,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 /// The highest number of deletions that wait for one node. It sweeps the slots of further ones instead.
-const DELETED_MAX: usize = 16_384;
-const DELETED_AT_ONCE: usize = 512;
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const QUEUED_DELETIONS_MAX: usize = 16_384;
+const BATCH_DELETIONS_MAX: usize = 512;
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Tidy {
+pub(super) struct RepairMessage {
     /// The blobs whose rows are deleted for good.
     pub(super) deleted: Vec<BlobName>,
     /// The slots whose files the receiver is to compare with their rows.
@@ -31,15 +31,15 @@ pub(super) struct Tidy {
     pub(super) has_restarted: bool,
 }
 
-impl Call for Tidy {
+impl Call for RepairMessage {
     const NAME: &'static str = "recordings.tidy";
     type Response = ();
 }
 
-impl Tidy {
-    fn add(&mut self, other: &Self) {
-        let room = DELETED_MAX.saturating_sub(self.deleted.len()).min(other.deleted.len());
-        let (fitting, rest) = other.deleted.split_at(room);
+impl RepairMessage {
+    fn merge(&mut self, other: &Self) {
+        let capacity = QUEUED_DELETIONS_MAX.saturating_sub(self.deleted.len()).min(other.deleted.len());
+        let (fitting, rest) = other.deleted.split_at(capacity);
         self.deleted.extend_from_slice(fitting);
         self.slots.extend(other.slots.iter().copied().chain(rest.iter().map(BlobName::slot)));
         self.has_restarted |= other.has_restarted;
@@ -47,52 +47,58 @@ impl Tidy {
 }
 
 #[derive(Default)]
-struct State {
+struct OutboxState {
     /// The message for each node, with the time from which it may be sent.
-    owed: BTreeMap<NodeId, (Instant, Tidy)>,
+    pending: BTreeMap<NodeId, (Instant, RepairMessage)>,
     is_sending: bool,
 }
 
-pub(super) struct Chores {
+pub(super) struct RepairOutbox {
     node: Arc<Node>,
-    state: Mutex<State>,
+    state: Mutex<OutboxState>,
     added: Notify,
 }
 
-impl Chores {
+impl RepairOutbox {
     pub(super) fn new(node: Arc<Node>) -> Self {
         Self { node, state: Mutex::default(), added: Notify::new() }
     }
 
     pub(super) fn announce_restart(&self) {
-        self.tell_all(&Tidy { has_restarted: true, ..Tidy::default() });
+        self.broadcast(&RepairMessage { has_restarted: true, ..RepairMessage::default() });
     }
 
-    pub(super) fn tell_all(&self, tidy: &Tidy) {
+    pub(super) fn broadcast(&self, message: &RepairMessage) {
         for node in self.node.topology().nodes_in(self.node.region.id) {
-            self.tell(node, tidy);
+            self.enqueue(node, message);
         }
     }
 
-    pub(super) fn tell(&self, node: NodeId, tidy: &Tidy) {
-        self.state.lock().owed.entry(node).or_insert_with(|| (Instant::now(), Tidy::default())).1.add(tidy);
+    pub(super) fn enqueue(&self, node: NodeId, message: &RepairMessage) {
+        self.state
+            .lock()
+            .pending
+            .entry(node)
+            .or_insert_with(|| (Instant::now(), RepairMessage::default()))
+            .1
+            .merge(message);
         self.added.notify_one();
     }
 
     pub(super) fn is_idle(&self) -> bool {
         let state = self.state.lock();
-        state.owed.is_empty() && !state.is_sending
+        state.pending.is_empty() && !state.is_sending
     }
 
     /// Runs until the node stops.
     pub(super) async fn run(&self) {
         loop {
             let mut calls = Vec::new();
-            for (to, tidy) in self.take_due() {
-                calls.push(self.send(to, tidy));
+            for (to, message) in self.take_due() {
+                calls.push(self.send(to, message));
             }
             join_all(calls).await;
-            match self.end_round() {
+            match self.finish_sending() {
                 Some(due) if due <= Instant::now() => tokio::task::yield_now().await,
                 Some(due) => timeout_at(due, self.added.notified()).await.unwrap_or(()),
                 None => self.added.notified().await,
@@ -100,37 +106,39 @@ impl Chores {
         }
     }
 
-    fn take_due(&self) -> Vec<(NodeId, Tidy)> {
+    fn take_due(&self) -> Vec<(NodeId, RepairMessage)> {
         let topology = self.node.topology();
         let mut state = self.state.lock();
-        let mut taken = Vec::new();
-        state.owed.retain(|to, (due, tidy)| {
+        let mut due_messages = Vec::new();
+        state.pending.retain(|to, (due, message)| {
             if topology.node_state(*to).is_none() {
                 return false;
             }
             if *due > Instant::now() {
                 return true;
             }
-            let rest =
-                Tidy { deleted: tidy.deleted.split_off(tidy.deleted.len().min(DELETED_AT_ONCE)), ..Tidy::default() };
-            taken.push((*to, std::mem::replace(tidy, rest)));
-            !tidy.deleted.is_empty()
+            let rest = RepairMessage {
+                deleted: message.deleted.split_off(message.deleted.len().min(BATCH_DELETIONS_MAX)),
+                ..RepairMessage::default()
+            };
+            due_messages.push((*to, std::mem::replace(message, rest)));
+            !message.deleted.is_empty()
         });
-        state.is_sending = !taken.is_empty();
-        taken
+        state.is_sending = !due_messages.is_empty();
+        due_messages
     }
 
-    async fn send(&self, to: NodeId, tidy: Tidy) {
-        if self.node.call(to, &tidy).await.is_err() {
-            self.tell(to, &tidy);
-            self.state.lock().owed.entry(to).and_modify(|(due, _)| *due = Instant::now() + RETRY_PAUSE);
+    async fn send(&self, to: NodeId, message: RepairMessage) {
+        if self.node.call(to, &message).await.is_err() {
+            self.enqueue(to, &message);
+            self.state.lock().pending.entry(to).and_modify(|(due, _)| *due = Instant::now() + RETRY_INTERVAL);
         }
     }
 
     /// Returns the time of the next message.
-    fn end_round(&self) -> Option<Instant> {
+    fn finish_sending(&self) -> Option<Instant> {
         let mut state = self.state.lock();
         state.is_sending = false;
-        state.owed.values().map(|(due, _)| *due).min()
+        state.pending.values().map(|(due, _)| *due).min()
     }
 }

@@ -1,6 +1,6 @@
 //! Builds and reads the [index of listens](machine::listens). It checks no session's rights.
 
-use crate::rows::Rows;
+use crate::rows::BucketRows;
 use audit::{AuditEvent, Detail};
 use blobs::Id;
 use futures::future::join_all;
@@ -26,7 +26,7 @@ pub(super) const BATCH_ENTRIES: usize = 512;
 
 /// Looks for the versions of a bucket that have listens, by their name or by one id.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Heard {
+pub(super) struct FindListenedVersions {
     tenant: TenantId,
     group: GroupId,
     /// The resource of the bucket's rows, without a key.
@@ -34,13 +34,13 @@ pub(super) struct Heard {
     /// The time at which an earlier bucket of this name was dropped.
     from_ms: u64,
     /// The hash of the name, which itself must not reach a region that the tenant has left.
-    name: [u8; 32],
+    name_hash: [u8; 32],
     /// The prefix of the index under which the listens are.
     prefix: Vec<u8>,
     has_id: bool,
 }
 
-impl Call for Heard {
+impl Call for FindListenedVersions {
     const NAME: &'static str = "recordings.heard";
     const CROSSES_REGIONS: bool = true;
     /// The ids, and whether the index is complete.
@@ -65,67 +65,75 @@ pub(crate) async fn index_listens(node: &Node) {
 }
 
 /// Returns the versions of a name that have listens, and the regions that may know of more.
-pub(super) async fn heard(
-    rows: &Rows<'_>,
+pub(super) async fn listened_versions(
+    rows: &BucketRows<'_>,
     (bucket, with_deleted): (&str, bool),
     name: &str,
     id: Option<Id>,
 ) -> (BTreeSet<Id>, BTreeSet<String>) {
     let node = rows.node;
     let tenant = rows.tenant.id;
-    let mut asking = Vec::new();
+    let mut calls = Vec::new();
     let dropped_ms = node
         .control()
         .dropped_tables(tenant)
-        .filter(|(one, _)| !with_deleted && one.name == bucket && one.id < rows.table)
+        .filter(|(dropped, _)| !with_deleted && dropped.name == bucket && dropped.id < rows.table)
         .map(|(_, at_ms)| at_ms)
         .max();
-    for region in regions(node, &rows.tenant) {
+    for region in current_and_former_regions(node, &rows.tenant) {
         // The tenant may have been in any group.
         for group in node.data_groups.keys().copied() {
-            let request = Heard {
+            let request = FindListenedVersions {
                 tenant,
                 group,
                 resource: format!("tenants/{}/tables/{bucket}/records/", rows.tenant.name),
                 from_ms: dropped_ms.unwrap_or(0),
-                name: hash(name),
+                name_hash: hash_name(name),
                 prefix: id.map_or_else(|| index::name_prefix(name), |id| index::version_prefix(&id.to_string())),
                 has_id: id.is_some(),
             };
-            asking.push(async move {
-                (region, tokio::time::timeout(Heard::TIMEOUT, node.call_region(region, group, &request)).await)
+            calls.push(async move {
+                (
+                    region,
+                    tokio::time::timeout(FindListenedVersions::TIMEOUT, node.call_region(region, group, &request))
+                        .await,
+                )
             });
         }
     }
-    let mut all = BTreeSet::new();
+    let mut versions = BTreeSet::new();
     let mut incomplete = BTreeSet::new();
-    for (region, response) in join_all(asking).await {
+    for (region, response) in join_all(calls).await {
         let (ids, is_complete) = response.ok().flatten().unwrap_or_default();
-        all.extend(ids);
+        versions.extend(ids);
         incomplete.extend((!is_complete).then(|| node.region_name(region)));
     }
-    (all, incomplete)
+    (versions, incomplete)
 }
 
-fn hash(name: &str) -> [u8; 32] {
+fn hash_name(name: &str) -> [u8; 32] {
     blake3::hash(name.as_bytes()).into()
 }
 
-pub(super) async fn serve_heard(node: Arc<Node>, peer: Peer, request: Heard) -> Option<(BTreeSet<Id>, bool)> {
+pub(super) async fn serve_listened_versions(
+    node: Arc<Node>,
+    peer: Peer,
+    request: FindListenedVersions,
+) -> Option<(BTreeSet<Id>, bool)> {
     (node.control().tenants.get(&request.tenant)?.allows_region(peer.region) && node.holds(request.group))
         .then_some(())?;
     let log = GroupLog::open(&node, request.group, Freshness::Committed).await.ok()?;
     let mut ids = BTreeSet::new();
-    let note = |event: AuditEvent, detail: Option<Detail>| {
+    let on_listen = |event: AuditEvent, detail: Option<Detail>| {
         // An erasure removes the name, and leaves the id.
-        let is_named = detail
+        let has_name = detail
             .and_then(|detail| detail.new)
-            .map_or(request.has_id, |new| new["recording"]["name"].as_str().map(hash) == Some(request.name));
+            .map_or(request.has_id, |new| new["recording"]["name"].as_str().map(hash_name) == Some(request.name_hash));
         let id = event.resource.and_then(|resource| Id::parse(resource.strip_prefix(&request.resource)?));
-        ids.extend(id.filter(|_| is_named && event.time_ms >= request.from_ms));
+        ids.extend(id.filter(|_| has_name && event.time_ms >= request.from_ms));
         true
     };
-    let end = read_index(&node, request.group, &log, &request.prefix, note).await.ok()?;
+    let end = read_index(&node, request.group, &log, &request.prefix, on_listen).await.ok()?;
     Some((ids, end.is_some_and(|end| end <= log.head.first_index)))
 }
 
@@ -136,25 +144,25 @@ pub(super) async fn read_index(
     group: GroupId,
     log: &GroupLog,
     prefix: &[u8],
-    mut note: impl FnMut(AuditEvent, Option<Detail>) -> bool,
+    mut on_listen: impl FnMut(AuditEvent, Option<Detail>) -> bool,
 ) -> io::Result<Option<u64>> {
-    let held = node.read_held(group, |data| index::indexed_from(&*data.machine.read_store()));
+    let result = node.read_held(group, |data| index::indexed_from(&*data.machine.read_store()));
     let size = log.head.size;
     let deadline = node.world.clock.monotonic() + SEARCH_TIME_MAX;
-    let from = held.ok_or_else(|| unreachable_error(group))??.min(size);
+    let from = result.ok_or_else(|| unreachable_error(group))??.min(size);
     let mut end = size;
     while node.world.clock.monotonic() < deadline {
-        let held = node.read_held(group, |data| index::find(&*data.machine.read_store(), prefix, end, BATCH_ENTRIES));
-        let mut numbers = held.ok_or_else(|| unreachable_error(group))??;
-        numbers.retain(|number| *number >= from.max(log.head.first_index));
-        let Some(oldest) = numbers.last() else { return Ok(Some(from)) };
+        let result = node.read_held(group, |data| index::find(&*data.machine.read_store(), prefix, end, BATCH_ENTRIES));
+        let mut positions = result.ok_or_else(|| unreachable_error(group))??;
+        positions.retain(|position| *position >= from.max(log.head.first_index));
+        let Some(oldest) = positions.last() else { return Ok(Some(from)) };
         end = *oldest;
-        for number in numbers {
-            let one = |part| log.scan(LogScan::forwards(part, number..number + 1, 1), size);
-            let Some((_, leaf)) = one(AuditRowKind::Leaves).await?.rows.pop() else { continue };
+        for position in positions {
+            let read_entry = |part| log.scan(LogScan::forwards(part, position..position + 1, 1), size);
+            let Some((_, leaf)) = read_entry(AuditRowKind::Leaves).await?.rows.pop() else { continue };
             let detail =
-                one(AuditRowKind::Details).await?.rows.pop().and_then(|(_, bytes)| Detail::decode(&bytes).ok());
-            if !note(AuditEvent::decode(&leaf).map_err(io::Error::other)?, detail) {
+                read_entry(AuditRowKind::Details).await?.rows.pop().and_then(|(_, bytes)| Detail::decode(&bytes).ok());
+            if !on_listen(AuditEvent::decode(&leaf).map_err(io::Error::other)?, detail) {
                 return Ok(None);
             }
         }
@@ -164,7 +172,7 @@ pub(super) async fn read_index(
 }
 
 /// Returns the regions that have the tenant, and those of the cluster that had it.
-pub(super) fn regions(node: &Node, tenant: &Tenant) -> BTreeSet<RegionId> {
+pub(super) fn current_and_former_regions(node: &Node, tenant: &Tenant) -> BTreeSet<RegionId> {
     let topology = node.topology();
     let residence = topology.residences.get(&tenant.id);
     let former = residence.into_iter().flat_map(|residence| residence.former.union(&residence.leaving));

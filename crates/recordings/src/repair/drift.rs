@@ -8,42 +8,42 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time for which a check counts.
-const FRESH: Duration = Duration::from_secs(60);
+const CHECK_TTL: Duration = Duration::from_secs(60);
 /// The time for which a loss is reported, even if it is repaired.
-const REPORTED: Duration = Duration::from_secs(3_600);
+const LOSS_REPORT_DURATION: Duration = Duration::from_secs(3_600);
 
 /// The state of this node's own files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OwnFiles {
+pub struct LocalFilesReport {
     /// The reason why there is no recent successful check.
-    pub unchecked: Option<String>,
+    pub unchecked_reason: Option<String>,
     /// The size of those that have vanished lately.
     pub lost_bytes: u64,
     /// The number of damaged ones that are not replaced yet.
     pub damaged: u64,
 }
 
-pub(super) struct Stock {
+pub(super) struct DriftMonitor {
     /// `None` on a node that keeps no files.
     files: Option<CountingFiles>,
-    state: Mutex<State>,
+    state: Mutex<DriftState>,
 }
 
 #[derive(Default)]
-struct State {
+struct DriftState {
     /// The end of the last check, or its error.
-    checked: Option<Result<Instant, String>>,
+    last_check: Option<Result<Instant, String>>,
     /// The time of the last loss, and the bytes of all that are reported with it.
-    lost: Option<(Instant, u64)>,
+    last_loss: Option<(Instant, u64)>,
 }
 
-impl State {
+impl DriftState {
     fn lost_bytes(&self) -> u64 {
-        self.lost.filter(|(at, _)| at.elapsed() < REPORTED).map_or(0, |(_, bytes)| bytes)
+        self.last_loss.filter(|(time, _)| time.elapsed() < LOSS_REPORT_DURATION).map_or(0, |(_, bytes)| bytes)
     }
 }
 
-impl Stock {
+impl DriftMonitor {
     pub(super) fn new(files: Option<CountingFiles>) -> Self {
         Self { files, state: Mutex::default() }
     }
@@ -51,26 +51,26 @@ impl Stock {
     /// Returns whether something else has changed the files since the last check.
     pub(super) async fn check(&self) -> bool {
         let files = self.files.clone();
-        let look =
+        let read_drift =
             move || files.map_or(Ok(Drift::default()), |files| files.take_drift().map_err(|error| error.to_string()));
-        let found = run_blocking(look).await.unwrap_or_else(|problem| Err(problem.to_string()));
-        let drift = found.clone().unwrap_or_default();
+        let result = run_blocking(read_drift).await.unwrap_or_else(|cause| Err(cause.to_string()));
+        let drift = result.clone().unwrap_or_default();
         let mut state = self.state.lock();
-        state.checked = Some(found.map(|_| Instant::now()));
+        state.last_check = Some(result.map(|_| Instant::now()));
         if drift.lost_bytes > 0 {
             tracing::error!(bytes = drift.lost_bytes, "files of recordings have vanished from this node's disk");
-            state.lost = Some((Instant::now(), state.lost_bytes() + drift.lost_bytes));
+            state.last_loss = Some((Instant::now(), state.lost_bytes() + drift.lost_bytes));
         }
         drift != Drift::default()
     }
 
-    pub(super) fn report(&self, damaged: u64) -> OwnFiles {
+    pub(super) fn report(&self, damaged: u64) -> LocalFilesReport {
         let state = self.state.lock();
-        let unchecked = match &state.checked {
-            Some(Ok(at)) if at.elapsed() < FRESH => None,
+        let unchecked_reason = match &state.last_check {
+            Some(Ok(time)) if time.elapsed() < CHECK_TTL => None,
             Some(Err(error)) => Some(format!("cannot be listed: {error}")),
             _ => Some("are not checked yet".to_owned()),
         };
-        OwnFiles { unchecked, lost_bytes: state.lost_bytes(), damaged }
+        LocalFilesReport { unchecked_reason, lost_bytes: state.lost_bytes(), damaged }
     }
 }

@@ -45,14 +45,16 @@ pub(crate) async fn require_root_keys(node: &Node, tenant: &Tenant) -> Result<()
         return Ok(());
     }
     let cluster = node.cluster();
-    let mut asking = Vec::new();
+    let mut calls = Vec::new();
     for (_, member) in cluster.nodes().filter(|(region, _)| tenant.allows_region(region.id)) {
-        asking.push(async { (&member.name, node.call(member.id, &HasRootKey).await.ok()) });
+        calls.push(async { (&member.name, node.call(member.id, &HasRootKey).await.ok()) });
     }
-    let all = join_all(asking).await;
+    let responses = join_all(calls).await;
     let control = node.control();
     let is_first = !control.has_recordings();
-    let Some((name, has_key)) = all.into_iter().find(|(_, has_key)| has_key.map_or(is_first, |has| !has)) else {
+    let Some((name, has_key)) =
+        responses.into_iter().find(|(_, has_key)| has_key.map_or(is_first, |has_root_key| !has_root_key))
+    else {
         return Ok(());
     };
     if has_key.is_none() {
@@ -60,7 +62,7 @@ pub(crate) async fn require_root_keys(node: &Node, tenant: &Tenant) -> Result<()
             "before the first bucket, node {name} has to confirm that it encrypts its data"
         )));
     }
-    Err(Error::BucketState(format!(
+    Err(Error::InvalidBucketState(format!(
         "node {name} has no root key, and would keep the names and keys of recordings unencrypted: set up encryption \
          at rest"
     )))
