@@ -1,6 +1,6 @@
 //! The checksums of S3: of bytes, and of an object from those of its parts. Values are in base64.
 
-use crate::error::{Failure, Result};
+use crate::error::{EndpointError, Result};
 use crate::headers;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -20,12 +20,12 @@ pub enum Algorithm {
     Sha256,
 }
 
-pub struct Hasher {
+pub struct ChecksumHasher {
     algorithm: Algorithm,
-    state: State,
+    state: HasherState,
 }
 
-enum State {
+enum HasherState {
     /// A CRC, with its size in bytes.
     Crc(crc_fast::Digest, usize),
     Sha1(Sha1),
@@ -87,42 +87,44 @@ impl Algorithm {
         }
     }
 
-    pub fn of(checksum: &Checksum) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.name() == checksum.algorithm)
+    pub fn from_checksum(checksum: &Checksum) -> Option<Self> {
+        Self::ALL.into_iter().find(|algorithm| algorithm.name() == checksum.algorithm)
     }
 
     /// Parses the name of an algorithm, or that of its header.
     pub fn parse(text: &str) -> Result<Self> {
-        let is_named = |one: &Self| text.eq_ignore_ascii_case(one.name()) || text.eq_ignore_ascii_case(one.header());
-        Self::ALL.into_iter().find(is_named).ok_or_else(unknown_algorithm)
+        let is_named = |algorithm: &Self| {
+            text.eq_ignore_ascii_case(algorithm.name()) || text.eq_ignore_ascii_case(algorithm.header())
+        };
+        Self::ALL.into_iter().find(is_named).ok_or_else(unknown_algorithm_error)
     }
 
     /// Returns the algorithm that a request names without sending a value.
-    pub fn requested(headers: &HeaderMap) -> Result<Option<Self>> {
+    pub fn requested_in(headers: &HeaderMap) -> Result<Option<Self>> {
         headers::text(headers, "x-amz-checksum-algorithm").map(Self::parse).transpose()
     }
 
     /// Returns the checksum in the headers of a request.
-    pub fn declared(headers: &HeaderMap) -> Result<Option<(Self, String)>> {
-        let value = |one: Self| Some((one, headers::text(headers, one.header())?.to_owned()));
-        let mut all = Self::ALL.into_iter().filter_map(value);
-        match (all.next(), all.next()) {
+    pub fn declared_in(headers: &HeaderMap) -> Result<Option<(Self, String)>> {
+        let value = |algorithm: Self| Some((algorithm, headers::text(headers, algorithm.header())?.to_owned()));
+        let mut present = Self::ALL.into_iter().filter_map(value);
+        match (present.next(), present.next()) {
             (first, None) => Ok(first),
-            _ => Err(Failure::new(Code::InvalidRequest, "a request must have at most one checksum")),
+            _ => Err(EndpointError::new(Code::InvalidRequest, "a request must have at most one checksum")),
         }
     }
 
-    pub fn mismatch(self) -> Failure {
-        Failure::new(Code::BadDigest, format!("the {} checksum does not match the content", self.name()))
+    pub fn mismatch_error(self) -> EndpointError {
+        EndpointError::new(Code::BadDigest, format!("the {} checksum does not match the content", self.name()))
     }
 
-    pub fn hasher(self) -> Hasher {
+    pub fn hasher(self) -> ChecksumHasher {
         let state = match self.crc() {
-            Some((crc, size_bytes)) => State::Crc(crc_fast::Digest::new(crc), size_bytes),
-            None if self == Self::Sha1 => State::Sha1(Sha1::new()),
-            None => State::Sha256(Sha256::new()),
+            Some((crc, size_bytes)) => HasherState::Crc(crc_fast::Digest::new(crc), size_bytes),
+            None if self == Self::Sha1 => HasherState::Sha1(Sha1::new()),
+            None => HasherState::Sha256(Sha256::new()),
         };
-        Hasher { algorithm: self, state }
+        ChecksumHasher { algorithm: self, state }
     }
 
     /// Returns the checksum of an object from the checksums and sizes of its parts. It is that of all bytes if the
@@ -131,11 +133,11 @@ impl Algorithm {
         let decoded = parts.iter().map(|(value, size)| (BASE64_STANDARD.decode(value).unwrap_or_default(), *size));
         if let Some((crc, size_bytes)) = self.crc().filter(|_| !is_composite) {
             // All three CRCs of no bytes are 0.
-            let whole = decoded.filter(|(_, size)| *size > 0).fold(0, |whole, (bytes, size)| {
+            let combined = decoded.filter(|(_, size)| *size > 0).fold(0, |combined, (bytes, size)| {
                 let part = bytes.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte));
-                crc_fast::checksum_combine(crc, whole, part, size)
+                crc_fast::checksum_combine(crc, combined, part, size)
             });
-            return self.checksum(&u64::to_be_bytes(whole)[8 - size_bytes..]);
+            return self.encode_digest(&u64::to_be_bytes(combined)[8 - size_bytes..]);
         }
         let mut hasher = self.hasher();
         decoded.for_each(|(bytes, _)| hasher.update(&bytes));
@@ -143,44 +145,46 @@ impl Algorithm {
         Checksum { is_composite: true, value: format!("{}-{}", checksum.value, parts.len()), ..checksum }
     }
 
-    fn checksum(self, digest: &[u8]) -> Checksum {
+    fn encode_digest(self, digest: &[u8]) -> Checksum {
         Checksum { algorithm: self.name().into(), is_composite: false, value: BASE64_STANDARD.encode(digest) }
     }
 }
 
-impl Hasher {
+impl ChecksumHasher {
     pub const fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.state {
-            State::Crc(digest, _) => digest.update(bytes),
-            State::Sha1(digest) => digest.update(bytes),
-            State::Sha256(digest) => digest.update(bytes),
+            HasherState::Crc(digest, _) => digest.update(bytes),
+            HasherState::Sha1(digest) => digest.update(bytes),
+            HasherState::Sha256(digest) => digest.update(bytes),
         }
     }
 
     pub fn finish(self) -> Checksum {
         match self.state {
-            State::Crc(digest, size) => self.algorithm.checksum(&digest.finalize().to_be_bytes()[8 - size..]),
-            State::Sha1(digest) => self.algorithm.checksum(&digest.finalize()),
-            State::Sha256(digest) => self.algorithm.checksum(&digest.finalize()),
+            HasherState::Crc(digest, size) => {
+                self.algorithm.encode_digest(&digest.finalize().to_be_bytes()[8 - size..])
+            }
+            HasherState::Sha1(digest) => self.algorithm.encode_digest(&digest.finalize()),
+            HasherState::Sha256(digest) => self.algorithm.encode_digest(&digest.finalize()),
         }
     }
 }
 
-fn unknown_algorithm() -> Failure {
-    Failure::new(Code::NotImplemented, "the checksum algorithms are CRC32, CRC32C, CRC64NVME, SHA1 and SHA256")
+fn unknown_algorithm_error() -> EndpointError {
+    EndpointError::new(Code::NotImplemented, "the checksum algorithms are CRC32, CRC32C, CRC64NVME, SHA1 and SHA256")
 }
 
-pub fn kind(checksum: &Checksum) -> ChecksumType {
+pub fn checksum_type(checksum: &Checksum) -> ChecksumType {
     ChecksumType::from_static(if checksum.is_composite { ChecksumType::COMPOSITE } else { ChecksumType::FULL_OBJECT })
 }
 
 /// Sets the header with the value of a checksum.
 pub fn set_header(headers: &mut HeaderMap, checksum: &Checksum) {
-    if let Some(algorithm) = Algorithm::of(checksum) {
+    if let Some(algorithm) = Algorithm::from_checksum(checksum) {
         headers::set(headers, algorithm.header(), &checksum.value);
     }
 }
@@ -189,26 +193,27 @@ pub fn set_header(headers: &mut HeaderMap, checksum: &Checksum) {
 mod tests {
     use super::*;
 
-    fn of(algorithm: Algorithm, bytes: &[u8]) -> Checksum {
+    fn compute(algorithm: Algorithm, bytes: &[u8]) -> Checksum {
         let mut hasher = algorithm.hasher();
         hasher.update(bytes);
         hasher.finish()
     }
 
     #[test]
-    fn the_crcs_of_parts_give_that_of_the_whole() {
-        let known =
+    fn part_crcs_combine_to_object_crc() {
+        let test_vectors =
             [(Algorithm::Crc32, "y/Q5Jg=="), (Algorithm::Crc32c, "4waSgw=="), (Algorithm::Crc64Nvme, "rosUhgp5mIg=")];
-        for (algorithm, value) in known {
-            let parts = ["1234", "56789", ""].map(|part| (of(algorithm, part.as_bytes()).value, part.len() as u64));
-            assert_eq!(of(algorithm, b"123456789").value, value);
-            assert_eq!(algorithm.combine(false, &parts), of(algorithm, b"123456789"));
+        for (algorithm, value) in test_vectors {
+            let parts =
+                ["1234", "56789", ""].map(|part| (compute(algorithm, part.as_bytes()).value, part.len() as u64));
+            assert_eq!(compute(algorithm, b"123456789").value, value);
+            assert_eq!(algorithm.combine(false, &parts), compute(algorithm, b"123456789"));
         }
     }
 
     #[test]
-    fn a_composite_checksum_is_that_of_the_digests_with_their_number() {
-        let parts = ["a", "b"].map(|part| (of(Algorithm::Sha256, part.as_bytes()).value, 1));
+    fn composite_checksum_hashes_digests_and_appends_count() {
+        let parts = ["a", "b"].map(|part| (compute(Algorithm::Sha256, part.as_bytes()).value, 1));
         assert_eq!(Algorithm::Sha256.combine(true, &parts).value, "5aAf7hTg7VxIcU8iGA8lrYNltT+XefedxKPX6Tlj+Uo=-2");
     }
 }

@@ -7,13 +7,13 @@ use recordings::Error;
 use s3s::{S3Error, S3ErrorCode as Code};
 use std::borrow::Cow;
 
-pub type Result<T, E = Failure> = std::result::Result<T, E>;
+pub type Result<T, E = EndpointError> = std::result::Result<T, E>;
 
 /// An error of S3, into which `?` converts those of a node.
 #[derive(Debug)]
-pub struct Failure(pub S3Error);
+pub struct EndpointError(pub S3Error);
 
-impl Failure {
+impl EndpointError {
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self(S3Error::with_message(code, message))
     }
@@ -26,33 +26,33 @@ impl Failure {
     }
 
     pub fn with_header(mut self, name: &'static str, value: &str) -> Self {
-        let mut all = self.0.headers().cloned().unwrap_or_default();
-        headers::set(&mut all, name, value);
-        self.0.set_headers(all);
+        let mut header_map = self.0.headers().cloned().unwrap_or_default();
+        headers::set(&mut header_map, name, value);
+        self.0.set_headers(header_map);
         self
     }
 
-    fn with_marker(self, version_id: &str) -> Self {
+    fn with_delete_marker(self, version_id: &str) -> Self {
         self.with_header("x-amz-delete-marker", "true").with_header("x-amz-version-id", version_id)
     }
 }
 
-impl From<Failure> for S3Error {
-    fn from(failure: Failure) -> Self {
+impl From<EndpointError> for S3Error {
+    fn from(failure: EndpointError) -> Self {
         failure.0
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for EndpointError {
     fn from(error: Error) -> Self {
         let text = error.to_string();
         let code = match error {
             Error::Problem(problem) => return problem.into(),
-            Error::NoSuchKey { marker: Some(id) } => return Self::new(Code::NoSuchKey, text).with_marker(&id),
+            Error::NoSuchKey { marker: Some(id) } => return Self::new(Code::NoSuchKey, text).with_delete_marker(&id),
             Error::NoSuchKey { marker: None } => {
                 return Self::new(Code::NoSuchKey, text).with_header("x-amz-delete-marker", "false");
             }
-            Error::DeleteMarker(id) => return Self::new(Code::MethodNotAllowed, text).with_marker(&id),
+            Error::DeleteMarker(id) => return Self::new(Code::MethodNotAllowed, text).with_delete_marker(&id),
             Error::DiskFull => return Self::custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, text),
             Error::OverQuota => return Self::custom("QuotaExceeded", StatusCode::FORBIDDEN, text),
             Error::InvalidTag => Code::InvalidTag,
@@ -79,7 +79,7 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<Problem> for Failure {
+impl From<Problem> for EndpointError {
     fn from(problem: Problem) -> Self {
         let failure = match &problem {
             Problem::Unauthenticated(reason) => unauthenticated(*reason),
@@ -87,7 +87,7 @@ impl From<Problem> for Failure {
                 let messages: Vec<&str> = violations.iter().map(|violation| violation.message.as_str()).collect();
                 Self::new(Code::InvalidArgument, messages.join("; "))
             }
-            other => Self::new(code_of(other.status()), other.to_string()),
+            other => Self::new(code_for_status(other.status()), other.to_string()),
         };
         match problem.retry_after() {
             Some(after) => failure.with_header("retry-after", &after.as_millis().div_ceil(1_000).max(1).to_string()),
@@ -96,18 +96,18 @@ impl From<Problem> for Failure {
     }
 }
 
-fn unauthenticated(reason: AuthFailure) -> Failure {
-    let (code, why) = match reason {
+fn unauthenticated(reason: AuthFailure) -> EndpointError {
+    let (code, detail) = match reason {
         AuthFailure::SessionInvalid => (Code::InvalidAccessKeyId, "was not issued by this cluster"),
         AuthFailure::SessionExpired => (Code::ExpiredToken, "has expired"),
         AuthFailure::SessionIpMismatch => (Code::AccessDenied, "is not valid at this IP address"),
         AuthFailure::SessionUnconfirmed => (Code::AccessDenied, "cannot be confirmed while this region is cut off"),
         _ => (Code::AccessDenied, "belongs to a session, a secret or an account that was revoked"),
     };
-    Failure::new(code, format!("the access key {why}: get another with `holdfast s3-credentials`"))
+    EndpointError::new(code, format!("the access key {detail}: get another with `holdfast s3-credentials`"))
 }
 
-fn code_of(status: StatusCode) -> Code {
+fn code_for_status(status: StatusCode) -> Code {
     match status {
         StatusCode::FORBIDDEN => Code::AccessDenied,
         StatusCode::NOT_FOUND => Code::NoSuchResource,
@@ -128,9 +128,9 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_used_up_quota_tells_clients_to_slow_down_and_for_how_long() {
+    fn exhausted_quota_returns_slow_down_with_retry_after() {
         let problem = Problem::OverQuota { detail: "used up".into(), retry_after: Duration::from_millis(1_200) };
-        let Failure(error) = Error::Problem(problem).into();
+        let EndpointError(error) = Error::Problem(problem).into();
         assert_eq!((error.code(), error.status_code()), (&Code::SlowDown, Some(StatusCode::SERVICE_UNAVAILABLE)));
         assert_eq!(error.headers().unwrap()["retry-after"], "2");
     }

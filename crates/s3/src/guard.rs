@@ -12,11 +12,11 @@
 
 mod access;
 mod chunks;
-mod exchange;
+mod context;
 mod form;
 mod form_data;
 mod hosts;
-mod intake;
+mod limited_body;
 mod members;
 mod payload;
 mod relay;
@@ -26,24 +26,24 @@ mod support;
 #[cfg(test)]
 mod tests;
 
-pub use access::Host;
-pub use exchange::Exchange;
-pub use members::{ORIGINS, RIGHTS};
-pub use payload::Payload;
-pub use relay::Verified;
-pub use signature::Link;
+pub use access::GuardHost;
+pub use context::S3RequestContext;
+pub use members::{REASON_ACLS, REASON_CORS};
+pub use payload::UploadBody;
+pub use relay::VerifiedRequest;
+pub use signature::PresignedLink;
 
-use crate::error::{Failure, Result};
-use crate::options::Options;
-use access::Access;
+use crate::error::{EndpointError, Result};
+use crate::options::S3Options;
+use access::Authenticator;
 use api::Problem;
 use api::types::Caller;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::FutureExt as _;
 use http::request::Parts;
-use intake::{BUFFERED_BYTES_MAX, Intake};
-use members::Operation;
+use limited_body::{BUFFERED_BYTES_MAX, LimitedBody};
+use members::OperationRules;
 use relay::Relay;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{HttpResponse, S3, S3ErrorCode as Code};
@@ -55,18 +55,23 @@ use tokio::time::Instant;
 /// The methods that have a label of their own in metrics.
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
 
-pub struct Guard {
-    access: Access,
+pub struct RequestGuard {
+    access: Authenticator,
     service: S3Service,
     operations: Box<dyn S3>,
     /// A permit for each byte that may be buffered.
-    budget: Arc<Semaphore>,
+    memory_budget: Arc<Semaphore>,
 }
 
-impl Guard {
+impl RequestGuard {
     /// `names` lists the operations that `operations` implements.
-    pub fn new(host: Arc<dyn Host>, operations: impl S3 + Clone, names: Vec<&'static str>, options: Options) -> Self {
-        let access = Access { host, operations: names.into_iter().map(Operation::new).collect(), options };
+    pub fn new(
+        host: Arc<dyn GuardHost>,
+        operations: impl S3 + Clone,
+        names: Vec<&'static str>,
+        options: S3Options,
+    ) -> Self {
+        let access = Authenticator { host, operations: names.into_iter().map(OperationRules::new).collect(), options };
         let [mut verifier, mut parser] = [(); 2].map(|()| {
             let mut builder = S3ServiceBuilder::new(operations.clone());
             builder.set_host(access.clone());
@@ -79,7 +84,7 @@ impl Guard {
             access,
             service: verifier.build(),
             operations: Box::new(operations),
-            budget: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+            memory_budget: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
         }
     }
 
@@ -89,10 +94,10 @@ impl Guard {
             head.headers.get("x-amz-content-sha256").is_some_and(|hash| hash == "STREAMING-UNSIGNED-PAYLOAD-TRAILER");
         let body = if is_unsigned { chunks::split(body) } else { body };
         let origin = self.access.options.origins.allowed_origin(&head.headers);
-        let intake = Intake::new(body, self.access.options.stall, Arc::clone(&self.budget));
-        let exchange = Arc::new(Exchange::new(self.access.host.request_id(), intake));
+        let limited_body = LimitedBody::new(body, self.access.options.stall_timeout, Arc::clone(&self.memory_budget));
+        let context = Arc::new(S3RequestContext::new(self.access.host.request_id(), limited_body));
         let mut response =
-            response::keep_alive(Arc::clone(&self).respond(head, Arc::clone(&exchange)).boxed(), &exchange).await;
+            response::keep_alive(Arc::clone(&self).respond(head, Arc::clone(&context)).boxed(), &context).await;
         self.access.options.origins.add_headers(response.headers_mut(), origin);
         if let Some(exposed) = response.headers_mut().get_mut("access-control-expose-headers") {
             *exposed = http::HeaderValue::from_static("*");
@@ -100,30 +105,30 @@ impl Guard {
         response
     }
 
-    async fn respond(self: Arc<Self>, head: Parts, exchange: Arc<Exchange>) -> HttpResponse {
+    async fn respond(self: Arc<Self>, head: Parts, context: Arc<S3RequestContext>) -> HttpResponse {
         let started = Instant::now();
         let method = METHODS.into_iter().find(|known| *known == head.method.as_str()).unwrap_or("OTHER");
-        let outcome = AssertUnwindSafe(self.call(head, &exchange)).catch_unwind().await.unwrap_or_else(|_| {
-            tracing::error!(request = %format_args!("{:032x}", exchange.id), "S3 handler panicked");
+        let outcome = AssertUnwindSafe(self.call(head, &context)).catch_unwind().await.unwrap_or_else(|_| {
+            tracing::error!(request = %format_args!("{:032x}", context.request_id), "S3 handler panicked");
             Err(Problem::Internal.into())
         });
-        let document_bytes = exchange.intake.close();
-        let response = response::complete(outcome, &exchange);
+        let document_bytes = context.body.close();
+        let response = response::finalize(outcome, &context);
         // Recordings are counted while they stream.
-        if let Some(tenant) = exchange.tenant.get() {
+        if let Some(tenant) = context.tenant.get() {
             let bytes = document_bytes + response.body().bytes().map_or(0, |document| document.len());
-            self.access.host.transferred(*tenant, bytes as u64);
+            self.access.host.count_transfer(*tenant, bytes as u64);
         }
-        let operation = exchange.operation.get().copied().unwrap_or("unmatched");
-        self.access.host.observe(method, operation, response.status().as_u16(), started.elapsed());
+        let operation = context.operation.get().copied().unwrap_or("unmatched");
+        self.access.host.record_request(method, operation, response.status().as_u16(), started.elapsed());
         response
     }
 
-    async fn call(&self, mut head: Parts, exchange: &Arc<Exchange>) -> Result<HttpResponse> {
+    async fn call(&self, mut head: Parts, context: &Arc<S3RequestContext>) -> Result<HttpResponse> {
         let address = api::client_address(&head.extensions)?;
         if let Some(preflight) = self.access.options.origins.preflight(&head.method, &head.headers) {
             let refusal = || {
-                Failure::custom(
+                EndpointError::custom(
                     "AccessForbidden",
                     http::StatusCode::FORBIDDEN,
                     "this origin is not in api.origins of the node's configuration",
@@ -138,33 +143,36 @@ impl Guard {
             *response.status_mut() = http::StatusCode::OK;
             return Ok(response);
         }
-        head.extensions.insert(Arc::clone(exchange));
+        head.extensions.insert(Arc::clone(context));
         let response = if signature::is_form(&head) {
             self.access
-                .post(&*self.operations, head, exchange)
+                .post_object(&*self.operations, head, context)
                 .await
                 .or_else(|failure| failure.0.to_http_response())
                 .ok()
         } else {
             signature::check(&mut head, self.access.host.wall_ms(), self.access.link_minutes(), &self.access.options)?;
-            self.service.call(http::Request::from_parts(head, s3s::Body::http_body(exchange.intake.clone()))).await.ok()
+            self.service.call(http::Request::from_parts(head, s3s::Body::http_body(context.body.clone()))).await.ok()
         };
         let Some(response) = response else {
-            tracing::error!(request = %format_args!("{:032x}", exchange.id), "cannot write S3 response");
+            tracing::error!(request = %format_args!("{:032x}", context.request_id), "cannot write S3 response");
             return Err(Problem::Internal.into());
         };
         // Once the signature has passed, the node audits refusals itself.
-        let is_refused = |code: &str| exchange.operation.get().is_none() && response::has_code(&response, code);
-        let (reason, code, message) = if is_refused("SignatureDoesNotMatch") {
+        let has_error = |code: &str| context.operation.get().is_none() && response::has_code(&response, code);
+        let (reason, code, message) = if has_error("SignatureDoesNotMatch") {
             let message = "the signature does not match: the secret key is wrong, or the request was altered";
             ("signature-mismatch", Code::SignatureDoesNotMatch, message)
-        } else if is_refused("InvalidAccessKeyId") {
+        } else if has_error("InvalidAccessKeyId") {
             let message = "this cluster has no such access key: get one with `holdfast s3-credentials`";
             ("access-key-unknown", Code::InvalidAccessKeyId, message)
         } else {
             return Ok(response);
         };
-        self.access.host.refuse(Caller { request_id: exchange.id, ..Caller::new(address, None) }, reason).await?;
-        Err(Failure::new(code, message))
+        self.access
+            .host
+            .audit_refusal(Caller { request_id: context.request_id, ..Caller::new(address, None) }, reason)
+            .await?;
+        Err(EndpointError::new(code, message))
     }
 }

@@ -1,6 +1,6 @@
 //! The guard's view of a real node.
 
-use crate::guard::Host;
+use crate::guard::GuardHost;
 use api::types::Caller;
 use api::{ApiResult, Gateway, Problem, UnavailableReason};
 use http::Extensions;
@@ -17,7 +17,7 @@ pub struct NodeHost {
 }
 
 #[async_trait::async_trait]
-impl Host for NodeHost {
+impl GuardHost for NodeHost {
     fn wall_ms(&self) -> u64 {
         self.node.world.clock.wall_ms()
     }
@@ -27,7 +27,7 @@ impl Host for NodeHost {
     }
 
     fn has_bucket(&self, tenant: TenantId, name: &str) -> bool {
-        self.node.control().tenants.get(&tenant).is_some_and(|own| own.bucket(name).is_some())
+        self.node.control().tenants.get(&tenant).is_some_and(|owner| owner.bucket(name).is_some())
     }
 
     fn has_legacy_defaults(&self) -> bool {
@@ -45,13 +45,13 @@ impl Host for NodeHost {
             let detail = "this region is being removed: use another; nothing was done";
             return Err(Problem::unavailable(UnavailableReason::ShuttingDown, detail, RETRY_AFTER));
         }
-        let who = self.gateway.authenticate(caller).await?;
-        let tenant = who.session.tenant();
-        extensions.insert(who);
+        let requester = self.gateway.authenticate(caller).await?;
+        let tenant = requester.session.tenant();
+        extensions.insert(requester);
         Ok(tenant)
     }
 
-    async fn refuse(&self, caller: Caller, reason: &'static str) -> ApiResult<()> {
+    async fn audit_refusal(&self, caller: Caller, reason: &'static str) -> ApiResult<()> {
         // Anybody can name any key, so the entry blames no account.
         let draft = AuditDraft {
             refused: Some(reason.into()),
@@ -63,11 +63,11 @@ impl Host for NodeHost {
         self.node.audit_repeatable_refusal(TenantId::PLATFORM, caller.address, None, draft).await
     }
 
-    fn observe(&self, method: &'static str, operation: &str, status: u16, elapsed: Duration) {
+    fn record_request(&self, method: &'static str, operation: &str, status: u16, elapsed: Duration) {
         self.gateway.record_metrics(method, operation, status, elapsed);
     }
 
-    fn transferred(&self, tenant: TenantId, bytes: u64) {
+    fn count_transfer(&self, tenant: TenantId, bytes: u64) {
         self.gateway.record_traffic(tenant, bytes);
     }
 }

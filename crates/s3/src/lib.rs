@@ -14,13 +14,13 @@ mod operations;
 mod options;
 mod time;
 
-pub use options::Options;
+pub use options::S3Options;
 
 use axum::Router;
 use axum::extract::Request;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use guard::Guard;
+use guard::RequestGuard;
 use recordings::Recordings;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -31,19 +31,23 @@ pub fn serve(
     tls: Arc<rustls::ServerConfig>,
     proxies: api::TrustedProxies,
     gateway: Arc<dyn api::Gateway>,
-    topic: Arc<Recordings>,
-    options: Options,
+    recordings: Arc<Recordings>,
+    options: S3Options,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> BoxFuture<'static, ()> {
-    let host = Arc::new(host::NodeHost { node: Arc::clone(&topic.node), gateway: Arc::clone(&gateway) });
-    let guard = Arc::new(Guard::new(
+    let host = Arc::new(host::NodeHost { node: Arc::clone(&recordings.node), gateway: Arc::clone(&gateway) });
+    let guard = Arc::new(RequestGuard::new(
         host,
-        operations::Endpoint::new(topic, options.clone()),
+        operations::Endpoint::new(recordings, options.clone()),
         operations::names(),
         options.clone(),
     ));
     let router = Router::new().fallback(move |request: Request| Arc::clone(&guard).handle(request));
     // The transfers of one HTTP/2 connection would share its window and one core. S3 clients open several instead.
-    let profile = api::ListenerConfig { has_http2: false, stall_timeout: options.stall, drain_timeout: options.drain };
+    let profile = api::ListenerConfig {
+        has_http2: false,
+        stall_timeout: options.stall_timeout,
+        drain_timeout: options.drain_timeout,
+    };
     api::serve_with(profile, listener, tls, proxies, gateway, router, stop).boxed()
 }

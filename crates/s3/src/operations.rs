@@ -18,7 +18,7 @@ mod tags;
 
 pub use endpoint::Endpoint;
 
-use crate::guard::Verified;
+use crate::guard::VerifiedRequest;
 use api::types::Requester;
 use s3s::dto;
 use s3s::{S3, S3ErrorCode as Code, S3Request, S3Response, S3Result};
@@ -37,7 +37,7 @@ macro_rules! operations {
         impl S3 for Endpoint {
             $(async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let who = request.extensions.remove::<Requester>().expect("the guard admits no request without a session");
-                let withheld = request.extensions.get::<Verified>().map(|verified| verified.withheld.clone());
+                let withheld = request.extensions.get::<VerifiedRequest>().map(|verified| verified.withheld.clone());
                 request.headers.extend(withheld.unwrap_or_default());
                 Ok($handler(self, &who, request).await?)
             })*
@@ -109,13 +109,13 @@ operations! {
         -> GetBucketWebsiteOutput = fixed::absent(Code::NoSuchWebsiteConfiguration);
     get_bucket_replication(GetBucketReplicationInput)
         -> GetBucketReplicationOutput = fixed::absent(Code::ReplicationConfigurationNotFoundError);
-    get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = fixed::off();
+    get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = fixed::empty();
     get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
-        -> GetBucketNotificationConfigurationOutput = fixed::off();
+        -> GetBucketNotificationConfigurationOutput = fixed::empty();
     get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput)
-        -> GetBucketAccelerateConfigurationOutput = fixed::off();
-    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = fixed::off();
-    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = fixed::off();
+        -> GetBucketAccelerateConfigurationOutput = fixed::empty();
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = fixed::empty();
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = fixed::empty();
     get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput = fixed::policy_status();
     get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = fixed::payer();
     get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput = fixed::public_access();
@@ -124,21 +124,21 @@ operations! {
     get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = fixed::encryption();
 
     // The guard has refused every other value than the one that a bucket has.
-    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput = fixed::off();
-    put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput = fixed::off();
-    put_bucket_ownership_controls(PutBucketOwnershipControlsInput) -> PutBucketOwnershipControlsOutput = fixed::off();
-    put_bucket_request_payment(PutBucketRequestPaymentInput) -> PutBucketRequestPaymentOutput = fixed::off();
-    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = fixed::off();
-    put_bucket_logging(PutBucketLoggingInput) -> PutBucketLoggingOutput = fixed::off();
+    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput = fixed::empty();
+    put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput = fixed::empty();
+    put_bucket_ownership_controls(PutBucketOwnershipControlsInput) -> PutBucketOwnershipControlsOutput = fixed::empty();
+    put_bucket_request_payment(PutBucketRequestPaymentInput) -> PutBucketRequestPaymentOutput = fixed::empty();
+    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = fixed::empty();
+    put_bucket_logging(PutBucketLoggingInput) -> PutBucketLoggingOutput = fixed::empty();
     put_bucket_notification_configuration(PutBucketNotificationConfigurationInput)
-        -> PutBucketNotificationConfigurationOutput = fixed::off();
+        -> PutBucketNotificationConfigurationOutput = fixed::empty();
     put_bucket_accelerate_configuration(PutBucketAccelerateConfigurationInput)
-        -> PutBucketAccelerateConfigurationOutput = fixed::off();
-    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput = fixed::off();
-    delete_bucket_website(DeleteBucketWebsiteInput) -> DeleteBucketWebsiteOutput = fixed::off();
-    delete_bucket_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput = fixed::off();
+        -> PutBucketAccelerateConfigurationOutput = fixed::empty();
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput = fixed::empty();
+    delete_bucket_website(DeleteBucketWebsiteInput) -> DeleteBucketWebsiteOutput = fixed::empty();
+    delete_bucket_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput = fixed::empty();
     delete_public_access_block(DeletePublicAccessBlockInput)
-        -> DeletePublicAccessBlockOutput = fixed::stays("NoSuchPublicAccessBlockConfiguration");
+        -> DeletePublicAccessBlockOutput = fixed::not_removable("NoSuchPublicAccessBlockConfiguration");
     delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput)
-        -> DeleteBucketOwnershipControlsOutput = fixed::stays("OwnershipControlsNotFoundError");
+        -> DeleteBucketOwnershipControlsOutput = fixed::not_removable("OwnershipControlsNotFoundError");
 }

@@ -56,10 +56,10 @@ pub(super) fn serve(
         "localhost".into(),
         "s3.localhost".into(),
     ];
-    let options = s3::Options {
+    let options = s3::S3Options {
         link_minutes: settings.link_minutes,
-        stall,
-        drain: Duration::from_secs(settings.drain_seconds.into()),
+        stall_timeout: stall,
+        drain_timeout: Duration::from_secs(settings.drain_seconds.into()),
         domains: hosts.iter().chain(settings.domains.iter().flatten()).map(|name| name.to_ascii_lowercase()).collect(),
         has_all_domains: settings.domains.is_some(),
         origins: api::AllowedOrigins::parse(&api.origins).map_err(anyhow::Error::msg)?,

@@ -1,11 +1,11 @@
 //! Gives `s3s` the secret of an access key, and creates a session for a request whose signature it has verified.
 
-use super::exchange::Exchange;
-use super::hosts::Style;
-use super::members::Operation;
-use super::relay::Verified;
+use super::context::S3RequestContext;
+use super::hosts::AddressingStyle;
+use super::members::OperationRules;
+use super::relay::VerifiedRequest;
 use super::{payload, support};
-use crate::error::{Failure, Result};
+use crate::error::{EndpointError, Result};
 use api::ApiResult;
 use api::types::Caller;
 use http::{Extensions, Method, Uri};
@@ -22,7 +22,7 @@ const LEGACY_LINK_MINUTES: u32 = 15;
 
 /// The services of a node that the guard needs.
 #[async_trait::async_trait]
-pub trait Host: Send + Sync + 'static {
+pub trait GuardHost: Send + Sync + 'static {
     fn wall_ms(&self) -> u64;
     fn request_id(&self) -> u128;
     fn has_bucket(&self, tenant: TenantId, name: &str) -> bool;
@@ -33,56 +33,56 @@ pub trait Host: Send + Sync + 'static {
     /// Verifies the session of `caller.access_key`, and stores it in the extensions for the handler.
     async fn authenticate(&self, caller: Caller, is_write: bool, extensions: &mut Extensions) -> ApiResult<TenantId>;
     /// Audits a wrong signature or an unknown key.
-    async fn refuse(&self, caller: Caller, reason: &'static str) -> ApiResult<()>;
-    fn observe(&self, method: &'static str, operation: &str, status: u16, elapsed: Duration);
+    async fn audit_refusal(&self, caller: Caller, reason: &'static str) -> ApiResult<()>;
+    fn record_request(&self, method: &'static str, operation: &str, status: u16, elapsed: Duration);
     /// Counts bytes for the quota of a tenant.
-    fn transferred(&self, tenant: TenantId, bytes: u64);
+    fn count_transfer(&self, tenant: TenantId, bytes: u64);
 }
 
 #[derive(Clone)]
-pub struct Access {
-    pub host: Arc<dyn Host>,
+pub struct Authenticator {
+    pub host: Arc<dyn GuardHost>,
     /// The operations that are implemented.
-    pub operations: Arc<[Operation]>,
-    pub options: crate::Options,
+    pub operations: Arc<[OperationRules]>,
+    pub options: crate::S3Options,
 }
 
-impl S3Host for Access {
+impl S3Host for Authenticator {
     fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
-        Ok(match self.style(host) {
-            Style::Bucket(bucket) => VirtualHost::new(host).with_bucket(bucket),
+        Ok(match self.addressing_style(host) {
+            AddressingStyle::VirtualHosted(bucket) => VirtualHost::new(host).with_bucket(bucket),
             _ => VirtualHost::new(host),
         })
     }
 }
 
 #[async_trait::async_trait]
-impl S3Auth for Access {
+impl S3Auth for Authenticator {
     async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
-        let secret = self.host.secret(access_key).map_err(Failure::from)?;
+        let secret = self.host.secret(access_key).map_err(EndpointError::from)?;
         secret.map(SecretKey::from).ok_or_else(|| Code::InvalidAccessKeyId.into())
     }
 }
 
 #[async_trait::async_trait]
-impl S3Access for Access {
+impl S3Access for Authenticator {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         Ok(self.admit(request).await?)
     }
 }
 
-impl Access {
+impl Authenticator {
     /// Returns the time for which a link is valid after it was signed.
     pub fn link_minutes(&self) -> u32 {
         let default = || if self.host.has_legacy_defaults() { LEGACY_LINK_MINUTES } else { LINK_MINUTES };
         self.options.link_minutes.unwrap_or_else(default)
     }
 
-    pub fn style(&self, host: &str) -> Style {
+    pub fn addressing_style(&self, host: &str) -> AddressingStyle {
         if self.host.has_legacy_defaults() && !self.options.has_all_domains {
-            Style::Path
+            AddressingStyle::Path
         } else {
-            self.options.style(host)
+            self.options.addressing_style(host)
         }
     }
 
@@ -93,20 +93,22 @@ impl Access {
         (host, uri): (&str, &Uri),
         extensions: &mut Extensions,
     ) -> Result<()> {
-        let exchange = Exchange::of(extensions);
+        let context = S3RequestContext::from_extensions(extensions);
         let address = api::client_address(extensions)?;
-        let caller = Caller { request_id: exchange.id, access_key: Some(access_key), ..Caller::new(address, None) };
+        let caller =
+            Caller { request_id: context.request_id, access_key: Some(access_key), ..Caller::new(address, None) };
         let tenant = self.host.authenticate(caller, is_write, extensions).await?;
-        exchange.tenant.get_or_init(|| tenant);
-        self.options.check_host(self.style(host), uri, |name| self.host.has_bucket(tenant, name))
+        context.tenant.get_or_init(|| tenant);
+        self.options.check_host(self.addressing_style(host), uri, |name| self.host.has_bucket(tenant, name))
     }
 
     async fn admit(&self, request: &mut S3AccessContext<'_>) -> Result<()> {
-        let verified = request.extensions_mut().get::<Verified>().cloned();
-        let Verified { access_key, withheld, .. } = verified.expect("only the relay calls the service that parses");
-        let exchange = Exchange::of(request.extensions_mut());
+        let verified = request.extensions_mut().get::<VerifiedRequest>().cloned();
+        let VerifiedRequest { access_key, withheld, .. } =
+            verified.expect("only the relay calls the service that parses");
+        let context = S3RequestContext::from_extensions(request.extensions_mut());
         let operation = self.operations.iter().find(|operation| operation.name == request.s3_op().name());
-        exchange.operation.get_or_init(|| operation.map_or("NotImplemented", |operation| operation.name));
+        context.operation.get_or_init(|| operation.map_or("NotImplemented", |operation| operation.name));
         let host = crate::headers::text(request.headers(), "host").unwrap_or_default().to_owned();
         let uri = request.uri().clone();
         self.authenticate(access_key, !request.method().is_safe(), (&host, &uri), request.extensions_mut()).await?;
@@ -118,10 +120,13 @@ impl Access {
         if !matches!(*request.method(), Method::PUT | Method::POST) || matches!(name, "PutObject" | "UploadPart") {
             return Ok(());
         }
-        let document = exchange.intake.document().await?;
+        let document = context.body.read_document().await?;
         payload::verify_document(request.headers(), &document, name != "CompleteMultipartUpload")?;
         if name.contains("Copy") && !document.is_empty() {
-            return Err(Failure::new(Code::InvalidRequest, "a request takes x-amz-copy-source or a body, not both"));
+            return Err(EndpointError::new(
+                Code::InvalidRequest,
+                "a request takes x-amz-copy-source or a body, not both",
+            ));
         }
         if operation.elements.is_empty() { Ok(()) } else { operation.check_document(&document) }
     }

@@ -4,16 +4,16 @@
 //! `s3s` lets nobody change a request between verifying and parsing it. So one service only verifies, and has this as
 //! its only route. The other gets the request without its signature.
 
-use super::signature::{check_value, malformed};
+use super::signature::{check_value, malformed_value};
 use crate::checksum::Algorithm;
-use crate::error::{Failure, Result};
+use crate::error::{EndpointError, Result};
 use api::Problem;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use s3s::service::S3Service;
 use s3s::{Body, S3ErrorCode as Code, S3Request, S3Response, S3Result, TrailingHeaders};
 
 /// The parameters of a link's signature, which stand for no header.
-const SIGNATURE: [&str; 7] = [
+const SIGNATURE_PARAMETERS: [&str; 7] = [
     "x-amz-algorithm",
     "x-amz-content-sha256",
     "x-amz-credential",
@@ -23,7 +23,7 @@ const SIGNATURE: [&str; 7] = [
     "x-amz-signedheaders",
 ];
 /// The prefixes of the headers that may be in a query. Other parameters are the application's.
-const HOISTED: [&str; 11] = [
+const HOISTED_PREFIXES: [&str; 11] = [
     "x-amz-",
     "cache-control",
     "content-disposition",
@@ -37,7 +37,7 @@ const HOISTED: [&str; 11] = [
     "if-unmodified-since",
 ];
 /// The prefixes of the headers whose lines make up a list.
-const LISTS: [&str; 11] = [
+const LIST_HEADER_PREFIXES: [&str; 11] = [
     "cache-control",
     "content-encoding",
     "content-language",
@@ -51,15 +51,15 @@ const LISTS: [&str; 11] = [
     "x-amz-user-agent",
 ];
 /// The prefixes of the other headers that are read.
-const SINGLES: [&str; 4] = ["x-amz-", "content-", "expires", "range"];
+const SINGLE_HEADER_PREFIXES: [&str; 4] = ["x-amz-", "content-", "expires", "range"];
 /// The prefixes of the headers that `s3s` does not get, because it would misread or refuse values that HTTP allows.
-const WITHHELD: [&str; 3] = ["if-", "x-amz-copy-source-if-", "expires"];
+const WITHHELD_PREFIXES: [&str; 3] = ["if-", "x-amz-copy-source-if-", "expires"];
 
 pub struct Relay(pub S3Service);
 
 /// The extension of a request whose signature is verified.
 #[derive(Clone)]
-pub struct Verified {
+pub struct VerifiedRequest {
     pub(super) access_key: String,
     /// Set if the body is in `aws-chunked`.
     pub(super) trailers: Option<TrailingHeaders>,
@@ -74,25 +74,27 @@ impl s3s::route::S3Route for Relay {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let response = self.0.call(prepare(request)?).await.map_err(|_| Failure::from(Problem::Internal))?;
+        let response =
+            self.0.call(normalize_request(request)?).await.map_err(|_| EndpointError::from(Problem::Internal))?;
         let (head, output) = response.into_parts();
         Ok(S3Response { output, status: Some(head.status), headers: head.headers, extensions: head.extensions })
     }
 }
 
-fn prepare(request: S3Request<Body>) -> Result<http::Request<Body>> {
+fn normalize_request(request: S3Request<Body>) -> Result<http::Request<Body>> {
     let S3Request { input, method, uri, mut headers, mut extensions, credentials, trailing_headers, .. } = request;
     let access_key = credentials.expect("s3s calls a route only with credentials").access_key;
     let mut query: Vec<_> = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
     query.retain(|(name, _)| name != "X-Amz-Signature");
     headers.remove(http::header::AUTHORIZATION);
-    join(&mut headers)?;
-    hoist(&query, &method, &mut headers)?;
-    let names: Vec<_> = headers.keys().filter(|name| begins(name.as_str(), &WITHHELD)).cloned().collect();
+    join_repeated_headers(&mut headers)?;
+    hoist_query_headers(&query, &method, &mut headers)?;
+    let names: Vec<_> =
+        headers.keys().filter(|name| starts_with_any(name.as_str(), &WITHHELD_PREFIXES)).cloned().collect();
     let withheld = names.into_iter().filter_map(|name| headers.remove(&name).map(|value| (name, value))).collect();
-    extensions.insert(Verified { access_key, trailers: trailing_headers, withheld });
+    extensions.insert(VerifiedRequest { access_key, trailers: trailing_headers, withheld });
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
-    let uri = format!("{}?{query}", uri.path()).parse().map_err(|_| Failure(Code::InvalidURI.into()))?;
+    let uri = format!("{}?{query}", uri.path()).parse().map_err(|_| EndpointError(Code::InvalidURI.into()))?;
     let (mut head, body) = http::Request::new(input).into_parts();
     head.method = method;
     head.uri = uri;
@@ -101,16 +103,18 @@ fn prepare(request: S3Request<Body>) -> Result<http::Request<Body>> {
     Ok(http::Request::from_parts(head, body))
 }
 
-fn join(headers: &mut HeaderMap) -> Result<()> {
+fn join_repeated_headers(headers: &mut HeaderMap) -> Result<()> {
     let repeated: Vec<_> = headers.keys().filter(|name| headers.get_all(*name).iter().count() > 1).cloned().collect();
-    for name in repeated.into_iter().filter(|name| begins(name.as_str(), &LISTS) || begins(name.as_str(), &SINGLES)) {
+    for name in repeated.into_iter().filter(|name| {
+        starts_with_any(name.as_str(), &LIST_HEADER_PREFIXES) || starts_with_any(name.as_str(), &SINGLE_HEADER_PREFIXES)
+    }) {
         let mut lines: Vec<_> = headers.get_all(&name).iter().map(HeaderValue::as_bytes).collect();
         lines.retain(|line| !line.is_empty());
         lines.dedup();
-        if lines.len() > 1 && !begins(name.as_str(), &LISTS) {
-            return Err(contradicted(name.as_str()));
+        if lines.len() > 1 && !starts_with_any(name.as_str(), &LIST_HEADER_PREFIXES) {
+            return Err(conflicting_values_error(name.as_str()));
         }
-        let line = HeaderValue::from_bytes(&lines.join(&b',')).map_err(|_| malformed(name.as_str()))?;
+        let line = HeaderValue::from_bytes(&lines.join(&b',')).map_err(|_| malformed_value(name.as_str()))?;
         headers.insert(name, line);
     }
     Ok(())
@@ -118,21 +122,25 @@ fn join(headers: &mut HeaderMap) -> Result<()> {
 
 /// Turns parameters into the headers that they stand for. The signature covers the whole query, so they replace those
 /// that it need not cover.
-fn hoist(query: &[(String, String)], method: &Method, headers: &mut HeaderMap) -> Result<()> {
+fn hoist_query_headers(query: &[(String, String)], method: &Method, headers: &mut HeaderMap) -> Result<()> {
     let is_by_sdk = query.iter().any(|(name, _)| name.eq_ignore_ascii_case("x-amz-sdk-checksum-algorithm"));
     for (name, value) in query {
         let name = name.to_ascii_lowercase();
         // With another type, `s3s` could take a POST for a form.
-        let is_header = begins(&name, &HOISTED) && (name != "content-type" || method != Method::POST);
-        if !is_header || SIGNATURE.contains(&&*name) || value.is_empty() || is_placeholder(&name, value, is_by_sdk) {
+        let is_header = starts_with_any(&name, &HOISTED_PREFIXES) && (name != "content-type" || method != Method::POST);
+        if !is_header
+            || SIGNATURE_PARAMETERS.contains(&&*name)
+            || value.is_empty()
+            || is_placeholder(&name, value, is_by_sdk)
+        {
             continue;
         }
         check_value(&name, value.as_bytes())?;
         let (Ok(header), Ok(value)) = (HeaderName::try_from(&name), HeaderValue::try_from(value)) else {
-            return Err(malformed(&name));
+            return Err(malformed_value(&name));
         };
         if headers.insert(header, value.clone()).is_some_and(|other| other != value) && name.starts_with("x-amz-") {
-            return Err(contradicted(&name));
+            return Err(conflicting_values_error(&name));
         }
     }
     Ok(())
@@ -142,13 +150,13 @@ fn hoist(query: &[(String, String)], method: &Method, headers: &mut HeaderMap) -
 /// signs. Its default is CRC32.
 fn is_placeholder(name: &str, value: &str, is_by_sdk: bool) -> bool {
     let algorithm = Algorithm::ALL.into_iter().find(|algorithm| algorithm.header() == name);
-    algorithm.is_some_and(|one| (is_by_sdk || one == Algorithm::Crc32) && one.hasher().finish().value == value)
+    algorithm.is_some_and(|named| (is_by_sdk || named == Algorithm::Crc32) && named.hasher().finish().value == value)
 }
 
-fn begins(name: &str, prefixes: &[&str]) -> bool {
+fn starts_with_any(name: &str, prefixes: &[&str]) -> bool {
     prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
-fn contradicted(name: &str) -> Failure {
-    Failure::new(Code::InvalidArgument, format!("{name} has two different values"))
+fn conflicting_values_error(name: &str) -> EndpointError {
+    EndpointError::new(Code::InvalidArgument, format!("{name} has two different values"))
 }

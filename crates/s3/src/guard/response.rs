@@ -1,6 +1,6 @@
 //! Completes the responses of `s3s`, and keeps clients waiting for long copies and completions.
 
-use super::exchange::Exchange;
+use super::context::S3RequestContext;
 use crate::error::Result;
 use crate::headers;
 use axum::body::Body;
@@ -17,15 +17,15 @@ use tokio::time::timeout;
 
 /// The longest silence during a long operation. Clients give up after 30 or 60 seconds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-pub const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
+pub const XML_DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
 
 /// Returns whether a response is the error with this code.
 pub fn has_code(response: &HttpResponse, code: &str) -> bool {
-    response.status().is_client_error() && document(response).contains(&format!("<Code>{code}</Code>"))
+    response.status().is_client_error() && body_text(response).contains(&format!("<Code>{code}</Code>"))
 }
 
 /// Returns the response to a request, with the headers that all have and without the mistakes of `s3s`.
-pub fn complete(outcome: Result<HttpResponse>, exchange: &Exchange) -> HttpResponse {
+pub fn finalize(outcome: Result<HttpResponse>, context: &S3RequestContext) -> HttpResponse {
     let mut response = outcome.unwrap_or_else(|failure| {
         failure.0.to_http_response().expect("an error document is written to memory, and has only text")
     });
@@ -35,49 +35,50 @@ pub fn complete(outcome: Result<HttpResponse>, exchange: &Exchange) -> HttpRespo
         let region = headers::text(response.headers(), "x-amz-bucket-region")
             .map(|name| format!("<Region>{name}</Region>"))
             .unwrap_or_default();
-        let end = format!("{region}<RequestId>{:032x}</RequestId></Error>", exchange.id);
-        *response.body_mut() = document(&response).replace("</Error>", &end).into();
+        let end = format!("{region}<RequestId>{:032x}</RequestId></Error>", context.request_id);
+        *response.body_mut() = body_text(&response).replace("</Error>", &end).into();
         headers::set(response.headers_mut(), "content-type", "application/xml");
     } else if response.headers().contains_key("content-range") {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-    } else if let Some(markers) = exchange.markers.get() {
-        *response.body_mut() = interleave(&document(&response), markers).into();
-    } else if exchange.operation.get() == Some(&"GetObjectAttributes") {
+    } else if let Some(markers) = context.markers.get() {
+        *response.body_mut() = interleave_versions(&body_text(&response), markers).into();
+    } else if context.operation.get() == Some(&"GetObjectAttributes") {
         // In this document alone, an entity tag has no quotes.
-        *response.body_mut() = document(&response).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>").into();
+        *response.body_mut() =
+            body_text(&response).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>").into();
     }
-    set_common_headers(response.headers_mut(), exchange);
+    set_common_headers(response.headers_mut(), context);
     response
 }
 
 /// Merges the versions and the delete markers, which `s3s` writes as two sequences. Tools treat the first item of each
 /// name as its latest. Names are escaped, so they contain no tags.
-fn interleave(document: &str, markers: &[bool]) -> String {
+fn interleave_versions(document: &str, markers: &[bool]) -> String {
     let mut lists = [("<Version>", "</Version>"), ("<DeleteMarker>", "</DeleteMarker>")].map(|(start, end)| {
-        let all =
+        let section =
             document.find(start).zip(document.rfind(end)).map_or("", |(from, to)| &document[from..to + end.len()]);
-        (all, all.split_inclusive(end))
+        (section, section.split_inclusive(end))
     });
     let items: String = markers.iter().filter_map(|is_marker| lists[usize::from(*is_marker)].1.next()).collect();
-    let mut rest = lists.iter().fold(document.to_owned(), |rest, (all, _)| rest.replacen(all, "", 1));
+    let mut rest = lists.iter().fold(document.to_owned(), |rest, (section, _)| rest.replacen(section, "", 1));
     rest.insert_str(rest.rfind("</").unwrap_or(rest.len()), &items);
     rest
 }
 
 /// Waits for a response. If that takes long and the handler allows it, sends `200 OK` and then spaces until the result
 /// or the error follows, as S3 does. The headers of the result are lost then.
-pub async fn keep_alive(mut work: BoxFuture<'static, HttpResponse>, exchange: &Exchange) -> Response {
+pub async fn keep_alive(mut work: BoxFuture<'static, HttpResponse>, context: &S3RequestContext) -> Response {
     loop {
         match timeout(KEEP_ALIVE_INTERVAL, &mut work).await {
             Ok(response) => return response.map(Body::new),
-            Err(_) if exchange.allows_keep_alive() => break,
+            Err(_) if context.allows_keep_alive() => break,
             Err(_) => {}
         }
     }
-    let pieces = stream::iter([Bytes::from(DECLARATION)]).chain(stream::unfold(Some(work), next_piece));
+    let pieces = stream::iter([Bytes::from(XML_DECLARATION)]).chain(stream::unfold(Some(work), next_piece));
     let mut response = Response::new(Body::from_stream(pieces.map(Ok::<Bytes, Infallible>)));
     headers::set(response.headers_mut(), "content-type", "application/xml");
-    set_common_headers(response.headers_mut(), exchange);
+    set_common_headers(response.headers_mut(), context);
     response
 }
 
@@ -87,21 +88,21 @@ async fn next_piece(
     let mut work = work?;
     let outcome = timeout(KEEP_ALIVE_INTERVAL, &mut work).await;
     Some(match outcome {
-        Ok(response) => (document(&response).replacen(DECLARATION, "", 1).into(), None),
+        Ok(response) => (body_text(&response).replacen(XML_DECLARATION, "", 1).into(), None),
         Err(_) => (Bytes::from(" "), Some(work)),
     })
 }
 
-fn document(response: &HttpResponse) -> String {
+fn body_text(response: &HttpResponse) -> String {
     String::from_utf8_lossy(&response.body().bytes().unwrap_or_default()).into_owned()
 }
 
-fn set_common_headers(all: &mut HeaderMap, exchange: &Exchange) {
-    headers::set(all, "x-amz-request-id", &format!("{:032x}", exchange.id));
+fn set_common_headers(header_map: &mut HeaderMap, context: &S3RequestContext) {
+    headers::set(header_map, "x-amz-request-id", &format!("{:032x}", context.request_id));
     // A browser must run nothing that was uploaded, whatever type it claims.
-    headers::set(all, "x-content-type-options", "nosniff");
-    let is_playable = headers::text(all, "content-type").and_then(playable_type).is_some();
-    headers::set(all, "content-security-policy", if is_playable { PLAYER_CSP } else { "sandbox" });
+    headers::set(header_map, "x-content-type-options", "nosniff");
+    let is_playable = headers::text(header_map, "content-type").and_then(playable_type).is_some();
+    headers::set(header_map, "content-security-policy", if is_playable { PLAYER_CSP } else { "sandbox" });
 }
 
 #[cfg(test)]
@@ -109,13 +110,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_and_markers_are_one_sequence() {
+    fn versions_and_markers_are_interleaved() {
         let [a, b] = ["a", "b"].map(|name| format!("<Version><VersionId>{name}</VersionId></Version>"));
         let marker = "<DeleteMarker>b</DeleteMarker>";
         assert_eq!(
-            interleave(&format!("<R>{marker}<N/>{a}{b}</R>"), &[false, true, false]),
+            interleave_versions(&format!("<R>{marker}<N/>{a}{b}</R>"), &[false, true, false]),
             format!("<R><N/>{a}{marker}{b}</R>")
         );
-        assert_eq!(interleave("<R><N/></R>", &[]), "<R><N/></R>");
+        assert_eq!(interleave_versions("<R><N/></R>", &[]), "<R><N/></R>");
     }
 }

@@ -1,9 +1,9 @@
 //! Tests the guard around the real `s3s`, with a fake node and handlers that only record their calls.
 
-use super::hosts::Style;
-use super::intake::{CHUNK_BYTES_MAX, DOCUMENT_BYTES_MAX};
-use super::{Exchange, Guard, Host, Link, Payload};
-use crate::options::Options;
+use super::hosts::AddressingStyle;
+use super::limited_body::{CHUNK_BYTES_MAX, DOCUMENT_BYTES_MAX};
+use super::{GuardHost, PresignedLink, RequestGuard, S3RequestContext, UploadBody};
+use crate::options::S3Options;
 use crate::time;
 use api::ApiResult;
 use api::types::Caller;
@@ -23,20 +23,20 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-const STALL: Duration = Duration::from_secs(30);
-const HELLO: &str = "5\r\nhello\r\n0\r\nx-amz-checksum-crc32:NhCmhg==\r\n\r\n";
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const CHUNKED_HELLO: &str = "5\r\nhello\r\n0\r\nx-amz-checksum-crc32:NhCmhg==\r\n\r\n";
 
 /// The refusals that were audited, and the operations that took effect.
 #[derive(Clone, Default)]
-struct Notes(Arc<Mutex<Vec<String>>>);
+struct FakeNode(Arc<Mutex<Vec<String>>>);
 
-struct Bench {
-    guard: Arc<Guard>,
-    notes: Notes,
+struct Fixture {
+    guard: Arc<RequestGuard>,
+    node: FakeNode,
 }
 
 #[async_trait::async_trait]
-impl Host for Notes {
+impl GuardHost for FakeNode {
     fn wall_ms(&self) -> u64 {
         now_ms()
     }
@@ -55,28 +55,28 @@ impl Host for Notes {
     async fn authenticate(&self, _: Caller, _: bool, _: &mut Extensions) -> ApiResult<TenantId> {
         Ok(TenantId::new(1))
     }
-    async fn refuse(&self, _: Caller, reason: &'static str) -> ApiResult<()> {
+    async fn audit_refusal(&self, _: Caller, reason: &'static str) -> ApiResult<()> {
         self.0.lock().push(reason.into());
         Ok(())
     }
-    fn observe(&self, _: &'static str, _: &str, _: u16, _: Duration) {}
-    fn transferred(&self, _: TenantId, _: u64) {}
+    fn record_request(&self, _: &'static str, _: &str, _: u16, _: Duration) {}
+    fn count_transfer(&self, _: TenantId, _: u64) {}
 }
 
 #[async_trait::async_trait]
-impl S3 for Notes {
+impl S3 for FakeNode {
     async fn put_object(
         &self,
         mut request: S3Request<dto::PutObjectInput>,
     ) -> S3Result<S3Response<dto::PutObjectOutput>> {
         let body = request.input.body.take();
-        let mut payload = Payload::new(&request, body, None)?;
+        let mut payload = UploadBody::new(&request, body, None)?;
         let mut md5 = Md5::new();
         while let Some(bytes) = payload.read().await? {
             md5.update(&bytes);
         }
         payload.verify(md5.finalize())?;
-        let via = if request.extensions.get::<Link>().is_some() { "link" } else { "put" };
+        let via = if request.extensions.get::<PresignedLink>().is_some() { "link" } else { "put" };
         let subject = request.input.metadata.unwrap_or_default().remove("subject").unwrap_or_default();
         self.0.lock().push(format!("{via}{subject}"));
         Ok(S3Response::new(Default::default()))
@@ -86,24 +86,28 @@ impl S3 for Notes {
         &self,
         request: S3Request<dto::CopyObjectInput>,
     ) -> S3Result<S3Response<dto::CopyObjectOutput>> {
-        Exchange::of(&request.extensions).allow_keep_alive();
+        S3RequestContext::from_extensions(&request.extensions).allow_keep_alive();
         tokio::time::sleep(Duration::from_secs(95)).await;
         self.0.lock().push("copy".into());
         Err(s3s::S3ErrorCode::SlowDown.into())
     }
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         Self::with_budget(super::BUFFERED_BYTES_MAX)
     }
 
     fn with_budget(bytes: usize) -> Self {
-        let notes = Notes::default();
+        let node = FakeNode::default();
         let names = vec!["PutObject", "CopyObject", "DeleteObjects", "PutBucketLifecycleConfiguration"];
-        let guard =
-            Guard::new(Arc::new(notes.clone()), notes.clone(), names, Options { stall: STALL, ..Options::default() });
-        Self { guard: Arc::new(Guard { budget: Arc::new(Semaphore::new(bytes)), ..guard }), notes }
+        let guard = RequestGuard::new(
+            Arc::new(node.clone()),
+            node.clone(),
+            names,
+            S3Options { stall_timeout: STALL_TIMEOUT, ..S3Options::default() },
+        );
+        Self { guard: Arc::new(RequestGuard { memory_budget: Arc::new(Semaphore::new(bytes)), ..guard }), node }
     }
 
     /// Returns the status and the body of the response.
@@ -116,15 +120,15 @@ impl Bench {
     }
 
     /// Expects an error with this code, and returns its document.
-    async fn refuses(&self, request: Request<Body>, code: &str) -> String {
+    async fn expect_error(&self, request: Request<Body>, code: &str) -> String {
         let (status, document) = self.send(request).await;
         assert!(status >= 400 && document.contains(&format!("<Code>{code}</Code>")), "{code}: {status} {document}");
         assert!(document.contains(&format!("<RequestId>{:032x}</RequestId>", 7)), "{document}");
         document
     }
 
-    fn notes(&self) -> Vec<String> {
-        self.notes.0.lock().clone()
+    fn events(&self) -> Vec<String> {
+        self.node.0.lock().clone()
     }
 }
 
@@ -135,12 +139,12 @@ fn now_ms() -> u64 {
 
 fn amz_date(age_seconds: i64) -> String {
     let at_ms = now_ms().saturating_add_signed(-age_seconds * 1_000);
-    let text = time::text(&time::timestamp(at_ms), TimestampFormat::DateTime);
+    let text = time::format_timestamp(&time::timestamp(at_ms), TimestampFormat::DateTime);
     format!("{}Z", text[..19].replace(['-', ':'], ""))
 }
 
 fn hmac(key: &[u8], text: &[u8]) -> Vec<u8> {
-    let padded = |pad: u8| (0..64).map(|at| key.get(at).unwrap_or(&0) ^ pad).collect::<Vec<u8>>();
+    let padded = |pad: u8| (0..64).map(|index| key.get(index).unwrap_or(&0) ^ pad).collect::<Vec<u8>>();
     let inner = Sha256::checksum(&[padded(0x36), text.to_vec()].concat());
     Sha256::checksum(&[padded(0x5c), inner.to_vec()].concat()).to_vec()
 }
@@ -156,14 +160,14 @@ fn sign(date: &str, canonical: &str) -> String {
 }
 
 /// Returns a request that is signed in its headers. `line` is a method and a target with at most one parameter.
-fn signed(line: &str, hash: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Request<Body> {
+fn signed_request(line: &str, hash: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Request<Body> {
     let date = amz_date(0);
     let (method, target) = line.split_once(' ').unwrap();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let mut all = vec![("host", "s3.test"), ("x-amz-content-sha256", hash), ("x-amz-date", date.as_str())];
-    all.extend_from_slice(headers);
-    all.sort_by_key(|(name, _)| *name);
-    let groups = || all.chunk_by(|one, other| one.0 == other.0);
+    let mut all_headers = vec![("host", "s3.test"), ("x-amz-content-sha256", hash), ("x-amz-date", date.as_str())];
+    all_headers.extend_from_slice(headers);
+    all_headers.sort_by_key(|(name, _)| *name);
+    let groups = || all_headers.chunk_by(|left, right| left.0 == right.0);
     let names = groups().map(|group| group[0].0).collect::<Vec<_>>().join(";");
     let values = |group: &[(&str, &str)]| group.iter().map(|(_, value)| *value).collect::<Vec<_>>().join(",");
     let lines = groups().map(|group| format!("{}:{}\n", group[0].0, values(group))).collect::<Vec<_>>().concat();
@@ -171,26 +175,26 @@ fn signed(line: &str, hash: &str, headers: &[(&str, &str)], body: impl Into<Body
     let authorization =
         format!("AWS4-HMAC-SHA256 Credential=KEY/{}, SignedHeaders={names}, Signature={signature}", scope(&date));
     let request = Request::builder().method(method).uri(target).header("authorization", authorization);
-    all.iter().fold(request, |request, (name, value)| request.header(*name, *value)).body(body.into()).unwrap()
+    all_headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)).body(body.into()).unwrap()
 }
 
-fn put(headers: &[(&str, &str)]) -> Request<Body> {
-    with_header(signed("PUT /calls/one", "UNSIGNED-PAYLOAD", headers, "hello"), "content-length", "5")
+fn put_request(headers: &[(&str, &str)]) -> Request<Body> {
+    with_header(signed_request("PUT /calls/one", "UNSIGNED-PAYLOAD", headers, "hello"), "content-length", "5")
 }
 
 /// Returns an upload as boto3 sends it.
-fn chunked(size: usize, body: impl Into<Body>) -> Request<Body> {
+fn chunked_request(size: usize, body: impl Into<Body>) -> Request<Body> {
     let size = size.to_string();
     let headers = [("x-amz-decoded-content-length", size.as_str()), ("x-amz-trailer", "x-amz-checksum-crc32")];
-    signed("PUT /calls/one", "STREAMING-UNSIGNED-PAYLOAD-TRAILER", &headers, body)
+    signed_request("PUT /calls/one", "STREAMING-UNSIGNED-PAYLOAD-TRAILER", &headers, body)
 }
 
 /// Returns an upload by a link that declares to be valid for a week.
-fn link(age_seconds: i64, more: &str) -> Request<Body> {
+fn presigned_request(age_seconds: i64, extra_query: &str) -> Request<Body> {
     let date = amz_date(age_seconds);
     let query = format!(
         "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=KEY%2F{}&X-Amz-Date={date}&X-Amz-Expires=604800&\
-         X-Amz-SignedHeaders=host{more}",
+         X-Amz-SignedHeaders=host{extra_query}",
         scope(&date).replace('/', "%2F")
     );
     let signature = sign(&date, &format!("PUT\n/calls/one\n{query}\nhost:s3.test\n\nhost\nUNSIGNED-PAYLOAD"));
@@ -204,201 +208,220 @@ fn with_header(mut request: Request<Body>, name: &'static str, value: &str) -> R
 }
 
 /// Returns a body that sends `start` and then bytes without end.
-fn endless(start: &'static str) -> Body {
+fn endless_body(start: &'static str) -> Body {
     let pieces = stream::iter([Bytes::from(start)]).chain(stream::repeat(Bytes::from(vec![0; 64 << 10])));
     Body::from_stream(pieces.map(io::Result::Ok))
 }
 
 /// Returns a body that sends `start` and then nothing.
-fn stalled(start: &'static str) -> Body {
+fn stalled_body(start: &'static str) -> Body {
     Body::from_stream(stream::iter([io::Result::Ok(start)]).chain(stream::pending()))
 }
 
 #[tokio::test]
-async fn an_unsigned_header_cannot_turn_an_upload_into_a_copy() {
-    let bench = Bench::new();
-    for request in [link(0, ""), put(&[])] {
-        bench.refuses(with_header(request, "x-amz-copy-source", "/calls/secret"), "AccessDenied").await;
+async fn unsigned_header_cannot_turn_upload_into_copy() {
+    let fixture = Fixture::new();
+    for request in [presigned_request(0, ""), put_request(&[])] {
+        fixture.expect_error(with_header(request, "x-amz-copy-source", "/calls/secret"), "AccessDenied").await;
     }
-    assert!(bench.notes().is_empty());
+    assert!(fixture.events().is_empty());
 }
 
 #[tokio::test]
-async fn a_link_is_honoured_for_the_configured_time_whatever_it_declares() {
-    let bench = Bench::new();
-    assert_eq!(bench.send(link(14 * 60, "&x-amz-meta-subject=7")).await.0, 200);
-    assert!(bench.refuses(link(16 * 60, ""), "AccessDenied").await.contains("15 minutes"));
-    bench.refuses(link(-5 * 60, ""), "RequestTimeTooSkewed").await;
-    assert_eq!(bench.notes(), ["link7"]);
+async fn link_expires_after_configured_time() {
+    let fixture = Fixture::new();
+    assert_eq!(fixture.send(presigned_request(14 * 60, "&x-amz-meta-subject=7")).await.0, 200);
+    assert!(fixture.expect_error(presigned_request(16 * 60, ""), "AccessDenied").await.contains("15 minutes"));
+    fixture.expect_error(presigned_request(-5 * 60, ""), "RequestTimeTooSkewed").await;
+    assert_eq!(fixture.events(), ["link7"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_for_a_copy_does_not_store_an_empty_upload() {
-    let bench = Bench::new();
-    bench.send(link(0, "&x-amz-copy-source=calls%2Ftwo").map(|_| Body::empty())).await;
-    assert_eq!(bench.notes(), ["copy"]);
+async fn copy_link_does_not_store_empty_upload() {
+    let fixture = Fixture::new();
+    fixture.send(presigned_request(0, "&x-amz-copy-source=calls%2Ftwo").map(|_| Body::empty())).await;
+    assert_eq!(fixture.events(), ["copy"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_signatures_and_strangers_are_refused_before_their_bodies() {
-    let bench = Bench::new();
-    let unsigned = |method: &str, uri: &str| Request::builder().method(method).uri(uri).body(stalled("")).unwrap();
+async fn sigv2_and_unsigned_requests_fail_before_body() {
+    let fixture = Fixture::new();
+    let unsigned = |method: &str, uri: &str| Request::builder().method(method).uri(uri).body(stalled_body("")).unwrap();
     let old_link = unsigned("PUT", "/calls/one?AWSAccessKeyId=KEY&Expires=9999999999&Signature=x");
-    assert!(bench.refuses(old_link, "InvalidRequest").await.contains("s3v4"));
-    bench.refuses(with_header(unsigned("PUT", "/calls/one"), "authorization", "AWS KEY:x"), "InvalidRequest").await;
+    assert!(fixture.expect_error(old_link, "InvalidRequest").await.contains("s3v4"));
+    fixture
+        .expect_error(with_header(unsigned("PUT", "/calls/one"), "authorization", "AWS KEY:x"), "InvalidRequest")
+        .await;
 
-    bench.refuses(unsigned("PUT", "/calls/one"), "AccessDenied").await;
+    fixture.expect_error(unsigned("PUT", "/calls/one"), "AccessDenied").await;
 }
 
 #[tokio::test]
 async fn wrong_signatures_and_unknown_keys_are_audited() {
-    let bench = Bench::new();
-    bench.refuses(with_header(link(0, ""), "host", "other.test"), "SignatureDoesNotMatch").await;
-    let request = put(&[]);
+    let fixture = Fixture::new();
+    fixture.expect_error(with_header(presigned_request(0, ""), "host", "other.test"), "SignatureDoesNotMatch").await;
+    let request = put_request(&[]);
     let authorization = request.headers()["authorization"].to_str().unwrap().replace("=KEY/", "=OTHER/");
-    bench.refuses(with_header(request, "authorization", &authorization), "InvalidAccessKeyId").await;
-    assert_eq!(bench.notes(), ["signature-mismatch", "access-key-unknown"]);
+    fixture.expect_error(with_header(request, "authorization", &authorization), "InvalidAccessKeyId").await;
+    assert_eq!(fixture.events(), ["signature-mismatch", "access-key-unknown"]);
 }
 
 #[tokio::test]
-async fn only_a_body_that_is_as_declared_is_committed() {
-    let bench = Bench::new();
+async fn body_must_match_declared_size_and_checksums() {
+    let fixture = Fixture::new();
     let other_hash = "0".repeat(64);
     let other_md5 = [("content-md5", "AAAAAAAAAAAAAAAAAAAAAA==")];
-    let cut = Body::from_stream(stream::iter([Ok("5\r\nhel"), Err(io::Error::other("reset"))]));
+    let truncated = Body::from_stream(stream::iter([Ok("5\r\nhel"), Err(io::Error::other("reset"))]));
     let cases = [
-        (chunked(4, HELLO), "IncompleteBody"),
-        (chunked(6, HELLO), "IncompleteBody"),
-        (chunked(5, cut), "IncompleteBody"),
-        (chunked(5, HELLO.replace("hello", "jello")), "BadDigest"),
-        (chunked(5, "5\r\nhello\r\n0\r\n\r\n"), "MalformedTrailerError"),
-        (chunked(5, "5\r\nhello\r\n"), "MalformedTrailerError"),
-        (put(&other_md5), "BadDigest"),
-        (put(&[("content-md5", "short")]), "InvalidDigest"),
-        (put(&[("x-amz-checksum-sha1", "AAAA")]), "BadDigest"),
-        (put(&[("x-amz-decoded-content-length", "5")]), "InvalidRequest"),
-        (put(&[("x-amz-meta-subject", "=?=")]), "InvalidArgument"),
-        (signed("PUT /calls/one", &other_hash, &[], "hello"), "XAmzContentSHA256Mismatch"),
-        (signed("PUT /calls/one", &other_hash, &[], ""), "XAmzContentSHA256Mismatch"),
-        (signed("POST /calls?delete=", &other_hash, &[], "<Delete/>"), "XAmzContentSHA256Mismatch"),
-        (signed("POST /calls?delete=", "UNSIGNED-PAYLOAD", &other_md5, "<Delete/>"), "BadDigest"),
+        (chunked_request(4, CHUNKED_HELLO), "IncompleteBody"),
+        (chunked_request(6, CHUNKED_HELLO), "IncompleteBody"),
+        (chunked_request(5, truncated), "IncompleteBody"),
+        (chunked_request(5, CHUNKED_HELLO.replace("hello", "jello")), "BadDigest"),
+        (chunked_request(5, "5\r\nhello\r\n0\r\n\r\n"), "MalformedTrailerError"),
+        (chunked_request(5, "5\r\nhello\r\n"), "MalformedTrailerError"),
+        (put_request(&other_md5), "BadDigest"),
+        (put_request(&[("content-md5", "short")]), "InvalidDigest"),
+        (put_request(&[("x-amz-checksum-sha1", "AAAA")]), "BadDigest"),
+        (put_request(&[("x-amz-decoded-content-length", "5")]), "InvalidRequest"),
+        (put_request(&[("x-amz-meta-subject", "=?=")]), "InvalidArgument"),
+        (signed_request("PUT /calls/one", &other_hash, &[], "hello"), "XAmzContentSHA256Mismatch"),
+        (signed_request("PUT /calls/one", &other_hash, &[], ""), "XAmzContentSHA256Mismatch"),
+        (signed_request("POST /calls?delete=", &other_hash, &[], "<Delete/>"), "XAmzContentSHA256Mismatch"),
+        (signed_request("POST /calls?delete=", "UNSIGNED-PAYLOAD", &other_md5, "<Delete/>"), "BadDigest"),
     ];
     for (request, code) in cases {
-        bench.refuses(request, code).await;
+        fixture.expect_error(request, code).await;
     }
-    assert_eq!(bench.send(chunked(5, HELLO)).await.0, 200);
-    assert_eq!(bench.send(put(&[("content-md5", "XUFAKrxLKna5cZ2REBfFkg==")])).await.0, 200);
-    assert_eq!(bench.notes(), ["put", "put"]);
+    assert_eq!(fixture.send(chunked_request(5, CHUNKED_HELLO)).await.0, 200);
+    assert_eq!(fixture.send(put_request(&[("content-md5", "XUFAKrxLKna5cZ2REBfFkg==")])).await.0, 200);
+    assert_eq!(fixture.events(), ["put", "put"]);
 }
 
 #[tokio::test]
-async fn chunks_and_documents_are_bounded_each_and_together() {
-    let bench = Bench::new();
-    let one_signed = || {
+async fn buffering_is_limited_per_request_and_globally() {
+    let fixture = Fixture::new();
+    let huge_signed_chunk = || {
         let line = format!("ffffffff;chunk-signature={}\r\n", "0".repeat(64)).leak();
-        signed(
+        signed_request(
             "PUT /calls/one",
             "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
             &[("x-amz-decoded-content-length", "99999999")],
-            endless(line),
+            endless_body(line),
         )
     };
-    bench.refuses(one_signed(), "EntityTooLarge").await;
+    fixture.expect_error(huge_signed_chunk(), "EntityTooLarge").await;
     let size = (2 * DOCUMENT_BYTES_MAX).to_string();
-    let document =
-        signed("POST /calls?delete=", "UNSIGNED-PAYLOAD", &[("content-length", size.as_str())], endless("<"));
-    bench.refuses(document, "MaxMessageLengthExceeded").await;
+    let document = signed_request(
+        "POST /calls?delete=",
+        "UNSIGNED-PAYLOAD",
+        &[("content-length", size.as_str())],
+        endless_body("<"),
+    );
+    fixture.expect_error(document, "MaxMessageLengthExceeded").await;
 
-    let small = Bench::with_budget(1 << 20);
+    let small = Fixture::with_budget(1 << 20);
     // An unsigned chunk is not buffered: only its excess stops this one.
-    small.refuses(chunked(2 * CHUNK_BYTES_MAX, endless("ffffffff\r\n")), "IncompleteBody").await;
-    small.refuses(one_signed(), "SlowDown").await;
-    assert_eq!(small.guard.budget.available_permits(), 1 << 20);
+    small.expect_error(chunked_request(2 * CHUNK_BYTES_MAX, endless_body("ffffffff\r\n")), "IncompleteBody").await;
+    small.expect_error(huge_signed_chunk(), "SlowDown").await;
+    assert_eq!(small.guard.memory_budget.available_permits(), 1 << 20);
     // Small chunks pass in any number: only the missing trailer stops this body of four times the budget.
     let chunk = Bytes::from(format!("10000\r\n{}\r\n", "0".repeat(64 << 10)));
     let chunks = Body::from_stream(stream::repeat(chunk).take(64).map(io::Result::Ok));
-    small.refuses(chunked(4 << 20, chunks), "MalformedTrailerError").await;
+    small.expect_error(chunked_request(4 << 20, chunks), "MalformedTrailerError").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_upload_ends_and_a_slow_one_does_not() {
-    let bench = Bench::new();
+async fn stalled_upload_times_out_but_slow_succeeds() {
+    let fixture = Fixture::new();
     let started = Instant::now();
-    bench.refuses(chunked(5, stalled("5\r\nhel")), "RequestTimeout").await;
-    assert_eq!(started.elapsed().as_secs(), STALL.as_secs());
-    let slow = stream::iter(HELLO.bytes()).then(|byte| async move {
-        tokio::time::sleep(STALL / 2).await;
+    fixture.expect_error(chunked_request(5, stalled_body("5\r\nhel")), "RequestTimeout").await;
+    assert_eq!(started.elapsed().as_secs(), STALL_TIMEOUT.as_secs());
+    let slow = stream::iter(CHUNKED_HELLO.bytes()).then(|byte| async move {
+        tokio::time::sleep(STALL_TIMEOUT / 2).await;
         io::Result::Ok(vec![byte])
     });
-    assert_eq!(bench.send(chunked(5, Body::from_stream(slow))).await.0, 200);
+    assert_eq!(fixture.send(chunked_request(5, Body::from_stream(slow))).await.0, 200);
 }
 
 #[tokio::test]
-async fn settings_that_would_be_ignored_are_refused() {
-    let bench = Bench::new();
+async fn unsupported_settings_are_refused() {
+    let fixture = Fixture::new();
     let harmless =
         [("x-amz-acl", "private"), ("x-amz-server-side-encryption", "AES256"), ("x-amz-storage-class", "STANDARD")];
-    assert_eq!(bench.send(put(&harmless)).await.0, 200);
+    assert_eq!(fixture.send(put_request(&harmless)).await.0, 200);
     for header in [("x-amz-acl", "public-read"), ("x-amz-checksum-sha512", "AAAA")] {
-        bench.refuses(put(&[header]), "NotImplemented").await;
+        fixture.expect_error(put_request(&[header]), "NotImplemented").await;
     }
-    let conditional = signed("POST /calls?delete=", "UNSIGNED-PAYLOAD", &[("if-match", "*")], "");
-    assert!(bench.refuses(conditional, "NotImplemented").await.contains("no conditions"));
-    let cors = signed("DELETE /calls?cors=", "UNSIGNED-PAYLOAD", &[], "");
-    assert!(bench.refuses(cors, "NotImplemented").await.contains("api.origins"));
-    bench.refuses(signed("PUT /calls/one?renameObject=", "UNSIGNED-PAYLOAD", &[], ""), "NotImplemented").await;
-    assert_eq!(bench.notes(), ["put"]);
+    let conditional = signed_request("POST /calls?delete=", "UNSIGNED-PAYLOAD", &[("if-match", "*")], "");
+    assert!(fixture.expect_error(conditional, "NotImplemented").await.contains("no conditions"));
+    let cors = signed_request("DELETE /calls?cors=", "UNSIGNED-PAYLOAD", &[], "");
+    assert!(fixture.expect_error(cors, "NotImplemented").await.contains("api.origins"));
+    fixture
+        .expect_error(signed_request("PUT /calls/one?renameObject=", "UNSIGNED-PAYLOAD", &[], ""), "NotImplemented")
+        .await;
+    assert_eq!(fixture.events(), ["put"]);
 }
 
 #[tokio::test]
-async fn an_upload_that_may_be_a_piece_is_refused() {
-    let bench = Bench::new();
+async fn partial_uploads_are_refused() {
+    let fixture = Fixture::new();
     for range in ["bytes 5-9/10", "bytes 0-4/10", "bytes 0-9/10", "bytes 0-4/*"] {
-        bench.refuses(with_header(link(0, ""), "content-range", range), "NotImplemented").await;
+        fixture.expect_error(with_header(presigned_request(0, ""), "content-range", range), "NotImplemented").await;
     }
-    let mut unmeasured = link(0, "").map(|_| Body::empty());
-    unmeasured.headers_mut().remove("content-length");
-    bench.refuses(unmeasured, "MissingContentLength").await;
+    let mut without_length = presigned_request(0, "").map(|_| Body::empty());
+    without_length.headers_mut().remove("content-length");
+    fixture.expect_error(without_length, "MissingContentLength").await;
     let source = ("x-amz-copy-source", "/calls/two");
-    bench.refuses(put(&[source, ("x-amz-copy-source-range", "bytes=0-1")]), "NotImplemented").await;
-    bench.refuses(put(&[source]), "InvalidRequest").await;
-    assert!(bench.notes().is_empty());
-    assert_eq!(bench.send(put(&[("content-range", "bytes 0-4/5")])).await.0, 200);
-    assert_eq!(bench.send(signed("PUT /calls/one", &hex::encode(Sha256::checksum(b"")), &[], "")).await.0, 200);
+    fixture.expect_error(put_request(&[source, ("x-amz-copy-source-range", "bytes=0-1")]), "NotImplemented").await;
+    fixture.expect_error(put_request(&[source]), "InvalidRequest").await;
+    assert!(fixture.events().is_empty());
+    assert_eq!(fixture.send(put_request(&[("content-range", "bytes 0-4/5")])).await.0, 200);
+    assert_eq!(
+        fixture.send(signed_request("PUT /calls/one", &hex::encode(Sha256::checksum(b"")), &[], "")).await.0,
+        200
+    );
 }
 
 #[tokio::test]
-async fn a_header_counts_in_each_of_its_lines_and_in_a_query() {
-    let bench = Bench::new();
+async fn repeated_and_query_headers_are_checked() {
+    let fixture = Fixture::new();
     for (name, value) in [("if-unmodified-since", "0"), ("x-amz-acl", "public-read"), ("x-amz-of-next-year", "1")] {
-        for request in [put(&[(name, value)]), put(&[(name, ""), (name, value)]), link(0, &format!("&{name}={value}"))]
-        {
-            assert!(bench.refuses(request, "NotImplemented").await.contains(name));
+        for request in [
+            put_request(&[(name, value)]),
+            put_request(&[(name, ""), (name, value)]),
+            presigned_request(0, &format!("&{name}={value}")),
+        ] {
+            assert!(fixture.expect_error(request, "NotImplemented").await.contains(name));
         }
     }
-    bench.refuses(put(&[("x-amz-tagging", "a=1"), ("x-amz-tagging", "b=2")]), "InvalidArgument").await;
-    bench.refuses(link(0, "&x-amz-tagging=a&x-amz-tagging=b"), "InvalidArgument").await;
-    bench.refuses(link(0, "&version_id=7"), "NotImplemented").await;
+    fixture.expect_error(put_request(&[("x-amz-tagging", "a=1"), ("x-amz-tagging", "b=2")]), "InvalidArgument").await;
+    fixture.expect_error(presigned_request(0, "&x-amz-tagging=a&x-amz-tagging=b"), "InvalidArgument").await;
+    fixture.expect_error(presigned_request(0, "&version_id=7"), "NotImplemented").await;
     let empty_sha1 = "&x-amz-checksum-sha1=2jmj7l5rSw0yVb%2FvlWAYkK%2FYBwk%3D";
-    for more in ["&content-md5=AAAAAAAAAAAAAAAAAAAAAA%3D%3D", "&x-amz-checksum-crc32=AAAAAQ%3D%3D", empty_sha1] {
-        bench.refuses(link(0, more), "BadDigest").await;
+    for extra_query in ["&content-md5=AAAAAAAAAAAAAAAAAAAAAA%3D%3D", "&x-amz-checksum-crc32=AAAAAQ%3D%3D", empty_sha1] {
+        fixture.expect_error(presigned_request(0, extra_query), "BadDigest").await;
     }
-    bench.refuses(link(0, &format!("&x-amz-content-sha256={}", "0".repeat(64))), "XAmzContentSHA256Mismatch").await;
+    fixture
+        .expect_error(
+            presigned_request(0, &format!("&x-amz-content-sha256={}", "0".repeat(64))),
+            "XAmzContentSHA256Mismatch",
+        )
+        .await;
     for request in [
-        put(&[("x-amz-meta-subject", "7"), ("x-amz-meta-subject", "8")]),
-        put(&[("content-encoding", "gzip"), ("content-encoding", "aws-chunked"), ("expires", "0")]),
-        put(&[("via", "a"), ("via", "b"), ("sec-fetch-mode", "cors"), ("x-amzn-trace-id", "1")]),
-        link(0, "&upload_id=7&x-amz-checksum-crc32=AAAAAA%3D%3D&x-id=PutObject"),
-        link(0, &format!("{empty_sha1}&x-amz-sdk-checksum-algorithm=SHA1")),
+        put_request(&[("x-amz-meta-subject", "7"), ("x-amz-meta-subject", "8")]),
+        put_request(&[("content-encoding", "gzip"), ("content-encoding", "aws-chunked"), ("expires", "0")]),
+        put_request(&[("via", "a"), ("via", "b"), ("sec-fetch-mode", "cors"), ("x-amzn-trace-id", "1")]),
+        presigned_request(0, "&upload_id=7&x-amz-checksum-crc32=AAAAAA%3D%3D&x-id=PutObject"),
+        presigned_request(0, &format!("{empty_sha1}&x-amz-sdk-checksum-algorithm=SHA1")),
     ] {
-        assert_eq!(bench.send(request).await, (200, String::new()));
+        assert_eq!(fixture.send(request).await, (200, String::new()));
     }
-    assert_eq!(bench.notes(), ["put7,8", "put", "put", "link", "link"]);
+    assert_eq!(fixture.events(), ["put7,8", "put", "put", "link", "link"]);
 }
 
 #[tokio::test]
-async fn a_document_is_refused_unless_all_of_it_is_read() {
-    let bench = Bench::new();
+async fn xml_with_unparsed_content_is_refused() {
+    let fixture = Fixture::new();
     for (rules, code) in [
         ("<Rules><Status>Enabled</Status></Rules>", "MalformedXML"),
         ("<Rule><Status>Enabled</Status><Filter>tmp/</Filter></Rule>", "MalformedXML"),
@@ -407,39 +430,43 @@ async fn a_document_is_refused_unless_all_of_it_is_read() {
     ] {
         let document = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
         let size = document.len().to_string();
-        let request = signed("PUT /calls?lifecycle=", "UNSIGNED-PAYLOAD", &[("content-length", &size)], document);
-        bench.refuses(request, code).await;
+        let request =
+            signed_request("PUT /calls?lifecycle=", "UNSIGNED-PAYLOAD", &[("content-length", &size)], document);
+        fixture.expect_error(request, code).await;
     }
 }
 
 #[test]
-fn no_changed_or_cut_document_panics() {
-    let operation = super::Operation::new("DeleteObjects");
+fn corrupt_xml_never_panics() {
+    let operation = super::OperationRules::new("DeleteObjects");
     let document = b"<D> <Object><Key>&lt;a</Key></Object></D>";
     assert!(operation.check_document(document).is_ok());
-    for at in 0..document.len() {
+    for index in 0..document.len() {
         for byte in b"<>/&!?;\xff" {
-            let changed = [&document[..at], &[*byte], &document[at + 1..]].concat();
-            let _ = [&changed[..], &changed[..=at]].map(|bytes| operation.check_document(bytes));
+            let changed = [&document[..index], &[*byte], &document[index + 1..]].concat();
+            let _ = [&changed[..], &changed[..=index]].map(|bytes| operation.check_document(bytes));
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_copy_keeps_its_client_waiting_and_ends_with_one_document() {
-    let copy = signed("PUT /calls/two", "UNSIGNED-PAYLOAD", &[("x-amz-copy-source", "/calls/one")], "");
-    let (status, document) = Bench::new().send(copy).await;
+async fn long_copy_sends_keep_alive_before_result() {
+    let copy = signed_request("PUT /calls/two", "UNSIGNED-PAYLOAD", &[("x-amz-copy-source", "/calls/one")], "");
+    let (status, document) = Fixture::new().send(copy).await;
     let (declaration, rest) = document.split_once("?>").unwrap();
     assert_eq!((status, &declaration[..5]), (200, "<?xml"));
     assert!(rest.starts_with("        <Error><Code>SlowDown</Code>"), "{document}");
 }
 
 #[test]
-fn an_upgraded_cluster_keeps_short_links_and_path_style_until_they_are_set() {
-    let mut access = Bench::new().guard.access.clone();
+fn upgraded_cluster_keeps_legacy_defaults_until_configured() {
+    let mut access = Fixture::new().guard.access.clone();
     access.options.domains = vec!["a.test".into()];
-    assert_eq!((access.link_minutes(), access.style("calls.a.test")), (15, Style::Path));
+    assert_eq!((access.link_minutes(), access.addressing_style("calls.a.test")), (15, AddressingStyle::Path));
     access.options.link_minutes = Some(60);
     access.options.has_all_domains = true;
-    assert_eq!((access.link_minutes(), access.style("calls.a.test")), (60, Style::Bucket("calls".into())));
+    assert_eq!(
+        (access.link_minutes(), access.addressing_style("calls.a.test")),
+        (60, AddressingStyle::VirtualHosted("calls".into()))
+    );
 }

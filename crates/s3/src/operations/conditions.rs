@@ -1,7 +1,7 @@
 //! The conditions under which a version is read, copied or written, by RFC 9110.
 
 use super::metadata::content;
-use crate::error::{Failure, Result};
+use crate::error::{EndpointError, Result};
 use crate::{headers, time};
 use http::HeaderMap;
 use recordings::objects::Precondition;
@@ -10,71 +10,75 @@ use s3s::S3ErrorCode as Code;
 use s3s::dto::ETag;
 
 pub struct Conditions {
-    if_match: Option<Tags>,
-    if_none_match: Option<Tags>,
+    if_match: Option<ETagList>,
+    if_none_match: Option<ETagList>,
     /// In Unix seconds, like `Last-Modified`.
     if_modified_since: Option<u64>,
     if_unmodified_since: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    Holds,
-    Fails,
+pub enum ConditionOutcome {
+    Satisfied,
+    Failed,
     NotModified,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Tags {
+enum ETagList {
     Any,
     /// Entity tags without their quotes.
-    These(Vec<String>),
+    Listed(Vec<String>),
 }
 
 impl Conditions {
     /// Parses the conditions of a download. HTTP requires a server to ignore an invalid date.
-    pub fn of_read(sent: &HeaderMap) -> Result<Self> {
-        Self::parse(sent, "", |_| Ok(None))
+    pub fn for_read(request_headers: &HeaderMap) -> Result<Self> {
+        Self::parse(request_headers, "", |_| Ok(None))
     }
 
-    pub fn of_source(sent: &HeaderMap) -> Result<Self> {
-        Self::parse(sent, "x-amz-copy-source-", |name| Err(invalid(name, "an HTTP date")))
+    pub fn for_copy_source(request_headers: &HeaderMap) -> Result<Self> {
+        Self::parse(request_headers, "x-amz-copy-source-", |name| Err(invalid_header(name, "an HTTP date")))
     }
 
-    fn parse(sent: &HeaderMap, prefix: &str, undated: fn(&str) -> Result<Option<u64>>) -> Result<Self> {
-        let date = |name: String| match headers::text(sent, &name).map(time::parse_http_date) {
-            Some(None) => undated(&name),
-            ms => Ok(ms.flatten().map(|ms| ms / 1_000)),
+    fn parse(
+        request_headers: &HeaderMap,
+        prefix: &str,
+        on_invalid_date: fn(&str) -> Result<Option<u64>>,
+    ) -> Result<Self> {
+        let date = |name: String| match headers::text(request_headers, &name).map(time::parse_http_date) {
+            Some(None) => on_invalid_date(&name),
+            date_ms => Ok(date_ms.flatten().map(|date_ms| date_ms / 1_000)),
         };
         Ok(Self {
-            if_match: Tags::parse(sent, &format!("{prefix}if-match"), false)?,
-            if_none_match: Tags::parse(sent, &format!("{prefix}if-none-match"), true)?,
+            if_match: ETagList::parse(request_headers, &format!("{prefix}if-match"), false)?,
+            if_none_match: ETagList::parse(request_headers, &format!("{prefix}if-none-match"), true)?,
             if_modified_since: date(format!("{prefix}if-modified-since"))?,
             if_unmodified_since: date(format!("{prefix}if-unmodified-since"))?,
         })
     }
 
-    pub fn judge(&self, version: &Version) -> Verdict {
-        let is_match = |tags: &Tags| match tags {
-            Tags::Any => true,
-            Tags::These(all) => all.contains(&content(version).etag),
+    pub fn evaluate(&self, version: &Version) -> ConditionOutcome {
+        let is_match = |tags: &ETagList| match tags {
+            ETagList::Any => true,
+            ETagList::Listed(etags) => etags.contains(&content(version).etag),
         };
         let is_modified = |since: u64| version.created_ms / 1_000 > since;
         let is_expected = self.if_match.as_ref().map_or(!self.if_unmodified_since.is_some_and(is_modified), is_match);
-        let is_known = self.if_none_match.as_ref().map_or(!self.if_modified_since.is_none_or(is_modified), is_match);
-        match (is_expected, is_known) {
-            (false, _) => Verdict::Fails,
-            (true, true) => Verdict::NotModified,
-            (true, false) => Verdict::Holds,
+        let is_cached = self.if_none_match.as_ref().map_or(!self.if_modified_since.is_none_or(is_modified), is_match);
+        match (is_expected, is_cached) {
+            (false, _) => ConditionOutcome::Failed,
+            (true, true) => ConditionOutcome::NotModified,
+            (true, false) => ConditionOutcome::Satisfied,
         }
     }
 
     /// Fails unless a version is to be sent.
     pub fn check(&self, version: &Version) -> Result<()> {
-        match self.judge(version) {
-            Verdict::Holds => Ok(()),
-            Verdict::Fails => Err(recordings::Error::PreconditionFailed.into()),
-            Verdict::NotModified => Err(Failure::new(Code::NotModified, "Not Modified")
+        match self.evaluate(version) {
+            ConditionOutcome::Satisfied => Ok(()),
+            ConditionOutcome::Failed => Err(recordings::Error::PreconditionFailed.into()),
+            ConditionOutcome::NotModified => Err(EndpointError::new(Code::NotModified, "Not Modified")
                 .with_header("etag", &format!("\"{}\"", content(version).etag))
                 .with_header("last-modified", &time::http_date(version.created_ms))),
         }
@@ -82,27 +86,35 @@ impl Conditions {
 }
 
 /// Returns the condition of a write.
-pub fn precondition(sent: &HeaderMap) -> Result<Precondition> {
-    Ok(match (Tags::parse(sent, "if-match", false)?, Tags::parse(sent, "if-none-match", true)?) {
-        (None, None) => Precondition::Unconditional,
-        (Some(Tags::Any), None) => Precondition::Exists,
-        (Some(Tags::These(all)), None) => Precondition::Match(all),
-        (None, Some(Tags::Any)) => Precondition::Absent,
-        (None, Some(Tags::These(all))) => Precondition::NoneMatch(all),
-        (Some(_), Some(_)) => {
-            return Err(Failure::new(Code::NotImplemented, "an upload takes If-Match or If-None-Match, not both"));
-        }
-    })
+pub fn write_precondition(request_headers: &HeaderMap) -> Result<Precondition> {
+    Ok(
+        match (
+            ETagList::parse(request_headers, "if-match", false)?,
+            ETagList::parse(request_headers, "if-none-match", true)?,
+        ) {
+            (None, None) => Precondition::Unconditional,
+            (Some(ETagList::Any), None) => Precondition::Exists,
+            (Some(ETagList::Listed(etags)), None) => Precondition::Match(etags),
+            (None, Some(ETagList::Any)) => Precondition::Absent,
+            (None, Some(ETagList::Listed(etags))) => Precondition::NoneMatch(etags),
+            (Some(_), Some(_)) => {
+                return Err(EndpointError::new(
+                    Code::NotImplemented,
+                    "an upload takes If-Match or If-None-Match, not both",
+                ));
+            }
+        },
+    )
 }
 
-impl Tags {
+impl ETagList {
     /// Leaves weak tags out, unless the comparison is weak.
-    fn parse(sent: &HeaderMap, name: &str, is_weak: bool) -> Result<Option<Self>> {
-        let Some(list) = sent.get(name).map(|value| value.as_bytes()).filter(|list| !list.is_empty()) else {
+    fn parse(request_headers: &HeaderMap, name: &str, is_weak: bool) -> Result<Option<Self>> {
+        let Some(list) = request_headers.get(name).map(|value| value.as_bytes()).filter(|list| !list.is_empty()) else {
             return Ok(None);
         };
         let mut is_quoted = false;
-        let mut all = Vec::new();
+        let mut etags = Vec::new();
         let items = list.split(|byte| {
             is_quoted ^= *byte == b'"';
             *byte == b',' && !is_quoted
@@ -112,17 +124,17 @@ impl Tags {
             if matches!(item, b"*" | b"\"*\"") {
                 return Ok(Some(Self::Any));
             }
-            match ETag::parse_http_header(item).map_err(|_| invalid(name, "* or a list of entity tags"))? {
+            match ETag::parse_http_header(item).map_err(|_| invalid_header(name, "* or a list of entity tags"))? {
                 ETag::Weak(_) if !is_weak => {}
-                tag => all.push(tag.into_value()),
+                tag => etags.push(tag.into_value()),
             }
         }
-        Ok(Some(Self::These(all)))
+        Ok(Some(Self::Listed(etags)))
     }
 }
 
-fn invalid(name: &str, form: &str) -> Failure {
-    Failure::new(Code::InvalidArgument, format!("{name} must be {form}"))
+fn invalid_header(name: &str, expected: &str) -> EndpointError {
+    EndpointError::new(Code::InvalidArgument, format!("{name} must be {expected}"))
 }
 
 #[cfg(test)]
@@ -130,15 +142,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_takes_a_list_of_tags_and_compares_weak_ones_only_for_a_difference() {
-        let of = |name: &'static str, value: &str| {
-            precondition(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())])).ok()
+    fn weak_etags_count_only_for_if_none_match() {
+        let parse_header = |name: &'static str, value: &str| {
+            write_precondition(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())])).ok()
         };
-        let tags = |all: &[&str]| all.iter().map(|tag| (*tag).to_owned()).collect();
+        let tags = |etags: &[&str]| etags.iter().map(|tag| (*tag).to_owned()).collect();
         let list = r#""a,b", W/"c",, d-2"#;
-        assert_eq!(of("if-match", list), Some(Precondition::Match(tags(&["a,b", "d-2"]))));
-        assert_eq!(of("if-none-match", list), Some(Precondition::NoneMatch(tags(&["a,b", "c", "d-2"]))));
-        assert_eq!(of("if-none-match", "\"*\""), Some(Precondition::Absent));
-        assert_eq!(of("if-none-match", "\"a"), None);
+        assert_eq!(parse_header("if-match", list), Some(Precondition::Match(tags(&["a,b", "d-2"]))));
+        assert_eq!(parse_header("if-none-match", list), Some(Precondition::NoneMatch(tags(&["a,b", "c", "d-2"]))));
+        assert_eq!(parse_header("if-none-match", "\"*\""), Some(Precondition::Absent));
+        assert_eq!(parse_header("if-none-match", "\"a"), None);
     }
 }

@@ -3,8 +3,8 @@
 use super::conditions::Conditions;
 use super::endpoint::Endpoint;
 use super::metadata::{self, checksum_headers, content};
-use crate::error::{Failure, Result};
-use crate::guard::Link;
+use crate::error::{EndpointError, Result};
+use crate::guard::PresignedLink;
 use crate::{headers, time};
 use api::types::Requester;
 use futures::TryStreamExt as _;
@@ -22,7 +22,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// A version that is about to be sent. It has not been audited yet.
-struct Reading {
+struct PreparedRead {
     bucket: Bucket,
     version: Version,
     range: Range<u64>,
@@ -31,7 +31,7 @@ struct Reading {
 
 /// The bytes that a request asks for.
 #[derive(Debug, PartialEq, Eq)]
-enum Selection {
+enum ByteSelection {
     All,
     Range(Range<u64>),
     Part(Id, Range<u64>),
@@ -39,18 +39,18 @@ enum Selection {
 
 pub async fn object(
     endpoint: &Endpoint,
-    who: &Requester,
+    requester: &Requester,
     request: S3Request<GetObjectInput>,
 ) -> Result<S3Response<dto::GetObjectOutput>> {
-    let transfer = Arc::new(endpoint.begin_transfer(who)?);
-    let Reading { bucket, version, range, headers } = prepare(endpoint, who, &request).await?;
-    let via = if request.extensions.get::<Link>().is_some() { "link" } else { "s3" };
-    let id = who.caller.request_id;
-    let download = endpoint.topic.listen(who, &bucket, &version, range, via).await?;
+    let transfer = Arc::new(endpoint.start_transfer(requester)?);
+    let PreparedRead { bucket, version, range, headers } = prepare_read(endpoint, requester, &request).await?;
+    let via = if request.extensions.get::<PresignedLink>().is_some() { "link" } else { "s3" };
+    let id = requester.caller.request_id;
+    let download = endpoint.recordings.listen(requester, &bucket, &version, range, via).await?;
     let frames = download.and_then(move |bytes| {
         let transfer = Arc::clone(&transfer);
         async move {
-            transfer.pace(bytes.len()).await;
+            transfer.throttle(bytes.len()).await;
             Ok(Frame::data(bytes))
         }
     });
@@ -65,17 +65,17 @@ pub async fn object(
 
 pub async fn head(
     endpoint: &Endpoint,
-    who: &Requester,
+    requester: &Requester,
     request: S3Request<dto::HeadObjectInput>,
 ) -> Result<S3Response<dto::HeadObjectOutput>> {
-    let request = request.map_input(as_get);
-    let Reading { bucket, version, headers, .. } = prepare(endpoint, who, &request).await?;
-    endpoint.topic.audit_view(who, &bucket, &version).await?;
+    let request = request.map_input(to_get_input);
+    let PreparedRead { bucket, version, headers, .. } = prepare_read(endpoint, requester, &request).await?;
+    endpoint.recordings.audit_view(requester, &bucket, &version).await?;
     let output = dto::HeadObjectOutput { metadata: Some(user_metadata(&version)), ..Default::default() };
     Ok(S3Response::with_headers(output, headers))
 }
 
-fn as_get(head: dto::HeadObjectInput) -> GetObjectInput {
+fn to_get_input(head: dto::HeadObjectInput) -> GetObjectInput {
     GetObjectInput {
         bucket: head.bucket,
         key: head.key,
@@ -93,96 +93,115 @@ fn as_get(head: dto::HeadObjectInput) -> GetObjectInput {
     }
 }
 
-async fn prepare(endpoint: &Endpoint, who: &Requester, request: &S3Request<GetObjectInput>) -> Result<Reading> {
-    let topic = &endpoint.topic;
+async fn prepare_read(
+    endpoint: &Endpoint,
+    requester: &Requester,
+    request: &S3Request<GetObjectInput>,
+) -> Result<PreparedRead> {
+    let recordings = &endpoint.recordings;
     let input = &request.input;
-    let bucket = topic.authorize_bucket(who, Action::RecordRead, &input.bucket).await?;
-    let version = topic.find_version(who, &bucket, &input.key, input.version_id.as_deref()).await?;
-    let selection = match select(&version, request) {
+    let bucket = recordings.authorize_bucket(requester, Action::RecordRead, &input.bucket).await?;
+    let version = recordings.find_version(requester, &bucket, &input.key, input.version_id.as_deref()).await?;
+    let selection = match select_bytes(&version, request) {
         Ok(selection) => selection,
         // The error reveals something about the version, so it is audited as a view.
-        Err(failure) => return topic.audit_view(who, &bucket, &version).await.map_err(Failure::from).and(Err(failure)),
+        Err(failure) => {
+            return recordings
+                .audit_view(requester, &bucket, &version)
+                .await
+                .map_err(EndpointError::from)
+                .and(Err(failure));
+        }
     };
     let wants_checksum = input.checksum_mode.as_ref().is_some_and(|mode| mode.as_str() == dto::ChecksumMode::ENABLED);
     let checksum = match (content(&version).checksum.as_ref().filter(|_| wants_checksum), &selection) {
-        (Some(whole), Selection::All) => Some(whole.clone()),
-        (Some(whole), Selection::Part(id, _)) => {
-            let own = topic.load_part_rows(&bucket, &[*id]).await?.pop().and_then(|part| part.checksum);
-            own.map(|own| Checksum { is_composite: whole.is_composite, ..own })
+        (Some(object_checksum), ByteSelection::All) => Some(object_checksum.clone()),
+        (Some(object_checksum), ByteSelection::Part(id, _)) => {
+            let part_checksum = recordings.load_part_rows(&bucket, &[*id]).await?.pop().and_then(|part| part.checksum);
+            part_checksum.map(|part_checksum| Checksum { is_composite: object_checksum.is_composite, ..part_checksum })
         }
         // Clients would compare the checksum of the whole with the bytes of the range.
         _ => None,
     };
-    let mut all = checksum_headers(checksum.as_ref());
-    if request.extensions.get::<Link>().is_some() {
+    let mut response_headers = checksum_headers(checksum.as_ref());
+    if request.extensions.get::<PresignedLink>().is_some() {
         // Caches on the way would serve the link again, past the audit log.
-        headers::set(&mut all, "cache-control", "no-store");
+        headers::set(&mut response_headers, "cache-control", "no-store");
     }
-    metadata::describe(&mut all, &version);
+    metadata::set_version_headers(&mut response_headers, &version);
     if headers::text(&request.headers, "sec-fetch-dest") == Some("document")
-        && let Some(known) = headers::text(&all, "content-type").and_then(recordings::routes::playable_type)
+        && let Some(media_type) =
+            headers::text(&response_headers, "content-type").and_then(recordings::routes::playable_type)
     {
-        headers::set(&mut all, "content-type", known);
+        headers::set(&mut response_headers, "content-type", media_type);
     }
-    set_overrides(&mut all, input);
-    super::lifecycle::set_expiration(endpoint, &mut all, &bucket, &version);
+    set_overrides(&mut response_headers, input);
+    super::lifecycle::set_expiration(endpoint, &mut response_headers, &bucket, &version);
     if !version.is_null || bucket.settings.versioning != Versioning::Off {
-        headers::set(&mut all, "x-amz-version-id", &version.version_id());
+        headers::set(&mut response_headers, "x-amz-version-id", &version.version_id());
     }
-    let range = set_extent(&mut all, &version, selection);
-    Ok(Reading { bucket, version, range, headers: all })
+    let range = set_range_headers(&mut response_headers, &version, selection);
+    Ok(PreparedRead { bucket, version, range, headers: response_headers })
 }
 
-fn select(version: &Version, request: &S3Request<GetObjectInput>) -> Result<Selection> {
+fn select_bytes(version: &Version, request: &S3Request<GetObjectInput>) -> Result<ByteSelection> {
     let input = &request.input;
     let size = content(version).size;
     let etag = format!("\"{}\"", content(version).etag);
     let modified = time::http_date(version.created_ms);
-    Conditions::of_read(&request.headers)?.check(version)?;
-    let is_unchanged = headers::text(&request.headers, "if-range").is_none_or(|seen| seen == etag || seen == modified);
+    Conditions::for_read(&request.headers)?.check(version)?;
+    let is_unchanged =
+        headers::text(&request.headers, "if-range").is_none_or(|validator| validator == etag || validator == modified);
     match (input.part_number, input.range.filter(|_| is_unchanged)) {
-        (None, None) => Ok(Selection::All),
+        (None, None) => Ok(ByteSelection::All),
         (None, Some(range)) => match range.check(size) {
-            Ok(range) if !range.is_empty() => Ok(Selection::Range(range)),
-            _ => Err(Failure::new(Code::InvalidRange, "the range begins after the end of the recording")
+            Ok(range) if !range.is_empty() => Ok(ByteSelection::Range(range)),
+            _ => Err(EndpointError::new(Code::InvalidRange, "the range begins after the end of the recording")
                 .with_header("content-range", &format!("bytes */{size}"))),
         },
-        (Some(1), None) if version.parts().is_empty() => Ok(Selection::Range(0..size)),
+        (Some(1), None) if version.parts().is_empty() => Ok(ByteSelection::Range(0..size)),
         (Some(number), None) => select_part(version.parts(), number)
-            .ok_or_else(|| Failure::new(Code::InvalidPart, "the recording has no part of this number")),
-        (Some(_), Some(_)) => Err(Failure::new(Code::InvalidRequest, "a request takes Range or partNumber, not both")),
+            .ok_or_else(|| EndpointError::new(Code::InvalidPart, "the recording has no part of this number")),
+        (Some(_), Some(_)) => {
+            Err(EndpointError::new(Code::InvalidRequest, "a request takes Range or partNumber, not both"))
+        }
     }
 }
 
 /// Parts are counted from 1 without gaps, whichever numbers they were uploaded under.
-fn select_part(parts: &[PartRef], number: i32) -> Option<Selection> {
-    let at = usize::try_from(number).ok()?.checked_sub(1)?;
-    let start = parts.iter().take(at).map(|part| part.size).sum::<u64>();
-    let part = parts.get(at)?;
-    Some(Selection::Part(part.id, start..start + part.size))
+fn select_part(parts: &[PartRef], number: i32) -> Option<ByteSelection> {
+    let index = usize::try_from(number).ok()?.checked_sub(1)?;
+    let start = parts.iter().take(index).map(|part| part.size).sum::<u64>();
+    let part = parts.get(index)?;
+    Some(ByteSelection::Part(part.id, start..start + part.size))
 }
 
 /// Sets the headers that say which bytes follow, and returns those.
-fn set_extent(all: &mut HeaderMap, version: &Version, selection: Selection) -> Range<u64> {
+fn set_range_headers(response_headers: &mut HeaderMap, version: &Version, selection: ByteSelection) -> Range<u64> {
     let size = content(version).size;
-    if matches!(selection, Selection::Part(..)) {
-        headers::set(all, "x-amz-mp-parts-count", &version.parts().len().to_string());
+    if matches!(selection, ByteSelection::Part(..)) {
+        headers::set(response_headers, "x-amz-mp-parts-count", &version.parts().len().to_string());
     }
     let range = match selection {
-        Selection::All => 0..size,
-        Selection::Range(range) | Selection::Part(_, range) => {
+        ByteSelection::All => 0..size,
+        ByteSelection::Range(range) | ByteSelection::Part(_, range) => {
             if !range.is_empty() {
-                headers::set(all, "content-range", &format!("bytes {}-{}/{size}", range.start, range.end - 1));
+                headers::set(
+                    response_headers,
+                    "content-range",
+                    &format!("bytes {}-{}/{size}", range.start, range.end - 1),
+                );
             }
             range
         }
     };
-    headers::set(all, "content-length", &(range.end - range.start).to_string());
+    headers::set(response_headers, "content-length", &(range.end - range.start).to_string());
     range
 }
 
-fn set_overrides(all: &mut HeaderMap, input: &GetObjectInput) {
-    let expires = input.response_expires.as_ref().map(|at| time::text(at, TimestampFormat::HttpDate));
+fn set_overrides(response_headers: &mut HeaderMap, input: &GetObjectInput) {
+    let expires =
+        input.response_expires.as_ref().map(|timestamp| time::format_timestamp(timestamp, TimestampFormat::HttpDate));
     let overrides = [
         ("cache-control", &input.response_cache_control),
         ("content-disposition", &input.response_content_disposition),
@@ -193,15 +212,15 @@ fn set_overrides(all: &mut HeaderMap, input: &GetObjectInput) {
     ];
     for (name, value) in overrides {
         if let Some(value) = value {
-            headers::set(all, name, value);
+            headers::set(response_headers, name, value);
         }
     }
 }
 
 /// Leaves out what the Core API has stored under a name that no header may have.
 fn user_metadata(version: &Version) -> dto::Metadata {
-    let all = content(version).metadata.user.clone();
-    all.into_iter().filter(|(name, _)| http::HeaderName::from_bytes(name.as_bytes()).is_ok()).collect()
+    let entries = content(version).metadata.user.clone();
+    entries.into_iter().filter(|(name, _)| http::HeaderName::from_bytes(name.as_bytes()).is_ok()).collect()
 }
 
 #[cfg(test)]
@@ -209,9 +228,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_is_found_by_its_position() {
+    fn part_is_selected_by_position() {
         let parts = [(3, 7), (9, 2)].map(|(number, size)| PartRef { id: Id([size; 16]), number, size: size.into() });
-        assert_eq!(select_part(&parts, 2), Some(Selection::Part(Id([2; 16]), 7..9)));
+        assert_eq!(select_part(&parts, 2), Some(ByteSelection::Part(Id([2; 16]), 7..9)));
         assert_eq!([-1, 0, 3].map(|number| select_part(&parts, number)), [None, None, None]);
     }
 }

@@ -1,7 +1,7 @@
 //! Lifecycle rules. The retention period of a bucket shows as one more, which no request here changes.
 
 use super::endpoint::Endpoint;
-use crate::error::{Failure, Result};
+use crate::error::{EndpointError, Result};
 use crate::{headers, time};
 use api::types::Requester;
 use model::bucket::LifecycleRule;
@@ -10,73 +10,84 @@ use recordings::objects::Bucket;
 use recordings::row::Version;
 use s3s::{S3ErrorCode as Code, S3Request, S3Response, dto};
 
-const RETENTION_ID: &str = "holdfast-retention";
+const RETENTION_RULE_ID: &str = "holdfast-retention";
 
 pub async fn get(
     endpoint: &Endpoint,
-    who: &Requester,
+    requester: &Requester,
     request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
 ) -> Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
-    let bucket = endpoint.view_bucket(who, &request.input.bucket).await?;
-    let rules: Vec<_> = bucket.limits.lifecycle.iter().cloned().chain(retention(endpoint, &bucket)).map(show).collect();
+    let bucket = endpoint.view_bucket(requester, &request.input.bucket).await?;
+    let rules: Vec<_> =
+        bucket.limits.lifecycle.iter().cloned().chain(retention_rule(endpoint, &bucket)).map(rule_to_dto).collect();
     if rules.is_empty() {
-        return Err(Failure::new(Code::NoSuchLifecycleConfiguration, "the bucket's recordings do not expire"));
+        return Err(EndpointError::new(Code::NoSuchLifecycleConfiguration, "the bucket's recordings do not expire"));
     }
     let rules = Some(rules);
-    let transition_default_minimum_object_size = Some(smallest_transition());
+    let transition_default_minimum_object_size = Some(default_transition_size());
     Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules, transition_default_minimum_object_size }))
 }
 
 pub async fn put(
     endpoint: &Endpoint,
-    who: &Requester,
+    requester: &Requester,
     request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
 ) -> Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
-    let (name, Some(given)) = (request.input.bucket, request.input.lifecycle_configuration) else {
-        return Err(Failure::new(Code::MissingRequestBodyError, "the body is missing: use DELETE to remove all rules"));
+    let (name, Some(config)) = (request.input.bucket, request.input.lifecycle_configuration) else {
+        return Err(EndpointError::new(
+            Code::MissingRequestBodyError,
+            "the body is missing: use DELETE to remove all rules",
+        ));
     };
-    let mut rules = given.rules.into_iter().zip(1..).map(parse).collect::<Result<Vec<_>>>()?;
+    let mut rules = config.rules.into_iter().zip(1..).map(parse_rule).collect::<Result<Vec<_>>>()?;
     // Tools send back the rules that they have read.
-    let imposed = retention(endpoint, &endpoint.view_bucket(who, &name).await?);
+    let imposed = retention_rule(endpoint, &endpoint.view_bucket(requester, &name).await?);
     rules.retain(|rule| Some(rule) != imposed.as_ref());
-    if rules.iter().any(|rule| rule.id == RETENTION_ID) {
-        return Err(Failure::new(
+    if rules.iter().any(|rule| rule.id == RETENTION_RULE_ID) {
+        return Err(EndpointError::new(
             Code::InvalidArgument,
             "only `holdfast retention change` changes the rule holdfast-retention",
         ));
     }
-    endpoint.topic.configure_bucket(who, &name, |_, limits| limits.lifecycle = rules).await?;
-    let transition_default_minimum_object_size = Some(smallest_transition());
+    endpoint.recordings.configure_bucket(requester, &name, |_, limits| limits.lifecycle = rules).await?;
+    let transition_default_minimum_object_size = Some(default_transition_size());
     Ok(S3Response::new(dto::PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size }))
 }
 
 pub async fn delete(
     endpoint: &Endpoint,
-    who: &Requester,
+    requester: &Requester,
     request: S3Request<dto::DeleteBucketLifecycleInput>,
 ) -> Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
-    endpoint.topic.configure_bucket(who, &request.input.bucket, |_, limits| limits.lifecycle.clear()).await?;
+    endpoint
+        .recordings
+        .configure_bucket(requester, &request.input.bucket, |_, limits| limits.lifecycle.clear())
+        .await?;
     Ok(S3Response::new(Default::default()))
 }
 
-pub fn set_expiration(endpoint: &Endpoint, all: &mut http::HeaderMap, bucket: &Bucket, version: &Version) {
-    let imposed = retention(endpoint, bucket);
+pub fn set_expiration(endpoint: &Endpoint, response_headers: &mut http::HeaderMap, bucket: &Bucket, version: &Version) {
+    let imposed = retention_rule(endpoint, bucket);
     let rules = bucket.limits.matching_rules(&version.name).chain(&imposed);
     if let Some((days, id)) = rules.filter_map(|rule| Some((rule.expire_days?, &rule.id))).min() {
         let date = time::http_date(version.created_ms.next_multiple_of(1_000) + u64::from(days) * DAY_MS);
-        headers::set(all, "x-amz-expiration", &format!("expiry-date=\"{date}\", rule-id=\"{}\"", headers::escape(id)));
+        headers::set(
+            response_headers,
+            "x-amz-expiration",
+            &format!("expiry-date=\"{date}\", rule-id=\"{}\"", headers::escape(id)),
+        );
     }
 }
 
 /// Returns Amazon's default. It means nothing without transitions, but Terraform waits until it has read it.
-fn smallest_transition() -> dto::TransitionDefaultMinimumObjectSize {
+fn default_transition_size() -> dto::TransitionDefaultMinimumObjectSize {
     dto::TransitionDefaultMinimumObjectSize::from_static("all_storage_classes_128K")
 }
 
-fn retention(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule> {
-    let days = endpoint.topic.node.control().imposed_retention_ms(bucket.tenant.id, bucket.id)?.div_ceil(DAY_MS);
+fn retention_rule(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule> {
+    let days = endpoint.recordings.node.control().imposed_retention_ms(bucket.tenant.id, bucket.id)?.div_ceil(DAY_MS);
     Some(LifecycleRule {
-        id: RETENTION_ID.into(),
+        id: RETENTION_RULE_ID.into(),
         is_enabled: true,
         expire_days: days.try_into().ok(),
         ..LifecycleRule::default()
@@ -84,7 +95,7 @@ fn retention(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule> {
 }
 
 /// The guard has refused the other members.
-fn parse((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
+fn parse_rule((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
     let filter = rule.filter.unwrap_or_default();
     let expiration = rule.expiration.unwrap_or_default();
     let noncurrent = rule.noncurrent_version_expiration.unwrap_or_default();
@@ -92,7 +103,10 @@ fn parse((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
     let (prefix, None, "Enabled" | "Disabled") =
         (prefixes.next().unwrap_or_default(), prefixes.next(), rule.status.as_str())
     else {
-        return Err(Failure::new(Code::MalformedXML, "a rule takes one Prefix, and the Status Enabled or Disabled"));
+        return Err(EndpointError::new(
+            Code::MalformedXML,
+            "a rule takes one Prefix, and the Status Enabled or Disabled",
+        ));
     };
     let abort_days = rule.abort_incomplete_multipart_upload.and_then(|abort| abort.days_after_initiation);
     let [expire_days, noncurrent_days, abort_days] =
@@ -108,7 +122,7 @@ fn parse((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
     })
 }
 
-fn show(rule: LifecycleRule) -> dto::LifecycleRule {
+fn rule_to_dto(rule: LifecycleRule) -> dto::LifecycleRule {
     let [days, noncurrent_days, days_after_initiation] =
         [rule.expire_days, rule.noncurrent_days, rule.abort_days].map(|days| days.map(u32::cast_signed));
     let expiration = dto::LifecycleExpiration {

@@ -1,6 +1,6 @@
 //! The metadata of an object: parsed from the headers of an upload, and written to those of a response.
 
-use crate::error::{Failure, Result};
+use crate::error::{EndpointError, Result};
 use crate::{checksum, headers, time};
 use http::HeaderMap;
 use model::bucket::LockMode;
@@ -13,39 +13,46 @@ use s3s::dto::{self, ETag, ServerSideEncryption, TimestampFormat};
 const STORED_HEADERS: [&str; 6] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
 
-const MODE: &str = "x-amz-object-lock-mode";
-const UNTIL: &str = "x-amz-object-lock-retain-until-date";
-const HOLD: &str = "x-amz-object-lock-legal-hold";
+const LOCK_MODE_HEADER: &str = "x-amz-object-lock-mode";
+const RETAIN_UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
+const LEGAL_HOLD_HEADER: &str = "x-amz-object-lock-legal-hold";
 
 /// Returns the object that a request describes, without a checksum. `user` is its decoded `x-amz-meta-*`.
-pub fn new_object(name: &str, sent: &HeaderMap, user: Option<dto::Metadata>) -> Result<NewObject> {
-    let stored = |name: &str| {
-        let value = headers::text(sent, name)?;
+pub fn new_object(name: &str, request_headers: &HeaderMap, user: Option<dto::Metadata>) -> Result<NewObject> {
+    let stored_header = |name: &str| {
+        let value = headers::text(request_headers, name)?;
         let value = if name == "content-encoding" { without_framing(value) } else { value.to_owned() };
         (!value.is_empty()).then(|| (name.to_owned(), value))
     };
-    let headers = STORED_HEADERS.into_iter().filter_map(stored).collect();
+    let headers = STORED_HEADERS.into_iter().filter_map(stored_header).collect();
     let mut metadata = Metadata { headers, user: user.into_iter().flatten().collect() };
-    let tags = form_urlencoded::parse(headers::text(sent, "x-amz-tagging").unwrap_or_default().as_bytes());
-    metadata.set_tags(&distinct(tags.into_owned().collect())?);
-    Ok(NewObject { name: name.into(), metadata, lock: lock(sent)?, checksum: None })
+    let tags = form_urlencoded::parse(headers::text(request_headers, "x-amz-tagging").unwrap_or_default().as_bytes());
+    metadata.set_tags(&distinct_tags(tags.into_owned().collect())?);
+    Ok(NewObject { name: name.into(), metadata, lock: parse_lock(request_headers)?, checksum: None })
 }
 
 /// Removes `aws-chunked`, which describes the request and not the object.
 fn without_framing(encodings: &str) -> String {
-    let others: Vec<&str> = encodings.split(',').filter(|one| one.trim() != "aws-chunked").collect();
+    let others: Vec<&str> = encodings.split(',').filter(|encoding| encoding.trim() != "aws-chunked").collect();
     others.join(",").trim().to_owned()
 }
 
-fn lock(sent: &HeaderMap) -> Result<Lock> {
-    let invalid = |message: String| Failure::new(Code::InvalidArgument, message);
-    let retention = match (headers::text(sent, MODE).map(parse_mode), headers::text(sent, UNTIL).map(time::parse)) {
+fn parse_lock(request_headers: &HeaderMap) -> Result<Lock> {
+    let invalid = |message: String| EndpointError::new(Code::InvalidArgument, message);
+    let retention = match (
+        headers::text(request_headers, LOCK_MODE_HEADER).map(parse_mode),
+        headers::text(request_headers, RETAIN_UNTIL_HEADER).map(time::parse_rfc3339),
+    ) {
         (None, None) => None,
         (Some(Some(mode)), Some(Some(until_ms))) => Some(Retention { mode, until_ms }),
-        _ => return Err(invalid(format!("a retention needs both {MODE}, as GOVERNANCE or COMPLIANCE, and {UNTIL}"))),
+        _ => {
+            return Err(invalid(format!(
+                "a retention needs both {LOCK_MODE_HEADER}, as GOVERNANCE or COMPLIANCE, and {RETAIN_UNTIL_HEADER}"
+            )));
+        }
     };
-    let is_held = headers::text(sent, HOLD).map_or(Some(false), parse_hold);
-    Ok(Lock { retention, is_held: is_held.ok_or_else(|| invalid(format!("{HOLD} must be ON or OFF")))? })
+    let is_held = headers::text(request_headers, LEGAL_HOLD_HEADER).map_or(Some(false), parse_hold);
+    Ok(Lock { retention, is_held: is_held.ok_or_else(|| invalid(format!("{LEGAL_HOLD_HEADER} must be ON or OFF")))? })
 }
 
 pub const fn mode_name(mode: LockMode) -> &'static str {
@@ -68,24 +75,27 @@ pub fn parse_hold(text: &str) -> Option<bool> {
 }
 
 /// Returns whether the user's metadata in `requested` adds nothing to that in `existing`.
-pub fn has_user_metadata(own: &Metadata, given: &Metadata) -> bool {
-    given.subjects().all(|subject| own.subjects().any(|own| own == subject))
-        && given.user.iter().all(|(name, value)| name == Metadata::SUBJECT || own.user.get(name) == Some(value))
+pub fn includes_user_metadata(existing: &Metadata, requested: &Metadata) -> bool {
+    requested.subjects().all(|subject| existing.subjects().any(|existing| existing == subject))
+        && requested
+            .user
+            .iter()
+            .all(|(name, value)| name == Metadata::SUBJECT || existing.user.get(name) == Some(value))
 }
 
 /// Returns whether the standard headers in `requested` add nothing to those in `existing`. Tools send a guessed
 /// `Content-Type` with each copy, and browsers a `Cache-Control` that is about the request, so those are ignored.
-pub fn has_headers(own: &Metadata, given: &Metadata) -> bool {
-    let is_unmeant = |name: &str, value: &str| {
+pub fn includes_headers(existing: &Metadata, requested: &Metadata) -> bool {
+    let is_incidental = |name: &str, value: &str| {
         name == "content-type" || (name == "cache-control" && ["no-cache", "max-age=0"].contains(&value))
     };
-    let mut sent = STORED_HEADERS.into_iter().filter_map(|name| Some((name, given.headers.get(name)?)));
-    sent.all(|(name, value)| is_unmeant(name, value) || own.headers.get(name) == Some(value))
+    let mut sent = STORED_HEADERS.into_iter().filter_map(|name| Some((name, requested.headers.get(name)?)));
+    sent.all(|(name, value)| is_incidental(name, value) || existing.headers.get(name) == Some(value))
 }
 
 /// Returns whether `requested` has no tags, or the same as `existing`.
-pub fn has_tags(own: &Metadata, given: &Metadata) -> bool {
-    given.tags().is_empty() || given.tags() == own.tags()
+pub fn includes_tags(existing: &Metadata, requested: &Metadata) -> bool {
+    requested.tags().is_empty() || requested.tags() == existing.tags()
 }
 
 /// Returns the content of a version that was found, listed as an object or just written.
@@ -102,7 +112,7 @@ pub fn part_etag(md5: [u8; 16]) -> ETag {
 }
 
 /// Returns the id of a version, unless it was written without versioning.
-pub fn own_id(version: &Version) -> Option<String> {
+pub fn version_id_if_versioned(version: &Version) -> Option<String> {
     (!version.is_null).then(|| version.version_id())
 }
 
@@ -112,40 +122,44 @@ pub fn encryption() -> ServerSideEncryption {
 
 /// Returns the headers that show a checksum.
 pub fn checksum_headers(checksum: Option<&Checksum>) -> HeaderMap {
-    let mut all = HeaderMap::new();
+    let mut response_headers = HeaderMap::new();
     if let Some(checksum) = checksum {
-        checksum::set_header(&mut all, checksum);
-        headers::set(&mut all, "x-amz-checksum-type", checksum::kind(checksum).as_str());
+        checksum::set_header(&mut response_headers, checksum);
+        headers::set(&mut response_headers, "x-amz-checksum-type", checksum::checksum_type(checksum).as_str());
     }
-    all
+    response_headers
 }
 
 /// Sets the headers that describe a version, except for the user's metadata, which `s3s` encodes.
-pub fn describe(all: &mut HeaderMap, version: &Version) {
+pub fn set_version_headers(response_headers: &mut HeaderMap, version: &Version) {
     let Content { etag, metadata, .. } = content(version);
-    headers::set(all, "content-type", "binary/octet-stream");
+    headers::set(response_headers, "content-type", "binary/octet-stream");
     for name in STORED_HEADERS {
         if let Some(value) = metadata.headers.get(name) {
-            headers::set(all, name, value);
+            headers::set(response_headers, name, value);
         }
     }
-    headers::set(all, "etag", &format!("\"{etag}\""));
-    headers::set(all, "last-modified", &time::http_date(version.created_ms));
-    headers::set(all, "accept-ranges", "bytes");
+    headers::set(response_headers, "etag", &format!("\"{etag}\""));
+    headers::set(response_headers, "last-modified", &time::http_date(version.created_ms));
+    headers::set(response_headers, "accept-ranges", "bytes");
     if let count @ 1.. = metadata.tags().len() {
-        headers::set(all, "x-amz-tagging-count", &count.to_string());
+        headers::set(response_headers, "x-amz-tagging-count", &count.to_string());
     }
-    headers::set(all, "x-amz-server-side-encryption", ServerSideEncryption::AES256);
+    headers::set(response_headers, "x-amz-server-side-encryption", ServerSideEncryption::AES256);
     if let Some(Retention { mode, until_ms }) = version.lock.retention {
-        headers::set(all, MODE, mode_name(mode));
-        headers::set(all, UNTIL, &time::text(&time::timestamp(until_ms), TimestampFormat::DateTime));
+        headers::set(response_headers, LOCK_MODE_HEADER, mode_name(mode));
+        headers::set(
+            response_headers,
+            RETAIN_UNTIL_HEADER,
+            &time::format_timestamp(&time::timestamp(until_ms), TimestampFormat::DateTime),
+        );
     }
     if version.lock.is_held {
-        headers::set(all, HOLD, hold_name(true));
+        headers::set(response_headers, LEGAL_HOLD_HEADER, hold_name(true));
     }
 }
 
-pub fn distinct(pairs: Vec<(String, String)>) -> Result<Tags> {
+pub fn distinct_tags(pairs: Vec<(String, String)>) -> Result<Tags> {
     let count = pairs.len();
     let tags = Tags::from_iter(pairs);
     if tags.len() == count { Ok(tags) } else { Err(recordings::Error::InvalidTag.into()) }
@@ -156,8 +170,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_framing_of_a_request_is_no_encoding_of_its_object() {
-        let sent = ["aws-chunked", "aws-chunked, gzip", "deflate, gzip,aws-chunked"];
-        assert_eq!(sent.map(without_framing), ["", "gzip", "deflate, gzip"]);
+    fn aws_chunked_is_stripped_from_content_encoding() {
+        let encodings = ["aws-chunked", "aws-chunked, gzip", "deflate, gzip,aws-chunked"];
+        assert_eq!(encodings.map(without_framing), ["", "gzip", "deflate, gzip"]);
     }
 }

@@ -3,11 +3,11 @@
 use super::*;
 use std::path::PathBuf;
 
-const OF_HTTP: [&str; 7] =
+const HTTP_HEADERS: [&str; 7] =
     ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since", "if-range", "range", "content-range"];
 
 /// Returns a source file of `s3s`. Its model is not visible in its types: they have the names of fields only.
-fn source(file: &str) -> String {
+fn read_s3s_source(file: &str) -> String {
     let version = between(include_str!("../../../../../Cargo.lock"), "name = \"s3s\"\nversion = \"", "\"").unwrap();
     let registries = PathBuf::from(env!("CARGO_HOME")).join("registry/src").read_dir().unwrap();
     let mut paths = registries.map(|registry| registry.unwrap().path().join(format!("s3s-{version}/src/{file}")));
@@ -19,84 +19,92 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
 }
 
 /// Returns the word after each occurrence of `start`.
-fn words<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
-    let ends = |letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter);
-    text.split(start).skip(1).filter_map(|rest| rest.split(ends).next()).collect()
+fn words_after<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
+    let is_boundary = |character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character);
+    text.split(start).skip(1).filter_map(|rest| rest.split(is_boundary).next()).collect()
 }
 
-struct Model {
+struct S3Model {
     operations: String,
     documents: String,
     types: String,
 }
 
-impl Model {
+impl S3Model {
     /// Returns the members of an operation, each with whether a rule covers it.
-    fn members(&self, operation: &Operation) -> Vec<(String, bool)> {
+    fn members(&self, operation: &OperationRules) -> Vec<(String, bool)> {
         let parser = between(&self.operations, &format!("\nimpl {} {{", operation.name), "\n    }\n").unwrap();
         let mut headers: Vec<_> =
-            words(parser, "req, &").iter().map(|name| name.to_lowercase().replace('_', "-")).collect();
-        headers.extend(OF_HTTP.map(String::from));
+            words_after(parser, "req, &").iter().map(|name| name.to_lowercase().replace('_', "-")).collect();
+        headers.extend(HTTP_HEADERS.map(String::from));
         headers.extend(parser.contains("parse_checksum_algorithm").then(|| "x-amz-checksum-algorithm".into()));
         headers.extend(parser.contains("parse_opt_metadata").then(|| "x-amz-meta-subject".into()));
-        let mut all: Vec<_> =
-            headers.into_iter().map(|name| (name.clone(), operation.headers.class(&name).is_some())).collect();
+        let mut results: Vec<_> =
+            headers.into_iter().map(|name| (name.clone(), operation.headers.handling(&name).is_some())).collect();
         let route =
             self.operations.split_once("fn resolve_route").unwrap().1.split_once(&format!("&{} as", operation.name));
-        let test = route.unwrap().0.rsplit(['}', ';']).next().unwrap();
-        for name in [words(parser, "req, \""), words(test, "qs.has(\""), words(test, "(qs, \"")].concat() {
-            all.push((format!("?{name}"), operation.parameters.class(name).is_some()));
+        let route_condition = route.unwrap().0.rsplit(['}', ';']).next().unwrap();
+        for name in [
+            words_after(parser, "req, \""),
+            words_after(route_condition, "qs.has(\""),
+            words_after(route_condition, "(qs, \""),
+        ]
+        .concat()
+        {
+            results.push((format!("?{name}"), operation.parameters.handling(name).is_some()));
         }
         if let Some((before, _)) = parser.split_once("xml_body") {
             self.add_elements(
                 operation,
                 "",
                 between(before.rsplit("let ").next().unwrap(), ": ", " =").unwrap(),
-                &mut all,
+                &mut results,
             );
         }
-        all
+        results
     }
 
-    fn add_elements(&self, operation: &Operation, path: &str, kind: &str, all: &mut Vec<(String, bool)>) {
-        let kind = kind.trim_start_matches("Option<").trim_end_matches('>');
-        let class = operation.elements.class(path.trim_matches('/'));
-        let parser = between(&self.documents, &format!("DeserializeContent<'xml> for {kind} {{"), "\n}\n");
-        let Some(parser) = parser.filter(|parser| parser.contains("for_each_element") && class.is_none()) else {
-            return all.push((path.into(), class.is_some()));
+    fn add_elements(&self, operation: &OperationRules, path: &str, type_name: &str, results: &mut Vec<(String, bool)>) {
+        let type_name = type_name.trim_start_matches("Option<").trim_end_matches('>');
+        let handling = operation.elements.handling(path.trim_matches('/'));
+        let parser = between(&self.documents, &format!("DeserializeContent<'xml> for {type_name} {{"), "\n}\n");
+        let Some(parser) = parser.filter(|parser| parser.contains("for_each_element") && handling.is_none()) else {
+            return results.push((path.into(), handling.is_some()));
         };
         for arm in parser.split("\n            b\"").skip(1) {
             let path = format!("{path}/{}", arm.split('"').next().unwrap());
             let declared = || between(parser, &format!("let mut {}: Option<", between(arm, "if ", ".is_some")?), ">");
-            let kind = between(arm, "let ans: ", " =").or_else(declared).unwrap();
+            let type_name = between(arm, "let ans: ", " =").or_else(declared).unwrap();
             match between(arm, "list_content(\"", "\"") {
                 Some(item) => {
-                    let kind = between(&self.types, &format!("pub type {kind} = List<"), ">").unwrap();
-                    self.add_elements(operation, &format!("{path}/{item}"), kind, all);
+                    let type_name = between(&self.types, &format!("pub type {type_name} = List<"), ">").unwrap();
+                    self.add_elements(operation, &format!("{path}/{item}"), type_name, results);
                 }
                 // An element with an attribute is parsed in place.
                 None if arm.contains("for_each_element") => {
-                    for name in words(arm, "    b\"") {
-                        self.add_elements(operation, &format!("{path}/{name}"), "String", all);
+                    for name in words_after(arm, "    b\"") {
+                        self.add_elements(operation, &format!("{path}/{name}"), "String", results);
                     }
                 }
-                None => self.add_elements(operation, &path, kind, all),
+                None => self.add_elements(operation, &path, type_name, results),
             }
         }
     }
 }
 
 #[test]
-fn every_member_of_every_operation_has_a_class() {
-    let [operations, documents, types] = ["ops", "xml", "dto"].map(|part| source(&format!("{part}/generated.rs")));
-    let model = Model { operations, documents, types };
-    let mut all = Vec::new();
-    for operation in crate::operations::names().into_iter().map(Operation::new) {
+fn every_operation_member_is_classified() {
+    let [operations, documents, types] =
+        ["ops", "xml", "dto"].map(|part| read_s3s_source(&format!("{part}/generated.rs")));
+    let model = S3Model { operations, documents, types };
+    let mut results = Vec::new();
+    for operation in crate::operations::names().into_iter().map(OperationRules::new) {
         let members = model.members(&operation).into_iter();
-        all.extend(members.map(|(member, has_class)| (format!("{} {member}", operation.name), has_class)));
+        results.extend(members.map(|(member, is_classified)| (format!("{} {member}", operation.name), is_classified)));
     }
-    let unclassed: Vec<_> = all.iter().filter(|(_, has_class)| !has_class).map(|(name, _)| name).collect();
-    assert!(unclassed.is_empty(), "add these to the tables of guard/members.rs: {unclassed:#?}");
+    let unclassified: Vec<_> =
+        results.iter().filter(|(_, is_classified)| !is_classified).map(|(name, _)| name).collect();
+    assert!(unclassified.is_empty(), "add these to the tables of guard/members.rs: {unclassified:#?}");
     // One member of each kind shows that the sources are still parsed correctly.
     for known in [
         "PutObject x-amz-write-offset-bytes",
@@ -105,14 +113,14 @@ fn every_member_of_every_operation_has_a_class() {
         "PutObjectAcl /AccessControlList/Grant/Grantee/URI",
         "PutBucketLifecycleConfiguration /Rule/Expiration/Date",
     ] {
-        assert!(all.iter().any(|(name, _)| name == known), "{known}");
+        assert!(results.iter().any(|(name, _)| name == known), "{known}");
     }
 }
 
 #[test]
-fn every_row_is_for_operations_that_exist() {
+fn every_rule_names_existing_operations() {
     let names = [crate::operations::names(), vec!["PostObject"]].concat();
     for pattern in [HEADERS, PARAMETERS, ELEMENTS].concat().iter().flat_map(|(operations, ..)| operations.split(' ')) {
-        assert!(names.iter().any(|name| covers(pattern, name)), "{pattern}");
+        assert!(names.iter().any(|name| matches_pattern(pattern, name)), "{pattern}");
     }
 }

@@ -3,7 +3,7 @@
 //! `s3s` buffers a whole chunk of `aws-chunked` before it passes any of it on, whatever size the chunk declares. So the
 //! bytes that it has read are counted until the handler sees output.
 
-use crate::error::Failure;
+use crate::error::EndpointError;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
@@ -34,86 +34,86 @@ const PIECE_OVERHEAD_BYTES: usize = 64;
 
 /// The reason why a body was not read to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum BodyError {
     #[error("the client has stopped sending the body")]
     Stalled,
     #[error("the connection ended before the body")]
-    Cut,
+    Truncated,
     #[error("a signed chunk of aws-chunked must have at most 16 MiB: send smaller chunks, or smaller parts")]
     ChunkTooLarge,
     #[error("an XML body must have at most 4 MiB")]
     DocumentTooLarge,
     #[error("this node has no memory for more uploads: try again later")]
-    Busy,
+    OutOfMemory,
 }
 
 /// Clones read the same body.
 #[derive(Clone)]
-pub struct Intake(Arc<Mutex<State>>);
+pub struct LimitedBody(Arc<Mutex<BodyState>>);
 
-struct State {
+struct BodyState {
     body: Body,
-    stall: Duration,
+    stall_timeout: Duration,
     /// Runs only while the client is waited for, so that a slow disk or a quota is no stall.
     timer: Pin<Box<Sleep>>,
     is_waiting: bool,
-    budget: Arc<Semaphore>,
+    memory_budget: Arc<Semaphore>,
     /// Kept until the request ends: the next chunk is as large as the last.
     reservations: Vec<OwnedSemaphorePermit>,
     reserved_bytes: usize,
     buffered_bytes: usize,
     document_bytes: usize,
-    fault: Option<Fault>,
+    error: Option<BodyError>,
 }
 
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Self {
-        let code = match fault {
-            Fault::Stalled => Code::RequestTimeout,
-            Fault::Cut => Code::IncompleteBody,
-            Fault::ChunkTooLarge => Code::EntityTooLarge,
-            Fault::DocumentTooLarge => Code::MaxMessageLengthExceeded,
-            Fault::Busy => Code::SlowDown,
+impl From<BodyError> for EndpointError {
+    fn from(error: BodyError) -> Self {
+        let code = match error {
+            BodyError::Stalled => Code::RequestTimeout,
+            BodyError::Truncated => Code::IncompleteBody,
+            BodyError::ChunkTooLarge => Code::EntityTooLarge,
+            BodyError::DocumentTooLarge => Code::MaxMessageLengthExceeded,
+            BodyError::OutOfMemory => Code::SlowDown,
         };
-        Self::new(code, fault.to_string())
+        Self::new(code, error.to_string())
     }
 }
 
-impl Intake {
-    pub fn new(body: Body, stall: Duration, budget: Arc<Semaphore>) -> Self {
-        Self(Arc::new(Mutex::new(State {
+impl LimitedBody {
+    pub fn new(body: Body, stall_timeout: Duration, memory_budget: Arc<Semaphore>) -> Self {
+        Self(Arc::new(Mutex::new(BodyState {
             body,
-            stall,
-            timer: Box::pin(sleep(stall)),
+            stall_timeout,
+            timer: Box::pin(sleep(stall_timeout)),
             is_waiting: false,
-            budget,
+            memory_budget,
             reservations: Vec::new(),
             reserved_bytes: RESERVATION_BYTES,
             buffered_bytes: 0,
             document_bytes: 0,
-            fault: None,
+            error: None,
         })))
     }
 
     /// Notes that `s3s` has passed on what it had buffered.
-    pub fn passed_on(&self) {
+    pub fn mark_consumed(&self) {
         self.0.lock().buffered_bytes = 0;
     }
 
-    pub fn fault(&self) -> Option<Fault> {
-        self.0.lock().fault
+    pub fn last_error(&self) -> Option<BodyError> {
+        self.0.lock().error
     }
 
     /// Reads the whole body, and leaves it for `s3s` to read again.
-    pub async fn document(&self) -> Result<Bytes, Fault> {
+    pub async fn read_document(&self) -> Result<Bytes, BodyError> {
         if self.size_hint().lower() > DOCUMENT_BYTES_MAX as u64 {
-            return Err(Fault::DocumentTooLarge);
+            return Err(BodyError::DocumentTooLarge);
         }
         let mut document = Vec::new();
         while let Some(piece) = poll_fn(|context| self.poll_piece(context)).await {
             document.extend_from_slice(&piece?);
             if document.len() > DOCUMENT_BYTES_MAX {
-                return Err(Fault::DocumentTooLarge);
+                return Err(BodyError::DocumentTooLarge);
             }
         }
         let document = Bytes::from(document);
@@ -132,54 +132,54 @@ impl Intake {
         state.document_bytes
     }
 
-    fn poll_piece(&self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Fault>>> {
+    fn poll_piece(&self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyError>>> {
         let mut state = self.0.lock();
         let piece = ready!(state.poll_piece(context));
-        if let Some(Err(fault)) = &piece {
-            state.fault = Some(*fault);
+        if let Some(Err(error)) = &piece {
+            state.error = Some(*error);
         }
         Poll::Ready(piece)
     }
 }
 
-impl State {
-    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Fault>>> {
+impl BodyState {
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyError>>> {
         while let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
             self.is_waiting = false;
             match frame.map(|frame| frame.map(Frame::into_data)) {
                 None => return Poll::Ready(None),
-                Some(Err(_)) => return Poll::Ready(Some(Err(Fault::Cut))),
+                Some(Err(_)) => return Poll::Ready(Some(Err(BodyError::Truncated))),
                 Some(Ok(Ok(piece))) => return Poll::Ready(Some(self.admit(piece))),
                 // Trailers of HTTP; those of S3 are inside the body.
                 Some(Ok(Err(_))) => {}
             }
         }
         if !std::mem::replace(&mut self.is_waiting, true) {
-            self.timer.as_mut().reset(Instant::now() + self.stall);
+            self.timer.as_mut().reset(Instant::now() + self.stall_timeout);
         }
-        self.timer.as_mut().poll(context).map(|()| Some(Err(Fault::Stalled)))
+        self.timer.as_mut().poll(context).map(|()| Some(Err(BodyError::Stalled)))
     }
 
-    fn admit(&mut self, piece: Bytes) -> Result<Bytes, Fault> {
+    fn admit(&mut self, piece: Bytes) -> Result<Bytes, BodyError> {
         self.buffered_bytes += piece.len() + PIECE_OVERHEAD_BYTES;
         if self.buffered_bytes > CHUNK_BYTES_MAX + SLACK_BYTES {
-            return Err(Fault::ChunkTooLarge);
+            return Err(BodyError::ChunkTooLarge);
         }
         if self.buffered_bytes > self.reserved_bytes {
-            let more = (self.buffered_bytes - self.reserved_bytes).next_multiple_of(RESERVATION_BYTES);
-            let reservation = Arc::clone(&self.budget).try_acquire_many_owned(more as u32);
-            self.reservations.push(reservation.map_err(|_| Fault::Busy)?);
-            self.reserved_bytes += more;
+            let extra = (self.buffered_bytes - self.reserved_bytes).next_multiple_of(RESERVATION_BYTES);
+            let reservation = Arc::clone(&self.memory_budget).try_acquire_many_owned(extra as u32);
+            self.reservations.push(reservation.map_err(|_| BodyError::OutOfMemory)?);
+            self.reserved_bytes += extra;
         }
         Ok(if piece.len() < SHARED_BYTES_MIN { Bytes::copy_from_slice(&piece) } else { piece })
     }
 }
 
-impl http_body::Body for Intake {
+impl http_body::Body for LimitedBody {
     type Data = Bytes;
-    type Error = Fault;
+    type Error = BodyError;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Fault>>> {
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         self.poll_piece(context).map_ok(Frame::data)
     }
 
