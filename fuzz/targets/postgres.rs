@@ -1,4 +1,4 @@
 //! The messages, statements and parameters that clients of PostgreSQL send.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| postgres::read_anything(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| postgres::fuzz_parsers(bytes));

@@ -7,9 +7,9 @@ use model::sql::{array, types};
 
 /// PostgreSQL's epoch, from which dates and times count.
 const EPOCH: DateTime = DateTime::constant(2000, 1, 1, 0, 0, 0, 0);
-const SECOND: i64 = 1_000_000;
-const DAY: i64 = 86_400 * SECOND;
-const NEGATIVE: u16 = 0x4000;
+const SECOND_MICROS: i64 = 1_000_000;
+const DAY_MICROS: i64 = 86_400 * SECOND_MICROS;
+const NUMERIC_SIGN_NEGATIVE: u16 = 0x4000;
 const JSONB_VERSION: u8 = 1;
 /// The highest power of 10,000 in a numeric, and the most digits after its point. Queries refuse far smaller ones.
 const NUMERIC_SIZE_MAX: u16 = 1_000;
@@ -25,12 +25,16 @@ pub(crate) fn encode(oid: u32, text: &str) -> Option<Vec<u8>> {
         types::TEXT => text.into(),
         types::JSONB => [&[JSONB_VERSION], text.as_bytes()].concat(),
         types::BYTEA => hex::decode(text.strip_prefix("\\x")?).ok()?,
-        types::DATE => ((midnight(text)? / DAY) as i32).to_be_bytes().into(),
-        types::TIME => clock(text)?.to_be_bytes().into(),
+        types::DATE => ((parse_date_micros(text)? / DAY_MICROS) as i32).to_be_bytes().into(),
+        types::TIME => parse_time_micros(text)?.to_be_bytes().into(),
         types::TIMESTAMP | types::TIMESTAMPTZ => {
             let (date, time) = text.split_once(' ')?;
-            let (time, offset) = time.find(['+', '-']).map_or((time, "0"), |at| time.split_at(at));
-            midnight(date)?.checked_add(clock(time)?)?.checked_sub(clock(offset)?)?.to_be_bytes().into()
+            let (time, offset) = time.find(['+', '-']).map_or((time, "0"), |index| time.split_at(index));
+            parse_date_micros(date)?
+                .checked_add(parse_time_micros(time)?)?
+                .checked_sub(parse_time_micros(offset)?)?
+                .to_be_bytes()
+                .into()
         }
         types::INTERVAL => encode_interval(text)?,
         _ => encode_array(types::element_oid(oid)?, text)?,
@@ -39,15 +43,15 @@ pub(crate) fn encode(oid: u32, text: &str) -> Option<Vec<u8>> {
 
 /// Returns `None` for bytes that are no value of the type, and for an unknown type.
 pub(crate) fn decode(oid: u32, bytes: &[u8]) -> Option<String> {
-    let long = || bytes.try_into().ok().map(i64::from_be_bytes);
-    let int = || bytes.try_into().ok().map(i32::from_be_bytes);
+    let read_i64 = || bytes.try_into().ok().map(i64::from_be_bytes);
+    let read_i32 = || bytes.try_into().ok().map(i32::from_be_bytes);
     let since_epoch = |micros| EPOCH.checked_add(SignedDuration::from_micros(micros)).ok();
     Some(match oid {
         types::BOOL => (<[u8; 1]>::try_from(bytes).ok()? != [0]).to_string(),
         types::INT2 => i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
-        types::INT4 => int()?.to_string(),
-        types::OID => int()?.cast_unsigned().to_string(),
-        types::INT8 => long()?.to_string(),
+        types::INT4 => read_i32()?.to_string(),
+        types::OID => read_i32()?.cast_unsigned().to_string(),
+        types::INT8 => read_i64()?.to_string(),
         types::FLOAT4 => format!("{:e}", f64::from(f32::from_be_bytes(bytes.try_into().ok()?))),
         types::FLOAT8 => format!("{:e}", f64::from_be_bytes(bytes.try_into().ok()?)),
         types::NUMERIC => decode_numeric(bytes)?,
@@ -59,11 +63,11 @@ pub(crate) fn decode(oid: u32, bytes: &[u8]) -> Option<String> {
         types::UUID if bytes.len() == 16 => {
             [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&bytes[part])).join("-")
         }
-        types::DATE => since_epoch(i64::from(int()?).checked_mul(DAY)?)?.date().to_string(),
-        types::TIME if long()? == DAY => "24:00:00".into(),
-        types::TIME => since_epoch(long().filter(|micros| (0..DAY).contains(micros))?)?.time().to_string(),
-        types::TIMESTAMP => since_epoch(long()?)?.to_string(),
-        types::TIMESTAMPTZ => format!("{}Z", since_epoch(long()?)?),
+        types::DATE => since_epoch(i64::from(read_i32()?).checked_mul(DAY_MICROS)?)?.date().to_string(),
+        types::TIME if read_i64()? == DAY_MICROS => "24:00:00".into(),
+        types::TIME => since_epoch(read_i64().filter(|micros| (0..DAY_MICROS).contains(micros))?)?.time().to_string(),
+        types::TIMESTAMP => since_epoch(read_i64()?)?.to_string(),
+        types::TIMESTAMPTZ => format!("{}Z", since_epoch(read_i64()?)?),
         types::INTERVAL if bytes.len() == 16 => {
             let micros = decode(types::INT8, &bytes[..8])?;
             let days = decode(types::INT4, &bytes[8..12])?;
@@ -73,16 +77,16 @@ pub(crate) fn decode(oid: u32, bytes: &[u8]) -> Option<String> {
     })
 }
 
-fn midnight(date: &str) -> Option<i64> {
-    Some(date.parse::<Date>().ok()?.duration_since(EPOCH.date()).as_secs() * SECOND)
+fn parse_date_micros(date: &str) -> Option<i64> {
+    Some(date.parse::<Date>().ok()?.duration_since(EPOCH.date()).as_secs() * SECOND_MICROS)
 }
 
 /// Parses `[+-]H[:MM[:SS[.F]]]` to microseconds.
-fn clock(text: &str) -> Option<i64> {
+fn parse_time_micros(text: &str) -> Option<i64> {
     let (whole, fraction) =
         text.trim_start_matches(['+', '-']).split_once('.').unwrap_or((text.trim_start_matches(['+', '-']), ""));
     let mut micros = i64::from(format!("{fraction:0<6}").parse::<u32>().ok()?);
-    for (part, unit) in whole.split(':').zip([3_600 * SECOND, 60 * SECOND, SECOND]) {
+    for (part, unit) in whole.split(':').zip([3_600 * SECOND_MICROS, 60 * SECOND_MICROS, SECOND_MICROS]) {
         micros = micros.checked_add(i64::from(part.parse::<u32>().ok()?).checked_mul(unit)?)?;
     }
     Some(if text.starts_with('-') { -micros } else { micros })
@@ -98,7 +102,7 @@ fn encode_interval(text: &str) -> Option<Vec<u8>> {
             Some("year") => months = number.parse::<i32>().ok()?.checked_mul(12)?,
             Some("mon") => months = months.checked_add(number.parse().ok()?)?,
             Some("day") => days = number.parse().ok()?,
-            _ => micros = clock(number)?,
+            _ => micros = parse_time_micros(number)?,
         }
     }
     Some([&micros.to_be_bytes()[..], &days.to_be_bytes(), &months.to_be_bytes()].concat())
@@ -106,8 +110,8 @@ fn encode_interval(text: &str) -> Option<Vec<u8>> {
 
 /// A numeric has the number of its digits, the power of the first, a sign, a scale, and digits to the base 10,000.
 fn encode_numeric(text: &str) -> Option<Vec<u8>> {
-    let size = text.trim_start_matches('-');
-    let (whole, fraction) = size.split_once('.').unwrap_or((size, ""));
+    let magnitude = text.trim_start_matches('-');
+    let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
     let whole_groups = whole.len().div_ceil(4);
     let padded = format!(
         "{}{whole}{fraction}{}",
@@ -119,25 +123,33 @@ fn encode_numeric(text: &str) -> Option<Vec<u8>> {
     let first = groups.iter().position(|group| *group != 0).unwrap_or(0);
     let digits = &groups[first..groups.iter().rposition(|group| *group != 0).map_or(0, |last| last + 1)];
     let weight = i16::try_from(whole_groups as i64 - 1 - first as i64).ok()?.cast_unsigned();
-    let head = [digits.len() as u16, weight, if text.starts_with('-') { NEGATIVE } else { 0 }, fraction.len() as u16];
-    Some(head.iter().chain(digits).flat_map(|number| number.to_be_bytes()).collect())
+    let header = [
+        digits.len() as u16,
+        weight,
+        if text.starts_with('-') { NUMERIC_SIGN_NEGATIVE } else { 0 },
+        fraction.len() as u16,
+    ];
+    Some(header.iter().chain(digits).flat_map(|number| number.to_be_bytes()).collect())
 }
 
 fn decode_numeric(bytes: &[u8]) -> Option<String> {
     let (pairs, []) = bytes.as_chunks() else { return None };
     let numbers: Vec<u16> = pairs.iter().copied().map(u16::from_be_bytes).collect();
-    let &[count, weight, sign @ (0 | NEGATIVE), scale @ ..=NUMERIC_SIZE_MAX, ref digits @ ..] = &numbers[..] else {
+    let &[count, weight, sign @ (0 | NUMERIC_SIGN_NEGATIVE), scale @ ..=NUMERIC_SIZE_MAX, ref digits @ ..] =
+        &numbers[..]
+    else {
         return None;
     };
     let weight = i64::from(Some(weight.cast_signed()).filter(|weight| weight.unsigned_abs() <= NUMERIC_SIZE_MAX)?);
     if digits.len() != usize::from(count) || digits.iter().any(|digit| *digit > 9_999) {
         return None;
     }
-    let group =
-        |power: i64| format!("{:04}", usize::try_from(weight - power).ok().and_then(|at| digits.get(at)).unwrap_or(&0));
+    let group = |power: i64| {
+        format!("{:04}", usize::try_from(weight - power).ok().and_then(|index| digits.get(index)).unwrap_or(&0))
+    };
     let whole: String = (0..=weight).rev().map(group).collect();
     let fraction: String = (1..=i64::from(scale.div_ceil(4))).map(|place| group(-place)).collect();
-    let sign = if sign == NEGATIVE { "-" } else { "" };
+    let sign = if sign == NUMERIC_SIGN_NEGATIVE { "-" } else { "" };
     let point = if scale > 0 { "." } else { "" };
     Some(format!("{sign}{:0>1}{point}{}", whole.trim_start_matches('0'), &fraction[..scale.into()]))
 }
@@ -145,9 +157,9 @@ fn decode_numeric(bytes: &[u8]) -> Option<String> {
 /// An array has its dimensions, whether it has nulls, its elements' type, each dimension's length and first index.
 fn encode_array(element: u32, text: &str) -> Option<Vec<u8>> {
     let elements = array::parse(text)?;
-    let head = [u32::from(!elements.is_empty()), elements.contains(&None).into(), element, elements.len() as u32, 1];
+    let header = [u32::from(!elements.is_empty()), elements.contains(&None).into(), element, elements.len() as u32, 1];
     let mut bytes: Vec<u8> =
-        head[..if elements.is_empty() { 3 } else { 5 }].iter().flat_map(|one| one.to_be_bytes()).collect();
+        header[..if elements.is_empty() { 3 } else { 5 }].iter().flat_map(|word| word.to_be_bytes()).collect();
     for text in elements {
         let value = text.map_or(Some(None), |text| encode(element, &text).map(Some))?;
         put_cell(&mut bytes, value.as_deref());
@@ -156,10 +168,10 @@ fn encode_array(element: u32, text: &str) -> Option<Vec<u8>> {
 }
 
 fn decode_array(element: u32, mut bytes: &[u8]) -> Option<String> {
-    let mut next = || bytes.split_off(..4)?.try_into().ok().map(u32::from_be_bytes);
-    let count = match [next()?, next()?, next()?] {
+    let mut read_u32 = || bytes.split_off(..4)?.try_into().ok().map(u32::from_be_bytes);
+    let count = match [read_u32()?, read_u32()?, read_u32()?] {
         [0, ..] => 0,
-        [1, ..] => next().filter(|_| next().is_some())?,
+        [1, ..] => read_u32().filter(|_| read_u32().is_some())?,
         _ => return None,
     };
     let elements =
@@ -173,7 +185,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn values_have_the_bytes_that_postgresql_sends() {
+    fn binary_encoding_matches_postgresql() {
         for (oid, text, bytes) in [
             (types::NUMERIC, "-12345.060", "0003000140000003000109290258"),
             (types::NUMERIC, "0.00001", "0001fffe0000000503e8"),
@@ -190,7 +202,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numerics_survive_both_ways(text in r"-?[1-9][0-9]{0,12}(\.[0-9]{1,12})?|0\.0{0,9}[0-9]") {
+        fn numerics_round_trip(text in r"-?[1-9][0-9]{0,12}(\.[0-9]{1,12})?|0\.0{0,9}[0-9]") {
             prop_assert_eq!(decode(types::NUMERIC, &encode(types::NUMERIC, &text).unwrap()), Some(text));
         }
     }

@@ -1,11 +1,11 @@
 //! Distinguishes queries from the statements that the port serves itself, and refuses those that would write.
 
-use crate::error::{Error, INVALID_ENCODING, NOT_SUPPORTED, OVER_LIMIT, READ_ONLY, Result, SYNTAX};
+use crate::error::{INVALID_ENCODING, LIMIT_EXCEEDED, NOT_SUPPORTED, PgError, READ_ONLY, Result, SYNTAX_ERROR};
 use crate::lexer::{self, Token};
-use crate::settings::ISOLATION;
+use crate::settings::ISOLATION_MESSAGE;
 use model::sql::port::SQL_BYTES_MAX;
 
-const WRITES: &str = "alter analyze call cluster comment create delete do drop grant import insert lock merge notify \
+const WRITE_KEYWORDS: &str = "alter analyze call cluster comment create delete do drop grant import insert lock merge notify \
                       reassign refresh reindex revoke security truncate update vacuum";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,29 +34,30 @@ pub(crate) enum Command {
     Deallocate(Option<String>),
     DiscardAll,
     /// A statement that has no effect here, with its command tag.
-    Nothing(&'static str),
+    Noop(&'static str),
 }
 
 /// Returns each statement of a text, or the error that running it gives.
 pub(crate) fn parse(text: &str) -> Vec<Result<Command>> {
     // `pgwire` replaces invalid bytes with this character.
     if text.contains(char::REPLACEMENT_CHARACTER) {
-        return vec![Err(Error::new(INVALID_ENCODING, "the statement is not in UTF-8, or has the character U+FFFD"))];
+        return vec![Err(PgError::new(INVALID_ENCODING, "the statement is not in UTF-8, or has the character U+FFFD"))];
     }
-    let all: Vec<_> = lexer::statements(text).iter().map(|(sql, tokens)| command(sql, tokens)).collect();
-    if all.is_empty() { vec![Ok(Command::Empty)] } else { all }
+    let commands: Vec<_> =
+        lexer::split_statements(text).iter().map(|(sql, tokens)| parse_statement(sql, tokens)).collect();
+    if commands.is_empty() { vec![Ok(Command::Empty)] } else { commands }
 }
 
-fn command(sql: &str, tokens: &[Token]) -> Result<Command> {
+fn parse_statement(sql: &str, tokens: &[Token]) -> Result<Command> {
     // A keyword is never quoted.
     let words: Vec<&str> =
         tokens.iter().map(|token| if let Token::Word(word) = token { &**word } else { "" }).collect();
-    let name = || join(&tokens[tokens.len() - 1..]);
+    let name = || join_tokens(&tokens[tokens.len() - 1..]);
     Ok(match words[..] {
-        ["select" | "with" | "values" | "table" | "from" | "", ..] => query(sql, tokens, &words)?,
+        ["select" | "with" | "values" | "table" | "from" | "", ..] => parse_query(sql, tokens, &words)?,
         ["begin", "work" | "transaction", ref modes @ ..]
         | ["begin", ref modes @ ..]
-        | ["start", "transaction", ref modes @ ..] => check_modes(modes).map(|()| Command::Begin)?,
+        | ["start", "transaction", ref modes @ ..] => check_transaction_modes(modes).map(|()| Command::Begin)?,
         ["commit" | "end"] | ["commit" | "end", "work" | "transaction"] => Command::Commit,
         ["rollback" | "abort"] | ["rollback" | "abort", "work" | "transaction"] => Command::Rollback,
         ["savepoint", _] => Command::Savepoint(name()),
@@ -64,47 +65,52 @@ fn command(sql: &str, tokens: &[Token]) -> Result<Command> {
         ["rollback", .., "to", _] | ["rollback", .., "to", "savepoint", _] => Command::RollbackTo(name()),
         ["set", "transaction", ref modes @ ..]
         | ["set", "session", "characteristics", "as", "transaction", ref modes @ ..] => {
-            check_modes(modes).map(|()| Command::Nothing("SET"))?
+            check_transaction_modes(modes).map(|()| Command::Noop("SET"))?
         }
-        ["set", scope @ ("session" | "local"), _, ..] => set(&tokens[2..], scope == "local")?,
-        ["set", _, ..] => set(&tokens[1..], false)?,
+        ["set", scope @ ("session" | "local"), _, ..] => parse_set(&tokens[2..], scope == "local")?,
+        ["set", _, ..] => parse_set(&tokens[1..], false)?,
         ["reset", "all"] => Command::ResetAll,
-        ["reset", _, ..] => Command::Set { name: setting(&tokens[1..]), value: None, is_local: false },
+        ["reset", _, ..] => Command::Set { name: setting_name(&tokens[1..]), value: None, is_local: false },
         ["show", "all"] => Command::Show(None),
-        ["show", _, ..] => Command::Show(Some(setting(&tokens[1..]))),
+        ["show", _, ..] => Command::Show(Some(setting_name(&tokens[1..]))),
         ["deallocate", "all"] | ["deallocate", "prepare", "all"] => Command::Deallocate(None),
         ["deallocate", _] | ["deallocate", "prepare", _] => Command::Deallocate(Some(name())),
         ["discard", "all"] => Command::DiscardAll,
-        ["discard", _] => Command::Nothing("DISCARD"),
-        ["unlisten", _] => Command::Nothing("UNLISTEN"),
-        ["close", "all"] => Command::Nothing("CLOSE CURSOR ALL"),
-        _ => return Err(refusal(&words)),
+        ["discard", _] => Command::Noop("DISCARD"),
+        ["unlisten", _] => Command::Noop("UNLISTEN"),
+        ["close", "all"] => Command::Noop("CLOSE CURSOR ALL"),
+        _ => return Err(unsupported_error(&words)),
     })
 }
 
-fn query(sql: &str, tokens: &[Token], words: &[&str]) -> Result<Command> {
-    let write = (0..words.len()).find_map(|at| match words[at..] {
+fn parse_query(sql: &str, tokens: &[Token], words: &[&str]) -> Result<Command> {
+    let write = (0..words.len()).find_map(|index| match words[index..] {
         [verb @ ("insert" | "merge"), "into", ..] | [verb @ "delete", "from", ..]
-            if at > 0 && words[at - 1].is_empty() =>
+            if index > 0 && words[index - 1].is_empty() =>
         {
             Some(verb)
         }
         ["update", _, "set", ..] => Some("update"),
-        ["into", ..] if at > 0 && words[at - 1] != "as" && tokens[at - 1] != Token::Symbol('.') => Some("select into"),
+        ["into", ..] if index > 0 && words[index - 1] != "as" && tokens[index - 1] != Token::Symbol('.') => {
+            Some("select into")
+        }
         _ => None,
     });
-    let highest = tokens.iter().map(|token| if let Token::Parameter(number) = token { *number } else { 0 }).max();
-    match (write, highest.unwrap_or(0)) {
-        (Some(verb), _) => Err(read_only(verb)),
+    let highest_parameter =
+        tokens.iter().map(|token| if let Token::Parameter(number) = token { *number } else { 0 }).max();
+    match (write, highest_parameter.unwrap_or(0)) {
+        (Some(verb), _) => Err(read_only_error(verb)),
         _ if sql.len() > SQL_BYTES_MAX => {
-            Err(Error::new(OVER_LIMIT, format!("a query has more than {SQL_BYTES_MAX} bytes")))
+            Err(PgError::new(LIMIT_EXCEEDED, format!("a query has more than {SQL_BYTES_MAX} bytes")))
         }
-        (_, count) if count > u16::MAX.into() => Err(Error::new(OVER_LIMIT, "a query has more than 65535 parameters")),
+        (_, count) if count > u16::MAX.into() => {
+            Err(PgError::new(LIMIT_EXCEEDED, "a query has more than 65535 parameters"))
+        }
         (_, parameter_count) => Ok(Command::Query { sql: sql.to_owned(), parameter_count }),
     }
 }
 
-fn check_modes(mut modes: &[&str]) -> Result<()> {
+fn check_transaction_modes(mut modes: &[&str]) -> Result<()> {
     loop {
         modes = match modes {
             [] => return Ok(()),
@@ -112,39 +118,47 @@ fn check_modes(mut modes: &[&str]) -> Result<()> {
             | ["read", "only" | "write", rest @ ..]
             | ["not", "deferrable", rest @ ..]
             | ["deferrable" | "", rest @ ..] => rest,
-            ["isolation" | "snapshot", ..] => return Err(Error::new(NOT_SUPPORTED, ISOLATION)),
-            _ => return Err(Error::new(SYNTAX, "syntax error: write BEGIN, or BEGIN ISOLATION LEVEL READ COMMITTED")),
+            ["isolation" | "snapshot", ..] => return Err(PgError::new(NOT_SUPPORTED, ISOLATION_MESSAGE)),
+            _ => {
+                return Err(PgError::new(
+                    SYNTAX_ERROR,
+                    "syntax error: write BEGIN, or BEGIN ISOLATION LEVEL READ COMMITTED",
+                ));
+            }
         };
     }
 }
 
-fn set(tokens: &[Token], is_local: bool) -> Result<Command> {
-    let is = |token: &Token, word: &str| matches!(token, Token::Word(own) if own == word);
-    if tokens.iter().any(|token| is(token, "interval")) {
-        return Err(Error::new(NOT_SUPPORTED, "this SET is not supported: write SET TIME ZONE 'Asia/Kolkata'"));
+fn parse_set(tokens: &[Token], is_local: bool) -> Result<Command> {
+    let is_word = |token: &Token, word: &str| matches!(token, Token::Word(actual) if actual == word);
+    if tokens.iter().any(|token| is_word(token, "interval")) {
+        return Err(PgError::new(NOT_SUPPORTED, "this SET is not supported: write SET TIME ZONE 'Asia/Kolkata'"));
     }
-    let (name, value) = match tokens.iter().position(|token| is(token, "to") || *token == Token::Symbol('=')) {
-        Some(at) => (setting(&tokens[..at]), &tokens[at + 1..]),
+    let (name, value) = match tokens.iter().position(|token| is_word(token, "to") || *token == Token::Symbol('=')) {
+        Some(index) => (setting_name(&tokens[..index]), &tokens[index + 1..]),
         None => match tokens {
-            [time, zone, value @ ..] if is(time, "time") && is(zone, "zone") => ("timezone".to_owned(), value),
-            [names, value @ ..] if is(names, "names") => ("client_encoding".to_owned(), value),
-            [schema, value @ ..] if is(schema, "schema") => ("search_path".to_owned(), value),
-            _ => return Err(Error::new(NOT_SUPPORTED, "this SET is not supported: write SET name = value")),
+            [time, zone, value @ ..] if is_word(time, "time") && is_word(zone, "zone") => {
+                ("timezone".to_owned(), value)
+            }
+            [names, value @ ..] if is_word(names, "names") => ("client_encoding".to_owned(), value),
+            [schema, value @ ..] if is_word(schema, "schema") => ("search_path".to_owned(), value),
+            _ => return Err(PgError::new(NOT_SUPPORTED, "this SET is not supported: write SET name = value")),
         },
     };
-    let is_default = matches!(value, [only] if is(only, "default") || is(only, "local") && name == "timezone");
-    Ok(Command::Set { name, value: (!is_default).then(|| join(value)), is_local })
+    let is_default =
+        matches!(value, [only] if is_word(only, "default") || is_word(only, "local") && name == "timezone");
+    Ok(Command::Set { name, value: (!is_default).then(|| join_tokens(value)), is_local })
 }
 
-fn setting(tokens: &[Token]) -> String {
-    match join(tokens).to_ascii_lowercase().as_str() {
+fn setting_name(tokens: &[Token]) -> String {
+    match join_tokens(tokens).to_ascii_lowercase().as_str() {
         "transactionisolationlevel" => "transaction_isolation".into(),
         name => name.into(),
     }
 }
 
 /// Joins tokens without spaces, so that `TIME ZONE` is `timezone`.
-fn join(tokens: &[Token]) -> String {
+fn join_tokens(tokens: &[Token]) -> String {
     let text = |token: &Token| match token {
         Token::Word(text) | Token::Quoted(text) => text.clone(),
         Token::Parameter(number) => format!("${number}"),
@@ -154,39 +168,39 @@ fn join(tokens: &[Token]) -> String {
     tokens.iter().map(text).collect()
 }
 
-fn read_only(verb: &str) -> Error {
+fn read_only_error(verb: &str) -> PgError {
     let verb = verb.to_ascii_uppercase();
-    Error::new(
+    PgError::new(
         READ_ONLY,
         format!("cannot execute {verb} in a read-only transaction: this port only reads; write through the API"),
     )
 }
 
-fn refusal(words: &[&str]) -> Error {
-    let instead = match words[0] {
-        verb if WRITES.split(' ').any(|write| write == verb) => return read_only(verb),
-        "copy" if !words.contains(&"to") => return read_only("copy from"),
+fn unsupported_error(words: &[&str]) -> PgError {
+    let hint = match words[0] {
+        verb if WRITE_KEYWORDS.split(' ').any(|write| write == verb) => return read_only_error(verb),
+        "copy" if !words.contains(&"to") => return read_only_error("copy from"),
         "copy" => "run the SELECT, with psql --csv for a file",
         "declare" | "fetch" | "move" | "close" => "run the SELECT; a driver's fetch size reads its result in parts",
         "prepare" | "execute" => "use the prepared statements of your driver",
         "listen" => "follow the table's change feed through the API",
         "explain" => "docs/reference/sql.md says which conditions use an index",
         "commit" | "end" | "rollback" | "abort" => "write it alone",
-        other => return Error::new(SYNTAX, format!("syntax error at or near \"{other:.64}\": write a SELECT")),
+        other => return PgError::new(SYNTAX_ERROR, format!("syntax error at or near \"{other:.64}\": write a SELECT")),
     };
-    Error::new(NOT_SUPPORTED, format!("this {} is not supported: {instead}", words[0].to_ascii_uppercase()))
+    PgError::new(NOT_SUPPORTED, format!("this {} is not supported: {hint}", words[0].to_ascii_uppercase()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn state(sql: &str) -> &'static str {
-        parse(sql).remove(0).err().map_or("", |error| error.state)
+    fn sqlstate_of(sql: &str) -> &'static str {
+        parse(sql).remove(0).err().map_or("", |error| error.sqlstate)
     }
 
     #[test]
-    fn writes_get_the_error_of_a_read_only_connection() {
+    fn writes_fail_with_read_only_error() {
         for sql in [
             "/* a */ Insert into calls values (1)",
             "WITH gone AS (DELETE FROM calls RETURNING *) SELECT * FROM gone",
@@ -194,16 +208,16 @@ mod tests {
             "SELECT * INTO other FROM calls",
             "COPY calls FROM STDIN",
         ] {
-            assert_eq!(state(sql), READ_ONLY, "{sql}");
+            assert_eq!(sqlstate_of(sql), READ_ONLY, "{sql}");
         }
-        assert_eq!(state("SELECT 'insert into', 1 AS delete FROM calls"), "");
+        assert_eq!(sqlstate_of("SELECT 'insert into', 1 AS delete FROM calls"), "");
     }
 
     #[test]
     fn stronger_isolation_is_refused() {
-        assert_eq!(state("BEGIN ISOLATION LEVEL READ COMMITTED, READ ONLY"), "");
+        assert_eq!(sqlstate_of("BEGIN ISOLATION LEVEL READ COMMITTED, READ ONLY"), "");
         for sql in ["BEGIN READ ONLY ISOLATION LEVEL SERIALIZABLE", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"] {
-            assert_eq!(state(sql), NOT_SUPPORTED, "{sql}");
+            assert_eq!(sqlstate_of(sql), NOT_SUPPORTED, "{sql}");
         }
     }
 }

@@ -18,22 +18,22 @@ pub(crate) const NO_PORTAL: &str = "34000";
 pub(crate) const NO_SAVEPOINT: &str = "3B001";
 pub(crate) const NO_DATABASE: &str = "3D000";
 /// Clients retry a transaction that fails with this state.
-pub(crate) const REPEAT: &str = "40001";
-pub(crate) const SYNTAX: &str = "42601";
+pub(crate) const SERIALIZATION_FAILURE: &str = "40001";
+pub(crate) const SYNTAX_ERROR: &str = "42601";
 pub(crate) const NO_OBJECT: &str = "42704";
 pub(crate) const DUPLICATE_PORTAL: &str = "42P03";
 pub(crate) const DUPLICATE_STATEMENT: &str = "42P05";
 pub(crate) const OUT_OF_MEMORY: &str = "53200";
 pub(crate) const TOO_MANY_CONNECTIONS: &str = "53300";
-pub(crate) const OVER_LIMIT: &str = "54000";
+pub(crate) const LIMIT_EXCEEDED: &str = "54000";
 pub(crate) const CANCELLED: &str = "57014";
 pub(crate) const SHUTDOWN: &str = "57P01";
-pub(crate) const IDLE: &str = "57P05";
+pub(crate) const IDLE_TIMEOUT: &str = "57P05";
 pub(crate) const INTERNAL: &str = "XX000";
 
 /// The states of the errors of queries, by a part of their message. The first that matches counts.
-const STATES: [(&str, &str); 29] = [
-    ("syntax error", SYNTAX),
+const SQLSTATE_BY_MESSAGE: [(&str, &str); 29] = [
+    ("syntax error", SYNTAX_ERROR),
     ("there is no table", "42P01"),
     ("there is no column", "42703"),
     ("there is no function", "42883"),
@@ -46,8 +46,8 @@ const STATES: [(&str, &str); 29] = [
     ("a window function cannot be", "42P20"),
     ("takes longer than", CANCELLED),
     ("MiB of memory", OUT_OF_MEMORY),
-    ("has more than", OVER_LIMIT),
-    ("takes more than", OVER_LIMIT),
+    ("has more than", LIMIT_EXCEEDED),
+    ("takes more than", LIMIT_EXCEEDED),
     ("is nested", "54001"),
     ("division by zero", "22012"),
     ("cannot be zero", INVALID_VALUE),
@@ -65,21 +65,21 @@ const STATES: [(&str, &str); 29] = [
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Error {
-    pub(crate) state: &'static str,
+pub(crate) struct PgError {
+    pub(crate) sqlstate: &'static str,
     pub(crate) message: String,
     /// Whether the connection ends.
     pub(crate) is_fatal: bool,
 }
 
-pub(crate) type Result<T> = std::result::Result<T, Error>;
+pub(crate) type Result<T> = std::result::Result<T, PgError>;
 
 /// PostgreSQL's words, by which drivers know that they have to prepare a statement again.
-pub(crate) const CHANGED_TYPE: &str = "cached plan must not change result type";
+pub(crate) const CHANGED_TYPE_MESSAGE: &str = "cached plan must not change result type";
 
-impl Error {
-    pub(crate) fn new(state: &'static str, message: impl Into<String>) -> Self {
-        Self { state, message: message.into(), is_fatal: false }
+impl PgError {
+    pub(crate) fn new(sqlstate: &'static str, message: impl Into<String>) -> Self {
+        Self { sqlstate, message: message.into(), is_fatal: false }
     }
 
     #[must_use]
@@ -91,7 +91,7 @@ impl Error {
     pub(crate) fn from_problem(problem: &Value) -> Self {
         let message = problem["violations"][0]["message"].as_str().or(problem["detail"].as_str()).unwrap_or_default();
         let kind = problem["type"].as_str().and_then(|uri| uri.strip_prefix(api::TYPE_BASE)).unwrap_or_default();
-        let state = match (problem["status"].as_u64().unwrap_or(500), kind) {
+        let sqlstate = match (problem["status"].as_u64().unwrap_or(500), kind) {
             (401, "session-invalid" | "session-missing") => INVALID_PASSWORD,
             (401, _) => NOT_AUTHORISED,
             (403, _) => "42501",
@@ -100,37 +100,38 @@ impl Error {
             (404, _) => {
                 return Self::new(NOT_SUPPORTED, "the node that has this tenant needs an upgrade for this port");
             }
-            (413, _) => OVER_LIMIT,
-            (422, _) if problem["violations"][0]["at"] == "sql" => {
-                STATES.iter().find(|(part, _)| message.contains(part)).map_or("42000", |(_, state)| *state)
-            }
+            (413, _) => LIMIT_EXCEEDED,
+            (422, _) if problem["violations"][0]["at"] == "sql" => SQLSTATE_BY_MESSAGE
+                .iter()
+                .find(|(part, _)| message.contains(part))
+                .map_or("42000", |(_, sqlstate)| *sqlstate),
             (429, _) => "53400",
-            (425, _) | (503, "timeout") => REPEAT,
+            (425, _) | (503, "timeout") => SERIALIZATION_FAILURE,
             (503, _) => "57P03",
             (400..500, _) => INVALID_VALUE,
             _ => INTERNAL,
         };
-        Self { state, message: message.to_owned(), is_fatal: problem["status"] == 401 }
+        Self { sqlstate, message: message.to_owned(), is_fatal: problem["status"] == 401 }
     }
 
-    pub(crate) fn response(&self) -> ErrorResponse {
+    pub(crate) fn to_response(&self) -> ErrorResponse {
         let severity = if self.is_fatal { "FATAL" } else { "ERROR" };
         // A zero would end the field, and let the rest pass for further ones.
         let message = self.message.replace('\0', "\\0").chars().take(4_000).collect();
         let mut fields =
-            vec![(b'S', severity.into()), (b'V', severity.into()), (b'C', self.state.into()), (b'M', message)];
-        fields.extend((self.message == CHANGED_TYPE).then(|| (b'R', "RevalidateCachedQuery".into())));
+            vec![(b'S', severity.into()), (b'V', severity.into()), (b'C', self.sqlstate.into()), (b'M', message)];
+        fields.extend((self.message == CHANGED_TYPE_MESSAGE).then(|| (b'R', "RevalidateCachedQuery".into())));
         ErrorResponse::new(fields)
     }
 }
 
-impl From<api::Problem> for Error {
+impl From<api::Problem> for PgError {
     fn from(problem: api::Problem) -> Self {
         Self::from_problem(&problem.to_document(0))
     }
 }
 
-impl From<std::io::Error> for Error {
+impl From<std::io::Error> for PgError {
     fn from(error: std::io::Error) -> Self {
         Self::new("08006", error.to_string()).fatal()
     }

@@ -14,10 +14,10 @@ mod command;
 mod connection;
 mod error;
 mod lexer;
+mod limits;
 mod portal;
 mod session;
 mod settings;
-mod shares;
 mod startup;
 mod wire;
 
@@ -25,7 +25,7 @@ use api::limit::SHUTDOWN_TIME_MAX;
 use api::{Gateway, Router, StreamListener};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use startup::Port;
+use startup::PostgresServer;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -40,18 +40,18 @@ pub fn serve(
 ) -> BoxFuture<'static, ()> {
     let mut tls = tls.clone();
     tls.alpn_protocols = vec![b"postgresql".to_vec()];
-    let port = Arc::new(Port {
+    let port = Arc::new(PostgresServer {
         tls: Arc::new(tls).into(),
         gateway,
         router,
-        shares: Default::default(),
-        cancels: Arc::default(),
+        limits: Default::default(),
+        cancel_registry: Arc::default(),
     });
     run(listener, port, stop.boxed()).boxed()
 }
 
-async fn run(listener: StreamListener, port: Arc<Port>, mut stop: BoxFuture<'static, ()>) {
-    let (stopping, stopped) = watch::channel(());
+async fn run(listener: StreamListener, port: Arc<PostgresServer>, mut stop: BoxFuture<'static, ()>) {
+    let (stop_sender, stopped) = watch::channel(());
     let mut connections = JoinSet::new();
     loop {
         let (stream, admission) = tokio::select! {
@@ -62,23 +62,23 @@ async fn run(listener: StreamListener, port: Arc<Port>, mut stop: BoxFuture<'sta
         };
         connections.spawn(Arc::clone(&port).serve(stream, admission, stopped.clone()));
     }
-    drop((listener, stopping));
+    drop((listener, stop_sender));
     let _ = tokio::time::timeout(SHUTDOWN_TIME_MAX, async { while connections.join_next().await.is_some() {} }).await;
 }
 
 /// Feeds bytes to every parser of clients' input.
 #[cfg(any(fuzzing, test))]
-pub fn read_anything(bytes: &[u8]) {
+pub fn fuzz_parsers(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let mut session = session::Session::new(settings::Settings::default());
     for command in command::parse(&text).into_iter().flatten() {
         let _ = session.apply(&command);
     }
-    for oid in model::sql::types::ALL.iter().flat_map(|one| [one.oid, one.array_oid]) {
+    for oid in model::sql::types::ALL.iter().flat_map(|sql_type| [sql_type.oid, sql_type.array_oid]) {
         let _ = (binary::decode(oid, bytes), binary::encode(oid, &text));
     }
     for is_started in [false, true] {
-        let _ = wire::decode(&mut bytes.into(), &mut wire::context(is_started));
+        let _ = wire::decode(&mut bytes.into(), &mut wire::decode_context(is_started));
     }
 }
 
@@ -89,12 +89,12 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(prop_oneof![0..4_u8, any::<u8>()], 0..48)) {
-            super::read_anything(&bytes);
+            super::fuzz_parsers(&bytes);
         }
 
         #[test]
         fn arbitrary_statements_never_panic(text in r#"(set |show |begin |time zone |local |to |E?'|\$\w?\$?|/\*|\*/|--|[-+;,="\\0-9:. é]){0,12}"#) {
-            super::read_anything(text.as_bytes());
+            super::fuzz_parsers(text.as_bytes());
         }
     }
 }

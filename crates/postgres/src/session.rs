@@ -2,31 +2,31 @@
 //! portals, and fails as PostgreSQL's does.
 
 use crate::command::Command;
-use crate::error::{Error, FAILED_TRANSACTION, NO_SAVEPOINT, NO_TRANSACTION, OVER_LIMIT, Result};
+use crate::error::{FAILED_TRANSACTION, LIMIT_EXCEEDED, NO_SAVEPOINT, NO_TRANSACTION, PgError, Result};
 use crate::settings::Settings;
 use pgwire::messages::response::TransactionStatus;
 
 const SAVEPOINTS_MAX: usize = 64;
 
 #[derive(Clone)]
-struct State {
+struct SettingsState {
     current: Settings,
     /// The settings without those of `SET LOCAL`.
-    lasting: Settings,
+    session_level: Settings,
 }
 
 pub(crate) struct Session {
     initial: Settings,
-    state: State,
+    state: SettingsState,
     /// The states at the beginning of the transaction, which has no name, and at its savepoints.
-    saved: Vec<(Option<String>, State)>,
+    savepoints: Vec<(Option<String>, SettingsState)>,
     has_failed: bool,
 }
 
 impl Session {
     pub(crate) fn new(initial: Settings) -> Self {
-        let state = State { current: initial.clone(), lasting: initial.clone() };
-        Self { initial, state, saved: Vec::new(), has_failed: false }
+        let state = SettingsState { current: initial.clone(), session_level: initial.clone() };
+        Self { initial, state, savepoints: Vec::new(), has_failed: false }
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -34,7 +34,7 @@ impl Session {
     }
 
     pub(crate) fn status(&self) -> TransactionStatus {
-        match (self.saved.is_empty(), self.has_failed) {
+        match (self.savepoints.is_empty(), self.has_failed) {
             (true, _) => TransactionStatus::Idle,
             (false, false) => TransactionStatus::Transaction,
             (false, true) => TransactionStatus::Error,
@@ -42,17 +42,17 @@ impl Session {
     }
 
     /// Aborts the transaction after an error, if there is one.
-    pub(crate) fn fail(&mut self) {
-        self.has_failed = !self.saved.is_empty();
+    pub(crate) fn mark_failed(&mut self) {
+        self.has_failed = !self.savepoints.is_empty();
     }
 
     /// Refuses a statement in a transaction that has failed, unless it ends that.
-    pub(crate) fn admit(&self, command: &Command) -> Result<()> {
+    pub(crate) fn check_not_aborted(&self, command: &Command) -> Result<()> {
         if self.has_failed
             && !matches!(command, Command::Empty | Command::Commit | Command::Rollback | Command::RollbackTo(_))
         {
             let message = "current transaction is aborted, commands ignored until end of transaction block";
-            return Err(Error::new(FAILED_TRANSACTION, message));
+            return Err(PgError::new(FAILED_TRANSACTION, message));
         }
         Ok(())
     }
@@ -66,67 +66,71 @@ impl Session {
                     None => self.state.current.copy_from(&self.initial, name)?,
                 }
                 if !is_local {
-                    self.state.lasting.copy_from(&self.state.current, name)?;
-                } else if self.saved.is_empty() {
-                    self.end();
+                    self.state.session_level.copy_from(&self.state.current, name)?;
+                } else if self.savepoints.is_empty() {
+                    self.end_transaction();
                 }
                 if value.is_some() { "SET" } else { "RESET" }
             }
             Command::ResetAll | Command::DiscardAll => {
-                self.state = State { current: self.initial.clone(), lasting: self.initial.clone() };
+                self.state = SettingsState { current: self.initial.clone(), session_level: self.initial.clone() };
                 if *command == Command::ResetAll { "RESET" } else { "DISCARD ALL" }
             }
             Command::Begin => {
-                self.saved.extend(self.saved.is_empty().then(|| (None, self.state.clone())));
+                self.savepoints.extend(self.savepoints.is_empty().then(|| (None, self.state.clone())));
                 "BEGIN"
             }
             Command::Commit if !self.has_failed => {
-                self.end();
+                self.end_transaction();
                 "COMMIT"
             }
             Command::Commit | Command::Rollback => {
-                self.restore(0);
-                self.end();
+                self.roll_back_to(0);
+                self.end_transaction();
                 "ROLLBACK"
             }
-            Command::Savepoint(name) => self.save(name).map(|()| "SAVEPOINT")?,
-            Command::Release(name) => self.find(name).map(|at| self.saved.truncate(at)).map(|()| "RELEASE")?,
-            Command::RollbackTo(name) => self.find(name).map(|at| self.restore(at)).map(|()| "ROLLBACK")?,
+            Command::Savepoint(name) => self.add_savepoint(name).map(|()| "SAVEPOINT")?,
+            Command::Release(name) => {
+                self.find_savepoint(name).map(|index| self.savepoints.truncate(index)).map(|()| "RELEASE")?
+            }
+            Command::RollbackTo(name) => {
+                self.find_savepoint(name).map(|index| self.roll_back_to(index)).map(|()| "ROLLBACK")?
+            }
             Command::Deallocate(Some(_)) => "DEALLOCATE",
             Command::Deallocate(None) => "DEALLOCATE ALL",
-            Command::Nothing(tag) => tag,
+            Command::Noop(tag) => tag,
             Command::Empty | Command::Query { .. } | Command::Show(_) => "",
         })
     }
 
-    fn end(&mut self) {
-        self.state.current = self.state.lasting.clone();
-        self.saved.clear();
+    fn end_transaction(&mut self) {
+        self.state.current = self.state.session_level.clone();
+        self.savepoints.clear();
     }
 
-    fn restore(&mut self, at: usize) {
-        self.saved.truncate(at + 1);
-        if let Some((_, state)) = self.saved.last() {
+    fn roll_back_to(&mut self, index: usize) {
+        self.savepoints.truncate(index + 1);
+        if let Some((_, state)) = self.savepoints.last() {
             self.state = state.clone();
         }
         self.has_failed = false;
     }
 
-    fn save(&mut self, name: &str) -> Result<()> {
-        match self.saved.len() {
-            0 => return Err(Error::new(NO_TRANSACTION, "SAVEPOINT can only be used in transaction blocks")),
+    fn add_savepoint(&mut self, name: &str) -> Result<()> {
+        match self.savepoints.len() {
+            0 => return Err(PgError::new(NO_TRANSACTION, "SAVEPOINT can only be used in transaction blocks")),
             SAVEPOINTS_MAX.. => {
-                return Err(Error::new(OVER_LIMIT, format!("a transaction has {SAVEPOINTS_MAX} savepoints")));
+                return Err(PgError::new(LIMIT_EXCEEDED, format!("a transaction has {SAVEPOINTS_MAX} savepoints")));
             }
-            _ => self.saved.push((Some(format!("{name:.64}")), self.state.clone())),
+            _ => self.savepoints.push((Some(format!("{name:.64}")), self.state.clone())),
         }
         Ok(())
     }
 
-    fn find(&self, name: &str) -> Result<usize> {
+    fn find_savepoint(&self, name: &str) -> Result<usize> {
         let name = format!("{name:.64}");
-        let found = self.saved.iter().rposition(|(saved, _)| saved.as_ref() == Some(&name));
-        found.ok_or_else(|| Error::new(NO_SAVEPOINT, format!("savepoint \"{name}\" does not exist")))
+        let position = self.savepoints.iter().rposition(|(saved, _)| saved.as_ref() == Some(&name));
+        position.ok_or_else(|| PgError::new(NO_SAVEPOINT, format!("savepoint \"{name}\" does not exist")))
     }
 }
 
@@ -134,7 +138,7 @@ impl Session {
 mod tests {
     use super::*;
 
-    fn name_after(script: &str) -> String {
+    fn application_name_after(script: &str) -> String {
         let mut session = Session::new(Settings::default());
         for command in crate::command::parse(&script.replace("NAME", "application_name =")) {
             session.apply(&command.unwrap()).unwrap();
@@ -144,10 +148,13 @@ mod tests {
 
     #[test]
     fn settings_follow_transactions() {
-        assert_eq!(name_after("BEGIN; SET NAME a; SET LOCAL NAME b"), "b");
-        assert_eq!(name_after("BEGIN; SET NAME a; SET LOCAL NAME b; COMMIT"), "a");
-        assert_eq!(name_after("SET NAME a; BEGIN; SET NAME b; ROLLBACK; SET LOCAL NAME c"), "a");
-        assert_eq!(name_after("BEGIN; SET NAME a; SAVEPOINT s; SET NAME b; ROLLBACK TO s; RELEASE s; COMMIT"), "a");
-        assert_eq!(name_after("SET NAME a; RESET application_name"), "");
+        assert_eq!(application_name_after("BEGIN; SET NAME a; SET LOCAL NAME b"), "b");
+        assert_eq!(application_name_after("BEGIN; SET NAME a; SET LOCAL NAME b; COMMIT"), "a");
+        assert_eq!(application_name_after("SET NAME a; BEGIN; SET NAME b; ROLLBACK; SET LOCAL NAME c"), "a");
+        assert_eq!(
+            application_name_after("BEGIN; SET NAME a; SAVEPOINT s; SET NAME b; ROLLBACK TO s; RELEASE s; COMMIT"),
+            "a"
+        );
+        assert_eq!(application_name_after("SET NAME a; RESET application_name"), "");
     }
 }

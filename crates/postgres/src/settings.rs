@@ -1,18 +1,18 @@
 //! The settings of a connection. A value that would change results, but is not supported, is refused.
 
-use crate::error::{Error, INVALID_VALUE, NO_OBJECT, NOT_SUPPORTED, Result};
+use crate::error::{INVALID_VALUE, NO_OBJECT, NOT_SUPPORTED, PgError, Result};
 use std::collections::BTreeMap;
 
 /// Like the headers `Holdfast-Recipient` and `Holdfast-Session`.
-pub(crate) const RECIPIENT: &str = "holdfast.recipient";
-pub(crate) const SESSION: &str = "holdfast.session";
-const CONNECTION: &str = "holdfast.connection";
-pub(crate) const ISOLATION: &str = "each statement reads a snapshot of its own, so the only isolation level is READ \
+pub(crate) const RECIPIENT_SETTING: &str = "holdfast.recipient";
+pub(crate) const SESSION_SETTING: &str = "holdfast.session";
+const CONNECTION_SETTING: &str = "holdfast.connection";
+pub(crate) const ISOLATION_MESSAGE: &str = "each statement reads a snapshot of its own, so the only isolation level is READ \
                                     COMMITTED: put what must be consistent into one query";
 const VALUE_BYTES_MAX: usize = api::limit::TOKEN_BYTES_MAX;
 
 #[derive(Clone, Copy)]
-enum Rule {
+enum SettingRule {
     /// Takes any value.
     Free,
     /// Keeps its value, and accepts these for it, whatever their case.
@@ -21,10 +21,10 @@ enum Rule {
     Checked,
 }
 
-use Rule::{Checked, Fixed, Free};
+use SettingRule::{Checked, Fixed, Free};
 
-/// The name, the default and the rule of each setting. The first [`REPORTED`] are sent to the client when they change.
-const ALL: [(&str, &str, Rule); 34] = [
+/// The name, the default and the rule of each setting. The first [`REPORTED_COUNT`] are sent to the client when they change.
+const DEFINITIONS: [(&str, &str, SettingRule); 34] = [
     ("application_name", "", Free),
     ("client_encoding", "UTF8", Fixed(&["utf8", "utf-8", "'utf-8'", "unicode", "sql_ascii"])),
     ("DateStyle", "ISO, MDY", Fixed(&["iso", "iso, mdy", "iso,mdy", "iso, dmy", "iso, ymd"])),
@@ -42,9 +42,9 @@ const ALL: [(&str, &str, Rule); 34] = [
     ("default_table_access_method", "heap", Fixed(&[])),
     ("default_transaction_isolation", "read committed", Fixed(&["read committed", "read uncommitted"])),
     ("extra_float_digits", "1", Free),
-    (CONNECTION, "", Fixed(&[])),
-    (RECIPIENT, "", Free),
-    (SESSION, "", Free),
+    (CONNECTION_SETTING, "", Fixed(&[])),
+    (RECIPIENT_SETTING, "", Free),
+    (SESSION_SETTING, "", Free),
     ("idle_in_transaction_session_timeout", "0", Free),
     ("jit", "off", Free),
     ("lc_collate", "C.UTF-8", Fixed(&[])),
@@ -60,26 +60,26 @@ const ALL: [(&str, &str, Rule); 34] = [
     ("transaction_read_only", "on", Fixed(&["on", "true", "off", "false"])),
     ("work_mem", "256MB", Free),
 ];
-const REPORTED: usize = 12;
+const REPORTED_COUNT: usize = 12;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Settings(Vec<String>);
 
 impl Default for Settings {
     fn default() -> Self {
-        Self(ALL.iter().map(|(_, default, _)| (*default).to_owned()).collect())
+        Self(DEFINITIONS.iter().map(|(_, default, _)| (*default).to_owned()).collect())
     }
 }
 
-fn position(name: &str) -> Result<usize> {
+fn setting_index(name: &str) -> Result<usize> {
     let unknown =
-        || Error::new(NO_OBJECT, format!("unrecognized configuration parameter \"{name:.64}\": SHOW ALL lists them"));
-    ALL.iter().position(|(known, ..)| known.eq_ignore_ascii_case(name)).ok_or_else(unknown)
+        || PgError::new(NO_OBJECT, format!("unrecognized configuration parameter \"{name:.64}\": SHOW ALL lists them"));
+    DEFINITIONS.iter().position(|(known, ..)| known.eq_ignore_ascii_case(name)).ok_or_else(unknown)
 }
 
 /// Returns the name of a setting as PostgreSQL spells it.
-pub(crate) fn spelling(name: &str) -> Result<&'static str> {
-    position(name).map(|at| ALL[at].0)
+pub(crate) fn canonical_name(name: &str) -> Result<&'static str> {
+    setting_index(name).map(|index| DEFINITIONS[index].0)
 }
 
 impl Settings {
@@ -100,39 +100,47 @@ impl Settings {
         Ok(settings)
     }
 
-    pub(crate) fn set_connection(&mut self, number: i32) {
-        self.0[position(CONNECTION).expect("the connection setting is defined")] = number.to_string();
+    pub(crate) fn set_connection_id(&mut self, number: i32) {
+        self.0[setting_index(CONNECTION_SETTING).expect("the connection setting is defined")] = number.to_string();
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        position(name).ok().map(|at| self.0[at].as_str())
+        setting_index(name).ok().map(|index| self.0[index].as_str())
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        ALL.iter().zip(&self.0).map(|((name, ..), value)| (*name, value.as_str()))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        DEFINITIONS.iter().zip(&self.0).map(|((name, ..), value)| (*name, value.as_str()))
     }
 
     pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        self.all().take(REPORTED)
+        self.iter().take(REPORTED_COUNT)
     }
 
     pub(crate) fn copy_from(&mut self, other: &Self, name: &str) -> Result<()> {
-        position(name).map(|at| self.0[at].clone_from(&other.0[at]))
+        setting_index(name).map(|index| self.0[index].clone_from(&other.0[index]))
     }
 
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<()> {
-        let at = position(name)?;
-        let (name, default, rule) = ALL[at];
+        let index = setting_index(name)?;
+        let (name, default, rule) = DEFINITIONS[index];
         let invalid =
-            |instead: &str| Error::new(INVALID_VALUE, format!("invalid value for parameter \"{name}\": {instead}"));
-        self.0[at] = match (rule, name) {
+            |hint: &str| PgError::new(INVALID_VALUE, format!("invalid value for parameter \"{name}\": {hint}"));
+        self.0[index] = match (rule, name) {
             _ if value.len() > VALUE_BYTES_MAX => return Err(invalid("it is too long")),
-            (Fixed(accepted), _) if accepted.iter().any(|one| one.eq_ignore_ascii_case(value)) => return Ok(()),
-            (Fixed(_), _) if name.ends_with("isolation") => return Err(Error::new(NOT_SUPPORTED, ISOLATION)),
+            (Fixed(accepted), _)
+                if accepted.iter().any(|accepted_value| accepted_value.eq_ignore_ascii_case(value)) =>
+            {
+                return Ok(());
+            }
+            (Fixed(_), _) if name.ends_with("isolation") => return Err(PgError::new(NOT_SUPPORTED, ISOLATION_MESSAGE)),
             (Fixed(_), _) => return Err(invalid(&format!("it is always '{default}' here"))),
-            (Checked, "TimeZone") => zone(value).ok_or_else(|| invalid("name a zone, such as 'Europe/Berlin'"))?,
+            (Checked, "TimeZone") => {
+                normalize_time_zone(value).ok_or_else(|| invalid("name a zone, such as 'Europe/Berlin'"))?
+            }
             (Checked, "search_path") if !value.contains("public") => return Err(invalid("all tables are in public")),
-            (Checked, "statement_timeout") if millis(value).is_none() => return Err(invalid("write 5000, or '5s'")),
+            (Checked, "statement_timeout") if parse_duration_ms(value).is_none() => {
+                return Err(invalid("write 5000, or '5s'"));
+            }
             (Checked | Free, _) => value.to_owned(),
         };
         Ok(())
@@ -145,18 +153,18 @@ impl Settings {
     }
 
     pub(crate) fn timeout_ms(&self) -> Option<u64> {
-        self.get("statement_timeout").and_then(millis).filter(|time_ms| *time_ms > 0)
+        self.get("statement_timeout").and_then(parse_duration_ms).filter(|time_ms| *time_ms > 0)
     }
 }
 
-fn millis(text: &str) -> Option<u64> {
-    let (count, unit) = text.split_at(text.find(|one: char| !one.is_ascii_digit()).unwrap_or(text.len()));
+fn parse_duration_ms(text: &str) -> Option<u64> {
+    let (count, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
     let units = [("", 1), ("ms", 1), ("s", 1_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     Some(u64::from(count.parse::<u32>().ok()?) * units.iter().find(|(name, _)| *name == unit.trim())?.1)
 }
 
 /// Returns a zone as PostgreSQL shows it. A bare number of hours is east of Greenwich; any other offset is west of it.
-fn zone(text: &str) -> Option<String> {
+fn normalize_time_zone(text: &str) -> Option<String> {
     if text.eq_ignore_ascii_case("utc") {
         return Some("UTC".into());
     }
@@ -180,17 +188,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_have_postgresql_s_signs() {
+    fn offset_signs_follow_postgresql() {
         let zones = [("-7", "-07:00"), ("2", "+02:00"), ("+02:00", "-02:00"), ("GMT-05:30", "+05:30"), ("utc", "UTC")];
-        for (written, meant) in zones {
+        for (input, expected) in zones {
             let mut settings = Settings::default();
-            settings.set("timezone", written).unwrap();
-            assert_eq!(settings.time_zone(), meant, "{written}");
+            settings.set("timezone", input).unwrap();
+            assert_eq!(settings.time_zone(), expected, "{input}");
         }
     }
 
     #[test]
-    fn options_of_the_startup_message_are_settings() {
+    fn startup_options_become_settings() {
         let options = [("options".to_owned(), r"-c statement_timeout=5s --application-name=a\ b".to_owned())];
         let settings = Settings::from_startup(&options.into()).unwrap();
         assert_eq!((settings.timeout_ms(), settings.get("application_name")), (Some(5_000), Some("a b")));

@@ -1,6 +1,6 @@
 //! Limits on connections, running queries and unread results, so that no tenant takes the port from another.
 
-use crate::error::{Error, OUT_OF_MEMORY, Result, TOO_MANY_CONNECTIONS};
+use crate::error::{OUT_OF_MEMORY, PgError, Result, TOO_MANY_CONNECTIONS};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -15,9 +15,9 @@ const NODE_RESULT_BYTES_MAX: usize = 512 << 20;
 /// Results count in these units, so a smaller one is never refused.
 const UNIT_BYTES: usize = 64 << 10;
 
-pub(crate) struct Shares {
+pub(crate) struct PortLimits {
     node: Limits,
-    tenants: Mutex<BTreeMap<String, Weak<Tenant>>>,
+    tenants: Mutex<BTreeMap<String, Weak<TenantLimits>>>,
 }
 
 #[derive(Clone)]
@@ -26,7 +26,7 @@ struct Limits {
     results: Arc<Semaphore>,
 }
 
-struct Tenant {
+struct TenantLimits {
     limits: Limits,
     queries: Semaphore,
 }
@@ -35,9 +35,9 @@ struct Tenant {
 pub(crate) type Permits = [OwnedSemaphorePermit; 2];
 
 /// One connection's access to the limits of its tenant and its node.
-pub(crate) struct Share {
+pub(crate) struct ConnectionQuota {
     node: Limits,
-    tenant: Arc<Tenant>,
+    tenant: Arc<TenantLimits>,
     _connection: Permits,
 }
 
@@ -50,47 +50,49 @@ impl Limits {
     }
 }
 
-impl Default for Shares {
+impl Default for PortLimits {
     fn default() -> Self {
         Self { node: Limits::new(NODE_CONNECTIONS_MAX, NODE_RESULT_BYTES_MAX), tenants: Mutex::default() }
     }
 }
 
-impl Shares {
+impl PortLimits {
     /// Counts a connection whose password is valid for the tenant.
-    pub(crate) fn admit(&self, name: &str) -> Result<Share> {
+    pub(crate) fn admit(&self, name: &str) -> Result<ConnectionQuota> {
         let mut tenants = self.tenants.lock();
         tenants.retain(|_, tenant| tenant.strong_count() > 0);
         let tenant = tenants.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
             let limits = Limits::new(TENANT_CONNECTIONS_MAX, TENANT_RESULT_BYTES_MAX);
-            Arc::new(Tenant { limits, queries: Semaphore::new(TENANT_QUERIES_MAX) })
+            Arc::new(TenantLimits { limits, queries: Semaphore::new(TENANT_QUERIES_MAX) })
         });
         tenants.insert(name.to_owned(), Arc::downgrade(&tenant));
-        let connection = take(&tenant.limits.connections, &self.node.connections, 1).ok_or_else(|| {
+        let connection = try_acquire_both(&tenant.limits.connections, &self.node.connections, 1).ok_or_else(|| {
             let limits = format!("{TENANT_CONNECTIONS_MAX} of a tenant, and {NODE_CONNECTIONS_MAX} of all");
-            Error::new(TOO_MANY_CONNECTIONS, format!("too many connections: a node has {limits}; use a smaller pool"))
+            PgError::new(TOO_MANY_CONNECTIONS, format!("too many connections: a node has {limits}; use a smaller pool"))
         })?;
-        Ok(Share { node: self.node.clone(), tenant, _connection: connection })
+        Ok(ConnectionQuota { node: self.node.clone(), tenant, _connection: connection })
     }
 }
 
-impl Share {
-    pub(crate) async fn turn(&self) -> SemaphorePermit<'_> {
+impl ConnectionQuota {
+    pub(crate) async fn acquire_query_permit(&self) -> SemaphorePermit<'_> {
         self.tenant.queries.acquire().await.expect("the semaphore is never closed")
     }
 
     /// Counts a result until its client has read it.
-    pub(crate) fn hold(&self, size_bytes: usize) -> Result<Permits> {
-        take(&self.tenant.limits.results, &self.node.results, (size_bytes / UNIT_BYTES) as u32).ok_or_else(|| {
-            Error::new(
-                OUT_OF_MEMORY,
-                "the node has too many large results that are not read yet: retry, or use another node",
-            )
-        })
+    pub(crate) fn reserve_result(&self, size_bytes: usize) -> Result<Permits> {
+        try_acquire_both(&self.tenant.limits.results, &self.node.results, (size_bytes / UNIT_BYTES) as u32).ok_or_else(
+            || {
+                PgError::new(
+                    OUT_OF_MEMORY,
+                    "the node has too many large results that are not read yet: retry, or use another node",
+                )
+            },
+        )
     }
 }
 
-fn take(tenant: &Arc<Semaphore>, node: &Arc<Semaphore>, count: u32) -> Option<Permits> {
+fn try_acquire_both(tenant: &Arc<Semaphore>, node: &Arc<Semaphore>, count: u32) -> Option<Permits> {
     Some([Arc::clone(tenant).try_acquire_many_owned(count).ok()?, Arc::clone(node).try_acquire_many_owned(count).ok()?])
 }
 
@@ -99,14 +101,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenant_at_its_limits_leaves_room_for_others() {
-        let shares = Shares::default();
-        let mut own: Vec<Share> = std::iter::from_fn(|| shares.admit("acme").ok()).collect();
-        assert_eq!(own.len(), TENANT_CONNECTIONS_MAX);
-        let _large = own[0].hold(TENANT_RESULT_BYTES_MAX).unwrap();
-        assert!(own[1].hold(UNIT_BYTES).is_err() && own[1].hold(100).is_ok());
-        assert!(shares.admit("globex").unwrap().hold(UNIT_BYTES).is_ok());
-        own.pop();
-        assert!(shares.admit("acme").is_ok());
+    fn tenant_at_limit_does_not_block_others() {
+        let limits = PortLimits::default();
+        let mut connections: Vec<ConnectionQuota> = std::iter::from_fn(|| limits.admit("acme").ok()).collect();
+        assert_eq!(connections.len(), TENANT_CONNECTIONS_MAX);
+        let _large = connections[0].reserve_result(TENANT_RESULT_BYTES_MAX).unwrap();
+        assert!(connections[1].reserve_result(UNIT_BYTES).is_err() && connections[1].reserve_result(100).is_ok());
+        assert!(limits.admit("globex").unwrap().reserve_result(UNIT_BYTES).is_ok());
+        connections.pop();
+        assert!(limits.admit("acme").is_ok());
     }
 }
