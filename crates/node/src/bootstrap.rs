@@ -119,7 +119,7 @@ pub(crate) async fn set_up(node: Arc<Node>, key: SessionKey, account: Account) {
 }
 
 /// Turns strict mode on, and then sets the cluster up. No request is served before that, since there is no session key.
-pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manager>, first: FirstState) {
+pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::TopologyService>, first: FirstState) {
     while !is_strict_or_set_up(&node) {
         // With an outdated state, this node could turn strict mode on in a cluster that was set up long ago.
         if node.confirmed_now_ms().await.is_some()
@@ -142,7 +142,7 @@ pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manag
 }
 
 /// Adopts the topology, and stores the first settings, the safeguards and the probes' tenant. Safe to repeat.
-async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &FirstState) -> anyhow::Result<()> {
+async fn add_safeguards(node: &Node, topology: &topology::TopologyService, first: &FirstState) -> anyhow::Result<()> {
     node.confirmed_now_ms().await.context("the control group has no leader")?;
     if !node.control().session_keys.is_empty() {
         return Ok(());

@@ -99,7 +99,7 @@ pub struct Topics {
     pub reports: Arc<Reports>,
     pub settings: Arc<StoredSettings>,
     pub status: Arc<Examiner>,
-    pub topology: Arc<topology::Manager>,
+    pub topology: Arc<topology::TopologyService>,
     /// The handlers of the requests of other nodes.
     pub(crate) calls: Arc<CallRegistry>,
     pub(crate) relays: Arc<crate::relay::Relays>,
@@ -212,7 +212,7 @@ impl Topics {
             continuity: Arc::new(Continuity::new(node())),
             subjects: Arc::new(Subjects::new(node(), Arc::clone(&records), Arc::clone(&retention))),
             reports: Arc::new(Reports::new(node(), Arc::clone(&assessor), Arc::clone(&processing))),
-            topology: Arc::new(topology::Manager::new(node(), Arc::clone(&links))),
+            topology: Arc::new(topology::TopologyService::new(node(), Arc::clone(&links))),
             calls: Arc::new(CallRegistry::new(node().region.id)),
             relays: Arc::default(),
             records,

@@ -187,7 +187,7 @@ pub const TRIALS: &[Trial] = {
         }
         .at(67),
         change(store::defects::SEAL_ABANDONED, "progress", Script::Seals),
-        mixed(topology::defects::ABSENT_TAKEN_FOR_GONE, |round| round.1 == Some(Sequel::Move), 3_000_004),
+        mixed(topology::defects::ABSENT_FILES_IGNORED, |round| round.1 == Some(Sequel::Move), 3_000_004),
         mixed(
             topology::defects::MOVED_WITHOUT_BACKUP,
             |round| (round.1, round.2) == (Some(Sequel::Move), Some(Loss::Restored)),

@@ -413,7 +413,7 @@ impl World {
             let is_due = Arc::clone(&is_due);
             tasks.spawn(logging::on(id, topology::follow::run(Arc::clone(&own))));
             tasks.spawn(logging::on(id, async move {
-                topology::leave::due(&leaver).await;
+                topology::leave::wait_for_removal(&leaver).await;
                 is_due.store(true, Ordering::Relaxed);
             }));
         }

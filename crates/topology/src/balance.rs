@@ -6,10 +6,10 @@
 //! Invariant: the platform's partition never leaves the home group, and a replica that moves for load never ends up
 //! with more voters in its rack than before.
 
-use crate::place::{GROUP_BYTES_MIN, active_nodes, rack_mates, refill};
-use crate::plan::{Facts, Plan, Refusal, unsettle};
+use crate::disk_budget::DiskBudget;
+use crate::placement::{GROUP_BYTES_MIN, active_nodes, count_in_same_rack, refill_voters};
+use crate::plan::{ChangePlan, ClusterFacts, PlanError, mark_unsettled};
 use crate::relief;
-use crate::room::Room;
 use model::topology::REPLICATION_FACTOR;
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use std::collections::BTreeMap;
@@ -21,62 +21,68 @@ const PARTITION_BYTES_MIN: u64 = 16 * 1024;
 const TOLERANCE_PERCENT: i128 = 110;
 
 /// The sizes of the partitions of each region that has more nodes than copies.
-type Sizes = BTreeMap<RegionId, BTreeMap<PartitionId, u64>>;
+type PartitionSizes = BTreeMap<RegionId, BTreeMap<PartitionId, u64>>;
 
-type Loads = BTreeMap<NodeId, i128>;
+type NodeLoads = BTreeMap<NodeId, i128>;
 
-pub(crate) fn plan(facts: Facts<'_>) -> Plan {
+pub(crate) fn plan_rebalance(facts: ClusterFacts<'_>) -> ChangePlan {
     let mut next = facts.topology.next();
-    let mut sizes = Sizes::new();
+    let mut sizes = PartitionSizes::new();
     let regions: Vec<RegionId> =
         next.cluster.regions.iter().map(|region| region.id).filter(|id| next.is_serving(*id)).collect();
     for region in &regions {
-        refill(&mut next, facts.survey, *region, None);
+        refill_voters(&mut next, facts.survey, *region, None);
         if active_nodes(&next, *region).len() > REPLICATION_FACTOR {
-            let mut of_region = facts.survey.partition_bytes(&next, *region);
-            of_region.values_mut().for_each(|size_bytes| *size_bytes += PARTITION_BYTES_MIN);
-            sizes.insert(*region, of_region);
+            let mut region_sizes = facts.survey.partition_bytes(&next, *region);
+            region_sizes.values_mut().for_each(|size_bytes| *size_bytes += PARTITION_BYTES_MIN);
+            sizes.insert(*region, region_sizes);
         }
     }
-    let mut room = Room::of(facts.topology, facts.survey);
-    spread_over_racks(&mut next, &regions, facts, &room);
-    let relief = relief::plan(facts, &mut next, &mut room);
-    for (region, of_region) in &sizes {
-        while move_replica(facts, &mut next, &mut room, *region, of_region) {}
+    let mut budget = DiskBudget::from_survey(facts.topology, facts.survey);
+    spread_over_racks(&mut next, &regions, facts, &budget);
+    let relief = relief::plan(facts, &mut next, &mut budget);
+    for (region, region_sizes) in &sizes {
+        while move_replica(facts, &mut next, &mut budget, *region, region_sizes) {}
     }
-    empty_home(&mut next, &room, &sizes);
-    while move_partition(&mut next, &mut room, &sizes) {}
+    empty_home_group(&mut next, &budget, &sizes);
+    while move_partition(&mut next, &mut budget, &sizes) {}
     let leaders: usize = regions.iter().map(|region| spread_leaders(&mut next, *region)).sum();
-    unsettle(facts.topology, &mut next);
+    mark_unsettled(facts.topology, &mut next);
     let groups = usize::from(next.group_count());
     let is_large = |region: &&RegionId| active_nodes(&next, **region).len() > REPLICATION_FACTOR * (groups - 1).max(1);
-    let large: Vec<String> = regions.iter().filter(is_large).map(|region| next.region_name(*region)).collect();
-    let mut plan = Plan::new("rebalance".into(), next);
+    let large_regions: Vec<String> = regions.iter().filter(is_large).map(|region| next.region_name(*region)).collect();
+    let mut plan = ChangePlan::new("rebalance".into(), next);
     plan.steps = relief.steps;
-    plan.bytes = relief.file_bytes;
+    plan.copy_bytes = relief.file_bytes;
     plan.steps.extend((leaders > 0).then(|| format!("move {leaders} leaders")));
-    let unused = |name: &String| {
+    let unused_nodes_warning = |name: &String| {
         format!("region {name} has more nodes than its {groups} groups can use for records: see `cluster add-groups`")
     };
-    plan.warnings.extend(large.iter().map(unused));
+    plan.warnings.extend(large_regions.iter().map(unused_nodes_warning));
     plan
 }
 
 /// Plans to move only leaders, if that leaves the busiest node of a region fewer groups to lead.
-pub(crate) fn plan_leaders(facts: Facts<'_>) -> Option<Plan> {
+pub(crate) fn plan_leader_spread(facts: ClusterFacts<'_>) -> Option<ChangePlan> {
     let mut next = facts.topology.next();
     let mut helps = false;
-    let most = |all: Vec<NodeId>| all.iter().map(|one| all.iter().filter(|other| *other == one).count()).max();
+    let busiest_count = |leaders: Vec<NodeId>| {
+        leaders.iter().map(|leader| leaders.iter().filter(|other| *other == leader).count()).max()
+    };
     for region in facts.topology.cluster.regions.iter().map(|region| region.id) {
         spread_leaders(&mut next, region);
-        let present = next.group_ids().filter_map(|group| Some(facts.survey.leader(&next, region, group)?.0));
+        let current = next.group_ids().filter_map(|group| Some(facts.survey.leader(&next, region, group)?.0));
         let planned = next.group_ids().filter_map(|group| next.voters(region, group).first().copied());
-        helps |= most(planned.collect()) < most(present.collect());
+        helps |= busiest_count(planned.collect()) < busiest_count(current.collect());
     }
-    helps.then(|| Plan::new("spread the leaders".into(), next))
+    helps.then(|| ChangePlan::new("spread the leaders".into(), next))
 }
 
-pub(crate) fn plan_partition(facts: Facts<'_>, partition: PartitionId, to: GroupId) -> Result<Plan, Refusal> {
+pub(crate) fn plan_partition_move(
+    facts: ClusterFacts<'_>,
+    partition: PartitionId,
+    to: GroupId,
+) -> Result<ChangePlan, PlanError> {
     let cluster = &facts.topology.cluster;
     if partition == cluster.partition(TenantId::PLATFORM) {
         return Err("this partition has the platform's own records, and stays in the home group".into());
@@ -89,12 +95,12 @@ pub(crate) fn plan_partition(facts: Facts<'_>, partition: PartitionId, to: Group
         ));
     }
     let mut next = facts.topology.next();
-    assign(&mut next, partition, to);
-    unsettle(facts.topology, &mut next);
-    Ok(Plan::new(format!("move partition {} to group {}", partition.get(), to.get()), next))
+    assign_partition(&mut next, partition, to);
+    mark_unsettled(facts.topology, &mut next);
+    Ok(ChangePlan::new(format!("move partition {} to group {}", partition.get(), to.get()), next))
 }
 
-fn assign(next: &mut Topology, partition: PartitionId, to: GroupId) {
+fn assign_partition(next: &mut Topology, partition: PartitionId, to: GroupId) {
     if partition.group(next.cluster.groups) == to {
         next.layout.moved_partitions.remove(&partition);
     } else {
@@ -103,24 +109,26 @@ fn assign(next: &mut Topology, partition: PartitionId, to: GroupId) {
 }
 
 /// Returns the groups other than the home group. Only their voters store them.
-fn spread_groups(topology: &Topology) -> Vec<GroupId> {
+fn non_home_groups(topology: &Topology) -> Vec<GroupId> {
     topology.group_ids().filter(|group| *group != topology.cluster.home_group()).collect()
 }
 
 /// Leaves each group [`REPLICATION_FACTOR`] voters in each region, in as many racks as possible.
-fn spread_over_racks(next: &mut Topology, regions: &[RegionId], facts: Facts<'_>, room: &Room) {
+fn spread_over_racks(next: &mut Topology, regions: &[RegionId], facts: ClusterFacts<'_>, budget: &DiskBudget) {
     let spread = |topology: &Topology, region, size_bytes, mut voters: Vec<NodeId>| {
-        while let Some(at) = (0..voters.len()).max_by_key(|at| rack_mates(topology, voters[*at], &voters)) {
-            let worst = voters.remove(at);
+        while let Some(index) =
+            (0..voters.len()).max_by_key(|index| count_in_same_rack(topology, voters[*index], &voters))
+        {
+            let worst = voters.remove(index);
             if voters.len() >= REPLICATION_FACTOR {
                 continue;
             }
-            let free = active_nodes(topology, region)
+            let candidates = active_nodes(topology, region)
                 .into_iter()
-                .filter(|node| !voters.contains(node) && room.fits(*node, size_bytes));
-            let mates = |node: &NodeId| rack_mates(topology, *node, &voters);
-            let better = free.min_by_key(mates).filter(|node| mates(node) < mates(&worst));
-            voters.insert(at, better.unwrap_or(worst));
+                .filter(|node| !voters.contains(node) && budget.fits(*node, size_bytes));
+            let mates = |node: &NodeId| count_in_same_rack(topology, *node, &voters);
+            let better = candidates.min_by_key(mates).filter(|node| mates(node) < mates(&worst));
+            voters.insert(index, better.unwrap_or(worst));
             if better.is_none() {
                 break;
             }
@@ -138,24 +146,24 @@ fn spread_over_racks(next: &mut Topology, regions: &[RegionId], facts: Facts<'_>
             );
             next.layout.replicas.insert((*region, group), voters);
         }
-        let own = next.layout.control.iter().copied().filter(|node| next.node_region(*node) == Some(*region));
-        control.extend(spread(next, *region, 0, own.collect()));
+        let region_voters = next.layout.control.iter().copied().filter(|node| next.node_region(*node) == Some(*region));
+        control.extend(spread(next, *region, 0, region_voters.collect()));
     }
     next.layout.control = control;
 }
 
-fn weights(topology: &Topology, sizes: &BTreeMap<PartitionId, u64>) -> BTreeMap<GroupId, i128> {
+fn group_weights(topology: &Topology, sizes: &BTreeMap<PartitionId, u64>) -> BTreeMap<GroupId, i128> {
     let mut weights: BTreeMap<GroupId, i128> =
-        spread_groups(topology).into_iter().map(|id| (id, GROUP_BYTES_MIN.into())).collect();
+        non_home_groups(topology).into_iter().map(|id| (id, GROUP_BYTES_MIN.into())).collect();
     for (partition, size_bytes) in sizes {
         weights.entry(topology.partition_group(*partition)).and_modify(|weight| *weight += i128::from(*size_bytes));
     }
     weights
 }
 
-fn loads(topology: &Topology, region: RegionId, sizes: &BTreeMap<PartitionId, u64>) -> Loads {
-    let mut loads: Loads = active_nodes(topology, region).into_iter().map(|node| (node, 0)).collect();
-    for (group, weight) in weights(topology, sizes) {
+fn node_loads(topology: &Topology, region: RegionId, sizes: &BTreeMap<PartitionId, u64>) -> NodeLoads {
+    let mut loads: NodeLoads = active_nodes(topology, region).into_iter().map(|node| (node, 0)).collect();
+    for (group, weight) in group_weights(topology, sizes) {
         topology.voters(region, group).iter().for_each(|node| *loads.entry(*node).or_default() += weight);
     }
     loads
@@ -163,43 +171,49 @@ fn loads(topology: &Topology, region: RegionId, sizes: &BTreeMap<PartitionId, u6
 
 /// Makes the best move of a replica. Returns `false` if none is worth its copying.
 fn move_replica(
-    facts: Facts<'_>,
+    facts: ClusterFacts<'_>,
     next: &mut Topology,
-    room: &mut Room,
+    budget: &mut DiskBudget,
     region: RegionId,
     sizes: &BTreeMap<PartitionId, u64>,
 ) -> bool {
-    let loads = loads(next, region, sizes);
+    let loads = node_loads(next, region, sizes);
     let active = active_nodes(next, region);
     let size_of = |group| facts.survey.group_bytes(facts.topology, region, group);
     let mut best: Option<(i128, GroupId, usize, NodeId)> = None;
-    for (group, weight) in weights(next, sizes) {
+    for (group, weight) in group_weights(next, sizes) {
         let voters = next.voters(region, group);
         let size_bytes = size_of(group);
-        for (at, from) in voters.iter().enumerate() {
+        for (index, from) in voters.iter().enumerate() {
             let others: Vec<NodeId> = voters.iter().copied().filter(|node| node != from).collect();
-            for to in active.iter().filter(|to| !voters.contains(to) && room.fits(**to, size_bytes)) {
+            for to in active.iter().filter(|to| !voters.contains(to) && budget.fits(**to, size_bytes)) {
                 let gap = loads[from] - loads[to] - weight;
-                let keeps_racks = rack_mates(next, *to, &others) <= rack_mates(next, *from, &others);
+                let keeps_racks = count_in_same_rack(next, *to, &others) <= count_in_same_rack(next, *from, &others);
                 // The move lowers the sum of the squared loads by `2 * gap * weight`. A small gap is not worth the
                 // copy.
                 if keeps_racks && gap > weight / 4 && best.is_none_or(|(gain, ..)| gap * weight > gain) {
-                    best = Some((gap * weight, group, at, *to));
+                    best = Some((gap * weight, group, index, *to));
                 }
             }
         }
     }
-    let Some((_, group, at, to)) = best else { return false };
-    next.layout.replicas.entry((region, group)).and_modify(|voters| voters[at] = to);
-    room.take(to, size_of(group));
+    let Some((_, group, index, to)) = best else { return false };
+    next.layout.replicas.entry((region, group)).and_modify(|voters| voters[index] = to);
+    budget.consume(to, size_of(group));
     true
 }
 
 /// Returns by how much the sum of the squared loads rises if a partition moves.
-fn cost(topology: &Topology, all: &[(RegionId, Loads)], sizes: &Sizes, partition: PartitionId, to: GroupId) -> i128 {
+fn move_cost(
+    topology: &Topology,
+    region_loads: &[(RegionId, NodeLoads)],
+    sizes: &PartitionSizes,
+    partition: PartitionId,
+    to: GroupId,
+) -> i128 {
     let from = topology.partition_group(partition);
     let mut cost = 0;
-    for (region, loads) in all {
+    for (region, loads) in region_loads {
         let weight = i128::from(sizes[region].get(&partition).copied().unwrap_or(0));
         let old = if from == topology.cluster.home_group() { &[][..] } else { topology.voters(*region, from) };
         let new = topology.voters(*region, to);
@@ -212,21 +226,26 @@ fn cost(topology: &Topology, all: &[(RegionId, Loads)], sizes: &Sizes, partition
 }
 
 /// Returns the nodes that store a partition in a group, each with its size there.
-fn arrivals(topology: &Topology, sizes: &Sizes, partition: PartitionId, to: GroupId) -> Vec<(NodeId, u64)> {
-    let regions = sizes.iter().filter_map(|(region, all)| Some((*region, *all.get(&partition)?)));
+fn receiving_nodes(
+    topology: &Topology,
+    sizes: &PartitionSizes,
+    partition: PartitionId,
+    to: GroupId,
+) -> Vec<(NodeId, u64)> {
+    let regions = sizes.iter().filter_map(|(region, region_sizes)| Some((*region, *region_sizes.get(&partition)?)));
     regions.flat_map(|(region, size)| topology.voters(region, to).iter().map(move |node| (*node, size))).collect()
 }
 
-fn fits(room: &Room, arrivals: &[(NodeId, u64)]) -> bool {
-    arrivals.iter().all(|(node, size_bytes)| room.fits(*node, *size_bytes))
+fn all_fit(budget: &DiskBudget, receivers: &[(NodeId, u64)]) -> bool {
+    receivers.iter().all(|(node, size_bytes)| budget.fits(*node, *size_bytes))
 }
 
-fn all_loads(topology: &Topology, sizes: &Sizes) -> Vec<(RegionId, Loads)> {
-    sizes.iter().map(|(region, of_region)| (*region, loads(topology, *region, of_region))).collect()
+fn loads_by_region(topology: &Topology, sizes: &PartitionSizes) -> Vec<(RegionId, NodeLoads)> {
+    sizes.iter().map(|(region, region_sizes)| (*region, node_loads(topology, *region, region_sizes))).collect()
 }
 
 /// Returns the partitions with tenants that may move, the largest first.
-fn movable(topology: &Topology, sizes: &Sizes) -> Vec<PartitionId> {
+fn movable_partitions(topology: &Topology, sizes: &PartitionSizes) -> Vec<PartitionId> {
     let mut totals = BTreeMap::<PartitionId, u64>::new();
     sizes.values().flatten().for_each(|(partition, size_bytes)| *totals.entry(*partition).or_default() += size_bytes);
     totals.remove(&topology.cluster.partition(TenantId::PLATFORM));
@@ -237,43 +256,50 @@ fn movable(topology: &Topology, sizes: &Sizes) -> Vec<PartitionId> {
 
 /// Moves the tenants out of the home group, which every node stores, if there are several other groups. A single one
 /// would leave its nodes as full as before, and give all tenants one leader.
-fn empty_home(next: &mut Topology, room: &Room, sizes: &Sizes) {
-    if spread_groups(next).len() < 2 {
+fn empty_home_group(next: &mut Topology, budget: &DiskBudget, sizes: &PartitionSizes) {
+    if non_home_groups(next).len() < 2 {
         return;
     }
-    for partition in movable(next, sizes) {
+    for partition in movable_partitions(next, sizes) {
         if next.partition_group(partition) == next.cluster.home_group() {
-            let all = all_loads(next, sizes);
-            let best = spread_groups(next).into_iter().min_by_key(|to| {
-                (!fits(room, &arrivals(next, sizes, partition, *to)), cost(next, &all, sizes, partition, *to))
+            let region_loads = loads_by_region(next, sizes);
+            let best = non_home_groups(next).into_iter().min_by_key(|to| {
+                (
+                    !all_fit(budget, &receiving_nodes(next, sizes, partition, *to)),
+                    move_cost(next, &region_loads, sizes, partition, *to),
+                )
             });
-            best.into_iter().for_each(|to| assign(next, partition, to));
+            best.into_iter().for_each(|to| assign_partition(next, partition, to));
         }
     }
 }
 
 /// Makes the best move of a partition. Returns `false` if the loads are even enough, or no move helps.
-fn move_partition(next: &mut Topology, room: &mut Room, sizes: &Sizes) -> bool {
-    let all = all_loads(next, sizes);
-    let is_even = |loads: &Loads| {
+fn move_partition(next: &mut Topology, budget: &mut DiskBudget, sizes: &PartitionSizes) -> bool {
+    let region_loads = loads_by_region(next, sizes);
+    let is_even = |loads: &NodeLoads| {
         let total = loads.values().sum::<i128>();
         let count = loads.len() as i128;
         loads.values().all(|load| load * count * 100 <= total * TOLERANCE_PERCENT)
     };
-    if all.iter().all(|(_, loads)| is_even(loads)) {
+    if region_loads.iter().all(|(_, loads)| is_even(loads)) {
         return false;
     }
-    let groups = spread_groups(next);
-    let moves = movable(next, sizes).into_iter().flat_map(|partition| groups.iter().map(move |to| (partition, *to)));
+    let groups = non_home_groups(next);
+    let moves =
+        movable_partitions(next, sizes).into_iter().flat_map(|partition| groups.iter().map(move |to| (partition, *to)));
     let mut gains: Vec<_> = moves
-        .map(|(partition, to)| (cost(next, &all, sizes, partition, to), partition, to))
+        .map(|(partition, to)| (move_cost(next, &region_loads, sizes, partition, to), partition, to))
         .filter(|(cost, ..)| *cost < 0)
         .collect();
     gains.sort_unstable();
-    let best = gains.into_iter().find(|(_, partition, to)| fits(room, &arrivals(next, sizes, *partition, *to)));
+    let best =
+        gains.into_iter().find(|(_, partition, to)| all_fit(budget, &receiving_nodes(next, sizes, *partition, *to)));
     let Some((_, partition, to)) = best else { return false };
-    arrivals(next, sizes, partition, to).into_iter().for_each(|(node, size_bytes)| room.take(node, size_bytes));
-    assign(next, partition, to);
+    receiving_nodes(next, sizes, partition, to)
+        .into_iter()
+        .for_each(|(node, size_bytes)| budget.consume(node, size_bytes));
+    assign_partition(next, partition, to);
     true
 }
 
@@ -281,14 +307,15 @@ fn move_partition(next: &mut Topology, room: &mut Room, sizes: &Sizes) -> bool {
 /// number of groups with a new first voter.
 fn spread_leaders(next: &mut Topology, region: RegionId) -> usize {
     let active = active_nodes(next, region);
-    let mut led = BTreeMap::<NodeId, usize>::new();
+    let mut lead_counts = BTreeMap::<NodeId, usize>::new();
     let mut moved = 0;
-    for (_, voters) in next.layout.replicas.iter_mut().filter(|((of, _), _)| *of == region) {
-        let best = (0..voters.len()).min_by_key(|at| (!active.contains(&voters[*at]), led.get(&voters[*at]).copied()));
-        let Some(at) = best else { continue };
-        voters.swap(0, at);
-        *led.entry(voters[0]).or_default() += 1;
-        moved += usize::from(at > 0);
+    for (_, voters) in next.layout.replicas.iter_mut().filter(|((group_region, _), _)| *group_region == region) {
+        let best = (0..voters.len())
+            .min_by_key(|index| (!active.contains(&voters[*index]), lead_counts.get(&voters[*index]).copied()));
+        let Some(index) = best else { continue };
+        voters.swap(0, index);
+        *lead_counts.entry(voters[0]).or_default() += 1;
+        moved += usize::from(index > 0);
     }
     moved
 }

@@ -7,7 +7,7 @@ pub const PROMOTED_EARLY: Defect = Defect::named("promoted-early");
 /// A node deletes its replica as soon as the topology has another place for it.
 pub const DELETED_EARLY: Defect = Defect::named("deleted-early");
 /// A tenant leaves a region although files of its recordings could not be copied.
-pub const ABSENT_TAKEN_FOR_GONE: Defect = Defect::named("absent-taken-for-gone");
+pub const ABSENT_FILES_IGNORED: Defect = Defect::named("absent-taken-for-gone");
 /// A tenant is erased in a region before its new one has a backup.
 pub const MOVED_WITHOUT_BACKUP: Defect = Defect::named("moved-without-backup");
 /// A node is removed with the last copies of recordings.

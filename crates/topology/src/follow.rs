@@ -15,9 +15,9 @@ const PEERS_MAX: usize = 8;
 
 /// Asks for the topology, if it is later than this epoch.
 #[derive(Serialize, Deserialize)]
-struct Later(u64);
+struct GetNewerTopology(u64);
 
-impl Call for Later {
+impl Call for GetNewerTopology {
     const NAME: &'static str = "topology.later";
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
@@ -25,25 +25,25 @@ impl Call for Later {
 }
 
 pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, |node, _: Peer, Later(epoch)| async move {
+    calls.register(node, |node, _: Peer, GetNewerTopology(epoch)| async move {
         Some(node.known_topology.with(|topology| (topology.epoch > epoch).then(|| topology.clone())))
     });
 }
 
 /// Asks all known peers once. It works before the node has started.
-pub async fn fetch(link: &dyn Link, known: &KnownTopology, own: NodeId) {
-    let peers: Vec<NodeId> = known.get().members.keys().copied().filter(|peer| *peer != own).collect();
-    fetch_from(link, known, &peers).await;
+pub async fn fetch(link: &dyn Link, known_topology: &KnownTopology, local_id: NodeId) {
+    let peers: Vec<NodeId> = known_topology.get().members.keys().copied().filter(|peer| *peer != local_id).collect();
+    fetch_from(link, known_topology, &peers).await;
 }
 
-async fn fetch_from(link: &dyn Link, known: &KnownTopology, peers: &[NodeId]) {
-    let request = Later(known.get().epoch);
-    let mut asked = Vec::new();
+async fn fetch_from(link: &dyn Link, known_topology: &KnownTopology, peers: &[NodeId]) {
+    let request = GetNewerTopology(known_topology.get().epoch);
+    let mut requests = Vec::new();
     for peer in peers {
-        asked.push(send(link, *peer, &request));
+        requests.push(send(link, *peer, &request));
     }
-    for later in futures::future::join_all(asked).await.into_iter().flatten().flatten() {
-        known.update(&Arc::new(later));
+    for newer in futures::future::join_all(requests).await.into_iter().flatten().flatten() {
+        known_topology.update(&Arc::new(newer));
     }
 }
 
@@ -54,9 +54,13 @@ pub async fn run(node: Arc<Node>) {
         if !node.control.group.has_live_leader() {
             let peers: Vec<NodeId> =
                 node.topology().members.keys().copied().filter(|id| *id != node.local.id).collect();
-            let turn = round % peers.len().div_ceil(PEERS_MAX).max(1);
-            fetch_from(&*node.world.link, &node.known_topology, peers.chunks(PEERS_MAX).nth(turn).unwrap_or_default())
-                .await;
+            let chunk_index = round % peers.len().div_ceil(PEERS_MAX).max(1);
+            fetch_from(
+                &*node.world.link,
+                &node.known_topology,
+                peers.chunks(PEERS_MAX).nth(chunk_index).unwrap_or_default(),
+            )
+            .await;
         }
     }
 }

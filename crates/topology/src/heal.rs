@@ -7,9 +7,9 @@
 
 pub(crate) mod outages;
 
-use crate::manager::Manager;
-use crate::plan::{Facts, Plan, Refusal, without_healing};
-use crate::room::Room;
+use crate::disk_budget::DiskBudget;
+use crate::plan::{ChangePlan, ClusterFacts, PlanError, without_healing};
+use crate::service::TopologyService;
 use crate::survey::Survey;
 use crate::types::HealingView;
 use crate::{balance, coordinator, defects, groups};
@@ -28,17 +28,17 @@ use transport::Peer;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// A rebalance needs a quiet period of `dead_after_ms` divided by this.
-const CALM_PARTS: u64 = 10;
+const QUIET_PERIOD_DIVISOR: u64 = 10;
 /// After a person cancels a change of healing, healing pauses for `dead_after_ms` times this.
-const CANCELLED_FACTOR: u64 = 6;
+const CANCEL_PAUSE_FACTOR: u64 = 6;
 /// Growth alone causes no rebalance that copies less: each move of a partition costs a full backup.
 const DRIFT_BYTES_MIN: u64 = 256 << 20;
 
 /// Asks whether a node gets a response from another one.
 #[derive(Serialize, Deserialize)]
-struct Reaches(NodeId);
+struct CanReach(NodeId);
 
-impl Call for Reaches {
+impl Call for CanReach {
     const NAME: &'static str = "topology.reaches";
     const CROSSES_REGIONS: bool = true;
     type Response = bool;
@@ -47,19 +47,19 @@ impl Call for Reaches {
 /// Asks the leader of the control group for the faults that healing does not repair. Any other node responds with an
 /// empty list, so [`CanReach`] also uses it as a ping.
 #[derive(Serialize, Deserialize)]
-struct Unhealed;
+struct ListUnhealed;
 
-impl Call for Unhealed {
+impl Call for ListUnhealed {
     const NAME: &'static str = "topology.unhealed";
     const TIMEOUT: Duration = Duration::from_secs(2);
     const CROSSES_REGIONS: bool = true;
     type Response = Vec<String>;
 }
 
-pub(crate) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
-    calls.register(manager, |manager, _: Peer, _: Unhealed| async move { Some(manager.unhealed.lock().clone()) });
-    calls.register(&manager.node, |node, _: Peer, Reaches(other)| async move {
-        Some(node.call(other, &Unhealed).await.is_ok())
+pub(crate) fn register(calls: &mut CallRegistry, service: &Arc<TopologyService>) {
+    calls.register(service, |service, _: Peer, _: ListUnhealed| async move { Some(service.unhealed.lock().clone()) });
+    calls.register(&service.node, |node, _: Peer, CanReach(other)| async move {
+        Some(node.call(other, &ListUnhealed).await.is_ok())
     });
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn view(node: &Node) -> HealingView {
     let control = node.control();
     let waiting = match node.control.group.leader().filter(|_| node.control.group.has_live_leader()) {
         _ if !control.is_healing_enabled() => Some(Vec::new()),
-        Some(leader) => node.call(leader, &Unhealed).await.ok(),
+        Some(leader) => node.call(leader, &ListUnhealed).await.ok(),
         None => None,
     };
     HealingView {
@@ -78,8 +78,8 @@ pub(crate) async fn view(node: &Node) -> HealingView {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn run(manager: &Manager) {
-    let node = &manager.node;
+pub(crate) async fn run(service: &TopologyService) {
+    let node = &service.node;
     let mut healer = None;
     loop {
         tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await;
@@ -87,87 +87,91 @@ pub(crate) async fn run(manager: &Manager) {
         let group = &node.control.group;
         // Before the adoption all nodes have all groups. Only recordings can then be rebuilt, on a fourth node.
         let has_work = node.is_adopted()
-            || control.topology.cluster.regions.iter().any(|one| one.nodes.len() > REPLICATION_FACTOR);
+            || control.topology.cluster.regions.iter().any(|region| region.nodes.len() > REPLICATION_FACTOR);
         let waiting = if has_work && control.is_healing_enabled() && group.is_leader() && group.has_live_leader() {
-            let new = || Healer { manager, seen: BTreeMap::new(), balanced: None, unbalanced: Vec::new() };
-            healer.get_or_insert_with(new).round().await
+            let new_healer =
+                || Healer { service, reachability: BTreeMap::new(), last_balanced: None, balance_warnings: Vec::new() };
+            healer.get_or_insert_with(new_healer).run_round().await
         } else {
             healer = None;
             Vec::new()
         };
-        *manager.unhealed.lock() = waiting;
+        *service.unhealed.lock() = waiting;
     }
 }
 
 /// The nodes and the number of groups.
-type Shape = (BTreeMap<NodeId, Member>, u16);
+type ClusterShape = (BTreeMap<NodeId, Member>, u16);
 
 struct Healer<'a> {
-    manager: &'a Manager,
+    service: &'a TopologyService,
     /// Whether each node responds, and since when that is so.
-    seen: BTreeMap<NodeId, (bool, Instant)>,
+    reachability: BTreeMap<NodeId, (bool, Instant)>,
     /// The shape and the time of the last comparison of sizes, and the problems that it could not solve.
-    balanced: Option<(Shape, Instant)>,
-    unbalanced: Vec<String>,
+    last_balanced: Option<(ClusterShape, Instant)>,
+    balance_warnings: Vec<String>,
 }
 
 impl Healer<'_> {
     /// Starts at most one change. Returns the faults that remain.
-    async fn round(&mut self) -> Vec<String> {
-        let node = &self.manager.node;
-        let control = self.manager.node.control();
+    async fn run_round(&mut self) -> Vec<String> {
+        let node = &self.service.node;
+        let control = self.service.node.control();
         let topology = &*control.topology;
         let survey = Survey::take(node, &control.topology, false).await;
-        let facts = Facts { control: &control, topology, survey: &survey, now_ms: node.world.clock.wall_ms() };
-        self.observe(facts);
+        let facts = ClusterFacts { control: &control, topology, survey: &survey, now_ms: node.world.clock.wall_ms() };
+        self.update_reachability(facts);
         let dead_after_ms = topology.extension.healing.dead_after_ms;
-        let cancelled = topology.finished.iter().rfind(|one| one.author == HEALING_AUTHOR && one.is_cancelled);
-        if let Some(one) =
-            cancelled.filter(|one| facts.now_ms.abs_diff(one.ended_ms) < CANCELLED_FACTOR * dead_after_ms)
+        let cancelled = topology.finished.iter().rfind(|change| change.author == HEALING_AUTHOR && change.is_cancelled);
+        if let Some(change) =
+            cancelled.filter(|change| facts.now_ms.abs_diff(change.ended_ms) < CANCEL_PAUSE_FACTOR * dead_after_ms)
         {
-            let pause = model::duration::format(CANCELLED_FACTOR * dead_after_ms);
-            return vec![format!("change {} was cancelled, so none begins for {pause}", one.id)];
+            let pause = model::duration::format(CANCEL_PAUSE_FACTOR * dead_after_ms);
+            return vec![format!("change {} was cancelled, so none begins for {pause}", change.id)];
         }
         let unadopted = (!topology.is_adopted()).then(|| "data is spread only after `cluster adopt`".to_owned());
         let mut waiting = Vec::from_iter(unadopted);
         for id in topology.members.keys() {
-            match self.look_after(facts, *id).await {
+            match self.heal_node(facts, *id).await {
                 Ok(true) => return waiting,
                 Ok(false) => {}
                 Err(reason) => waiting.push(format!("{} {reason}", topology.node_name(*id))),
             }
         }
-        if self.is_calm(facts) {
+        if self.is_quiet(facts) {
             waiting.extend(self.balance(facts).await.err());
         }
-        [waiting, self.unbalanced.clone()].concat()
+        [waiting, self.balance_warnings.clone()].concat()
     }
 
-    fn observe(&mut self, facts: Facts<'_>) {
-        self.seen.retain(|id, (was_up, _)| {
+    fn update_reachability(&mut self, facts: ClusterFacts<'_>) {
+        self.reachability.retain(|id, (was_up, _)| {
             facts.topology.members.contains_key(id) && facts.survey.is_reachable(*id) == *was_up
         });
         for id in facts.topology.members.keys() {
-            self.seen.entry(*id).or_insert((facts.survey.is_reachable(*id), Instant::now()));
+            self.reachability.entry(*id).or_insert((facts.survey.is_reachable(*id), Instant::now()));
         }
     }
 
     /// Drains a dead node, or undrains one that is back. Returns whether it did.
-    async fn look_after(&self, facts: Facts<'_>, id: NodeId) -> Result<bool, Refusal> {
+    async fn heal_node(&self, facts: ClusterFacts<'_>, id: NodeId) -> Result<bool, PlanError> {
         let topology = facts.topology;
-        let (is_up, since) = self.seen[&id];
+        let (is_up, since) = self.reachability[&id];
         let dead_after_ms = topology.extension.healing.dead_after_ms;
         let is_due = since.elapsed() >= Duration::from_millis(dead_after_ms);
-        let time = model::duration::format(dead_after_ms);
-        let state =
-            topology.node_state(id).filter(|_| topology.node_region(id).is_some_and(|one| topology.is_serving(one)));
+        let dead_after = model::duration::format(dead_after_ms);
+        let state = topology
+            .node_state(id)
+            .filter(|_| topology.node_region(id).is_some_and(|region| topology.is_serving(region)));
         match (state, is_up, topology.extension.outages.get(&id)) {
             (Some(NodeState::Active), false, _) if is_due => self
                 .evacuate(facts, id)
                 .await
                 .map(|()| true)
                 .map_err(|reason| format!("does not respond, but {reason}")),
-            (Some(NodeState::Active), false, _) => Err(format!("does not respond, and counts as dead after {time}")),
+            (Some(NodeState::Active), false, _) => {
+                Err(format!("does not respond, and counts as dead after {dead_after}"))
+            }
             (Some(NodeState::Draining), false, Some(Outage::First | Outage::Repeated)) => {
                 Err("was drained as dead: start it, or remove it with `cluster remove-node --dead`".into())
             }
@@ -175,132 +179,150 @@ impl Healer<'_> {
                 Err("has failed twice within a day, and stays drained until `cluster undrain`".into())
             }
             (Some(NodeState::Draining), true, Some(Outage::First)) if is_due && topology.running.is_none() => self
-                .begin(facts, ChangeKind::Undrain(id), coordinator::plan(facts, &ChangeKind::Undrain(id))?)
+                .start_change(
+                    facts,
+                    ChangeKind::Undrain(id),
+                    coordinator::plan_change(facts, &ChangeKind::Undrain(id))?,
+                )
                 .await
                 .map(|()| true),
             (Some(NodeState::Draining), true, Some(Outage::First)) => {
-                Err(format!("is back, and is undrained after {time}"))
+                Err(format!("is back, and is undrained after {dead_after}"))
             }
             _ => Ok(false),
         }
     }
 
-    async fn evacuate(&self, facts: Facts<'_>, id: NodeId) -> Result<(), Refusal> {
-        let node = &self.manager.node;
-        let request = Reaches(id);
-        let mut asked = Vec::new();
-        let facts = Facts { topology: &without_healing(facts.topology, facts.now_ms), ..facts };
+    async fn evacuate(&self, facts: ClusterFacts<'_>, id: NodeId) -> Result<(), PlanError> {
+        let node = &self.service.node;
+        let request = CanReach(id);
+        let mut requests = Vec::new();
+        let facts = ClusterFacts { topology: &without_healing(facts.topology, facts.now_ms), ..facts };
         for witness in outages::neighbours(facts.topology, id) {
-            asked.push(node.call(witness, &request));
+            requests.push(node.call(witness, &request));
         }
-        let reached: Vec<bool> = join_all(asked).await.into_iter().flatten().collect();
+        let reached: Vec<bool> = join_all(requests).await.into_iter().flatten().collect();
         if !node.home_group().machine.has_defect(defects::HEALED_BY_MINORITY) {
-            outages::confirm(facts.topology, id, &reached)?;
+            outages::confirm_dead(facts.topology, id, &reached)?;
         }
         // Measuring sizes costs the nodes some work, so first check that a plan is possible at all.
-        outages::plan(facts, id)?;
-        let facts = Facts { survey: &Survey::take(node, facts.topology, true).await, ..facts };
-        let plan = outages::plan(facts, id)?;
+        outages::plan_evacuation(facts, id)?;
+        let facts = ClusterFacts { survey: &Survey::take(node, facts.topology, true).await, ..facts };
+        let plan = outages::plan_evacuation(facts, id)?;
         if facts.topology.is_adopted() {
-            return self.begin(facts, ChangeKind::Drain(id), plan).await;
+            return self.start_change(facts, ChangeKind::Drain(id), plan).await;
         }
         if facts.control.has_change_control(TenantId::PLATFORM) {
             return Err("the cluster is not adopted, and that needs an approval".into());
         }
-        let draft = self.manager.system_draft(audit::Action::TopologyAdopt, String::new(), &plan.title);
-        self.manager.adopt_as(draft).await.map_err(|problem| problem.to_string())
+        let draft = self.service.system_draft(audit::Action::TopologyAdopt, String::new(), &plan.title);
+        self.service.adopt_as(draft).await.map_err(|problem| problem.to_string())
     }
 
     /// Returns whether nothing has changed or failed for a while.
-    fn is_calm(&self, Facts { topology, now_ms, .. }: Facts<'_>) -> bool {
-        let calm_ms = topology.extension.healing.dead_after_ms / CALM_PARTS;
-        let mut active = self.seen.iter().filter(|(id, _)| topology.node_state(**id) == Some(NodeState::Active));
+    fn is_quiet(&self, ClusterFacts { topology, now_ms, .. }: ClusterFacts<'_>) -> bool {
+        let quiet_ms = topology.extension.healing.dead_after_ms / QUIET_PERIOD_DIVISOR;
+        let mut active =
+            self.reachability.iter().filter(|(id, _)| topology.node_state(**id) == Some(NodeState::Active));
         topology.is_adopted()
             && topology.running.is_none()
             && topology.unsettled.is_empty()
             && topology.regions.is_empty()
-            && topology.finished.last().is_none_or(|last| now_ms.abs_diff(last.ended_ms) >= calm_ms)
-            && active.all(|(_, (is_up, since))| *is_up && since.elapsed() >= Duration::from_millis(calm_ms))
+            && topology.finished.last().is_none_or(|last| now_ms.abs_diff(last.ended_ms) >= quiet_ms)
+            && active.all(|(_, (is_up, since))| *is_up && since.elapsed() >= Duration::from_millis(quiet_ms))
     }
 
-    async fn balance(&mut self, facts: Facts<'_>) -> Result<(), Refusal> {
+    async fn balance(&mut self, facts: ClusterFacts<'_>) -> Result<(), PlanError> {
         let topology = facts.topology;
-        let wanted = groups::wanted(facts.topology);
+        let wanted = groups::wanted_count(facts.topology);
         if wanted > topology.group_count() {
             return self
-                .begin(facts, ChangeKind::AddGroups(wanted), coordinator::plan(facts, &ChangeKind::AddGroups(wanted))?)
+                .start_change(
+                    facts,
+                    ChangeKind::AddGroups(wanted),
+                    coordinator::plan_change(facts, &ChangeKind::AddGroups(wanted))?,
+                )
                 .await;
         }
         let shape = (topology.members.clone(), topology.group_count());
-        let age = self.balanced.as_ref().filter(|(known, _)| *known == shape).map(|(_, at)| at.elapsed());
+        let age = self
+            .last_balanced
+            .as_ref()
+            .filter(|(last_shape, _)| *last_shape == shape)
+            .map(|(_, balanced_at)| balanced_at.elapsed());
         if age.is_none_or(|age| age >= Duration::from_millis(topology.extension.healing.dead_after_ms)) {
             self.spread_data(facts, age.is_none()).await?;
-            self.balanced = Some((shape, Instant::now()));
-        } else if let Some(plan) = balance::plan_leaders(facts) {
-            self.begin(facts, ChangeKind::Rebalance, plan).await?;
+            self.last_balanced = Some((shape, Instant::now()));
+        } else if let Some(plan) = balance::plan_leader_spread(facts) {
+            self.start_change(facts, ChangeKind::Rebalance, plan).await?;
         }
         Ok(())
     }
 
-    async fn spread_data(&mut self, facts: Facts<'_>, is_reshaped: bool) -> Result<(), Refusal> {
-        let survey = Survey::for_plan(&self.manager.node, facts.topology, &ChangeKind::Rebalance).await;
+    async fn spread_data(&mut self, facts: ClusterFacts<'_>, is_reshaped: bool) -> Result<(), PlanError> {
+        let survey = Survey::for_plan(&self.service.node, facts.topology, &ChangeKind::Rebalance).await;
         if let Some(id) = facts.survey.0.keys().find(|id| !survey.is_reachable(**id)) {
             return Err(format!("{} has not reported its sizes", facts.topology.node_name(*id)));
         }
-        let facts = Facts { survey: &survey, ..facts };
-        let full = Room::of(facts.topology, &survey).excess;
-        let planned = coordinator::plan(facts, &ChangeKind::Rebalance);
+        let facts = ClusterFacts { survey: &survey, ..facts };
+        let full_disks = DiskBudget::from_survey(facts.topology, &survey).excess;
+        let planned = coordinator::plan_change(facts, &ChangeKind::Rebalance);
         let describe = |id: &NodeId| {
             let is_relieved = planned.as_ref().is_ok_and(|plan| relieves(facts.topology, &plan.update.topology, *id));
-            let sequel = match is_relieved {
+            let consequence = match is_relieved {
                 true => "so data moves off it",
                 false => "and nothing more can move off it: enlarge it, or add a node",
             };
-            format!("the disk of {} is nearly full, {sequel}", facts.topology.node_name(*id))
+            format!("the disk of {} is nearly full, {consequence}", facts.topology.node_name(*id))
         };
-        self.unbalanced = full.keys().map(describe).collect();
-        let is_needed = is_reshaped || !full.is_empty();
+        self.balance_warnings = full_disks.keys().map(describe).collect();
+        let is_needed = is_reshaped || !full_disks.is_empty();
         match planned {
             Ok(plan)
                 if moves_data(facts.topology, &plan.update.topology)
-                    && (is_needed || plan.bytes >= DRIFT_BYTES_MIN) =>
+                    && (is_needed || plan.copy_bytes >= DRIFT_BYTES_MIN) =>
             {
-                self.begin(facts, ChangeKind::Rebalance, plan).await?
+                self.start_change(facts, ChangeKind::Rebalance, plan).await?
             }
             Ok(_) => {}
-            Err(reason) => self.unbalanced.push(format!("a rebalance is impossible: {reason}")),
+            Err(reason) => self.balance_warnings.push(format!("a rebalance is impossible: {reason}")),
         }
         Ok(())
     }
 
     /// Commits a plan as a change of its own, or beside the running one.
-    async fn begin(&self, facts: Facts<'_>, change: ChangeKind, plan: Plan) -> Result<(), Refusal> {
+    async fn start_change(
+        &self,
+        facts: ClusterFacts<'_>,
+        change: ChangeKind,
+        plan: ChangePlan,
+    ) -> Result<(), PlanError> {
         let title = plan.title.clone();
-        let resource = coordinator::resource(plan.update.topology.epoch);
+        let resource = coordinator::change_resource(plan.update.topology.epoch);
         let values = serde_json::json!({"change": title, "steps": plan.steps, "by": HEALING_AUTHOR}).to_string();
-        let draft = self.manager.system_draft(audit::Action::TopologyChange, resource, &title);
+        let draft = self.service.system_draft(audit::Action::TopologyChange, resource, &title);
         let draft = AuditDraft { values: Some((None, Some(values))), ..draft };
         let update = match facts.topology.running {
             Some(_) => plan.update,
-            None => coordinator::begin(facts, change, plan, HEALING_AUTHOR.into()),
+            None => coordinator::start_change(facts, change, plan, HEALING_AUTHOR.into()),
         };
-        self.manager.commit(update, draft).await.map_err(|problem| problem.to_string())?;
+        self.service.commit(update, draft).await.map_err(|problem| problem.to_string())?;
         tracing::info!(change = title, "healing started a change");
         Ok(())
     }
 }
 
 fn moves_data(before: &Topology, next: &Topology) -> bool {
-    let placed = |topology: &Topology| {
+    let sorted_layout = |topology: &Topology| {
         let mut layout = topology.layout.clone();
         layout.replicas.values_mut().chain([&mut layout.control]).for_each(|voters| voters.sort());
         layout
     };
-    placed(before) != placed(next) || before.extension.shed_slots != next.extension.shed_slots
+    sorted_layout(before) != sorted_layout(next) || before.extension.shed_slots != next.extension.shed_slots
 }
 
 /// Returns whether a node gives up slots or votes.
 fn relieves(before: &Topology, next: &Topology, node: NodeId) -> bool {
-    let votes = |topology: &Topology| topology.layout.replicas.values().filter(|all| all.contains(&node)).count();
+    let votes = |topology: &Topology| topology.layout.replicas.values().filter(|voters| voters.contains(&node)).count();
     votes(next) < votes(before) || before.extension.shed_slots.get(&node) != next.extension.shed_slots.get(&node)
 }

@@ -2,9 +2,9 @@
 //!
 //! Invariant: a token admits one key only, and the id and name of a removed node are never used again.
 
-use crate::manager::Manager;
-use crate::plan::Facts;
-use crate::survey::{Report, Survey};
+use crate::plan::ClusterFacts;
+use crate::service::TopologyService;
+use crate::survey::{Survey, SurveyReport};
 use crate::types::{InvitationView, NewInvitation};
 use api::types::Requester;
 use api::{ApiResult, Problem};
@@ -30,37 +30,37 @@ const REGIONS_MAX: usize = 16;
 const UNKNOWN_TOKEN: &str = "the token is not of this cluster, or has expired: ask for a new one";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Addresses {
+pub struct NodeAddresses {
     pub link: Address,
     pub api: Address,
     pub metrics: Address,
 }
 
-impl Addresses {
-    pub fn of(node: &NodeConfig) -> Self {
+impl NodeAddresses {
+    pub fn from_config(node: &NodeConfig) -> Self {
         Self { link: node.link.clone(), api: node.api.clone(), metrics: node.metrics.clone() }
     }
 }
 
 /// Asks a node for the addresses that it has started with. A node of the previous release refuses, and counts as down.
 #[derive(Serialize, Deserialize)]
-struct OwnAddresses;
+struct GetAddresses;
 
-impl Call for OwnAddresses {
+impl Call for GetAddresses {
     const NAME: &'static str = "topology.addresses";
     const CROSSES_REGIONS: bool = true;
-    type Response = Addresses;
+    type Response = NodeAddresses;
 }
 
 pub(crate) fn register_calls(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, |node, _: Peer, OwnAddresses| async move { Some(Addresses::of(&node.local)) });
+    calls.register(node, |node, _: Peer, GetAddresses| async move { Some(NodeAddresses::from_config(&node.local)) });
 }
 
 /// Gives nodes their addresses. Fails if two would share one.
-fn readdress(next: &mut Topology, moved: &[(NodeId, Addresses)]) -> ApiResult<()> {
+fn set_addresses(next: &mut Topology, moved: &[(NodeId, NodeAddresses)]) -> ApiResult<()> {
     for node in next.cluster.regions.iter_mut().flat_map(|region| &mut region.nodes) {
         if let Some((_, new)) = moved.iter().find(|(id, _)| *id == node.id) {
-            Addresses { link: node.link, api: node.api, metrics: node.metrics } = new.clone();
+            NodeAddresses { link: node.link, api: node.api, metrics: node.metrics } = new.clone();
         }
     }
     next.cluster.check().map_err(|error| Problem::conflict(error.to_string()))
@@ -71,21 +71,25 @@ pub struct Applicant {
     /// The secret in the token.
     pub secret: [u8; 32],
     /// The hash of its public key.
-    pub key: [u8; 32],
-    pub addresses: Addresses,
+    pub key_hash: [u8; 32],
+    pub addresses: NodeAddresses,
     /// The address that its request came from.
-    pub from: IpAddr,
+    pub source_address: IpAddr,
 }
 
-pub(crate) fn hash(secret: &[u8; 32]) -> [u8; 32] {
+pub(crate) fn token_hash(secret: &[u8; 32]) -> [u8; 32] {
     blake3::derive_key("holdfast join token 1", secret)
 }
 
 /// Adds a joining node, and its region if that is new.
-pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addresses) -> Result<NodeId, String> {
+pub(crate) fn add_joining_node(
+    next: &mut Topology,
+    token: &JoinToken,
+    addresses: NodeAddresses,
+) -> Result<NodeId, String> {
     let was_used = |name: &String| {
         next.former_nodes.values().any(|node| node.name == *name)
-            || next.former_regions.values().any(|one| one.name == *name)
+            || next.former_regions.values().any(|former| former.name == *name)
     };
     if let Some(name) = [&token.name, &token.region].into_iter().find(|name| was_used(name)) {
         return Err(format!(
@@ -97,7 +101,7 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
     }
     let last = next.members.keys().chain(next.former_nodes.keys()).max();
     let id = NodeId::new(last.map_or(1, |last| last.get() + 1));
-    let Addresses { link, api, metrics } = addresses;
+    let NodeAddresses { link, api, metrics } = addresses;
     let node = NodeConfig { id, name: token.name.clone(), zone: token.zone.clone(), link, api, metrics };
     if let Some(region) = next.cluster.regions.iter_mut().find(|region| region.name == token.region) {
         if matches!(next.regions.get(&region.id), Some(RegionState::Fenced { .. } | RegionState::Leaving)) {
@@ -123,44 +127,46 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
 /// Frees the addresses of the node `old` that its replacement wants, and returns whether there were any.
 ///
 /// So no two nodes ever share an address, which nodes of every version check.
-fn vacate(next: &mut Topology, old: NodeId, wanted: &Addresses) -> bool {
+fn release_addresses(next: &mut Topology, old: NodeId, wanted: &NodeAddresses) -> bool {
     let mut nodes = next.cluster.regions.iter_mut().flat_map(|region| &mut region.nodes);
     let Some(node) = nodes.find(|node| node.id == old) else { return false };
-    let mut is_vacated = false;
-    for (own, taken) in
+    let mut is_released = false;
+    for (address, wanted_address) in
         [(&mut node.link, &wanted.link), (&mut node.api, &wanted.api), (&mut node.metrics, &wanted.metrics)]
     {
-        if *own == *taken {
-            own.host = crate::nodes::nowhere(old);
-            is_vacated = true;
+        if *address == *wanted_address {
+            address.host = crate::nodes::unresolvable_host(old);
+            is_released = true;
         }
     }
-    is_vacated
+    is_released
 }
 
 /// Returns addresses that no node has, for the plan of one whose own are not known yet.
-fn placeholders() -> ApiResult<Addresses> {
+fn placeholder_addresses() -> ApiResult<NodeAddresses> {
     let address = |port: u16| Address::try_from(format!("new-node.invalid:{port}")).map_err(|_| Problem::Internal);
-    Ok(Addresses { link: address(1)?, api: address(2)?, metrics: address(3)? })
+    Ok(NodeAddresses { link: address(1)?, api: address(2)?, metrics: address(3)? })
 }
 
-impl Manager {
+impl TopologyService {
     /// Issues a token, and returns it with the plan of the node's admission.
-    pub async fn invite(&self, who: &Requester, request: NewInvitation) -> ApiResult<InvitationView> {
+    pub async fn invite(&self, requester: &Requester, request: NewInvitation) -> ApiResult<InvitationView> {
         let node = &self.node;
         let resource = format!("nodes/{}", request.name.chars().take(64).collect::<String>());
-        node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
-        for (at, name) in
+        node.authorize(requester, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        for (field, name) in
             [("name", Some(&request.name)), ("region", Some(&request.region)), ("rack", request.rack.as_ref())]
         {
-            name.map(|name| check_name(name)).transpose().map_err(|error| Problem::invalid(at, error.to_string()))?;
+            name.map(|name| check_name(name))
+                .transpose()
+                .map_err(|error| Problem::invalid(field, error.to_string()))?;
         }
         let control = node.control();
         let topology = node.topology();
         let now_ms = node.world.clock.wall_ms();
-        let replaced = |old: &String| {
-            let found = topology.cluster.node_by_name(old).filter(|(region, _)| region.name == request.region);
-            found
+        let find_replaced = |old: &String| {
+            let entry = topology.cluster.node_by_name(old).filter(|(region, _)| region.name == request.region);
+            entry
                 .map(|(_, old)| old.id)
                 .ok_or_else(|| Problem::invalid("replaces", "the region has no node of this name"))
         };
@@ -169,41 +175,41 @@ impl Manager {
             region: request.region.clone(),
             zone: PROTECTED_ZONE.into(),
             rack: request.rack.clone(),
-            replaces: request.replaces.as_ref().map(replaced).transpose()?,
-            created_by: who.session.account().login.as_str().to_owned(),
+            replaces: request.replaces.as_ref().map(find_replaced).transpose()?,
+            created_by: requester.session.account().login.as_str().to_owned(),
             expires_ms: now_ms + TOKEN_LIFETIME_MS,
             used_by: None,
         };
         let mut joined = topology.next();
         let mut survey = Survey::take(node, &topology, false).await;
-        let id = register(&mut joined, &token, placeholders()?).map_err(Problem::conflict)?;
-        survey.0.insert(id, Report::default());
-        let facts = Facts { control: &control, topology: &joined, survey: &survey, now_ms };
-        let plan = self.plan_with_copies(facts, &ChangeKind::Admit(id)).await?;
-        self.adopt(who).await?;
+        let id = add_joining_node(&mut joined, &token, placeholder_addresses()?).map_err(Problem::conflict)?;
+        survey.0.insert(id, SurveyReport::default());
+        let facts = ClusterFacts { control: &control, topology: &joined, survey: &survey, now_ms };
+        let plan = self.plan_with_only_copies(facts, &ChangeKind::Admit(id)).await?;
+        self.adopt(requester).await?;
         let mut secret = [0; 32];
         node.world.entropy.fill(&mut secret);
-        let text = crate::trust::token_text(self, &secret, &request.region).await?;
-        let draft = AuditDraft { resource: Some(resource), ..node.caller_draft(who, audit::Action::NodeInvite) };
-        let store = |next: &mut Topology| {
+        let token_text = crate::trust::token_text(self, &secret, &request.region).await?;
+        let draft = AuditDraft { resource: Some(resource), ..node.caller_draft(requester, audit::Action::NodeInvite) };
+        let add_token = |next: &mut Topology| {
             // A new token for a name takes the place of an unused one.
             next.tokens.retain(|_, old| old.expires_ms > now_ms && (old.name != token.name || old.used_by.is_some()));
-            next.tokens.insert(hash(&secret), token.clone());
+            next.tokens.insert(token_hash(&secret), token.clone());
             let is_within_limit = next.tokens.len() <= TOKENS_MAX;
             is_within_limit
                 .then_some(())
                 .ok_or_else(|| Problem::conflict(format!("at most {TOKENS_MAX} tokens in an hour")))
         };
-        self.update(vec![plan.title.clone()], draft, store).await?;
+        self.update(vec![plan.title.clone()], draft, add_token).await?;
         let NewInvitation { name, region, .. } = request;
-        let plan = crate::view::plan(&topology, plan);
-        Ok(InvitationView { name, region, expires_ms: token.expires_ms, token: Some(text), plan: Some(plan) })
+        let plan = crate::view::plan_view(&topology, plan);
+        Ok(InvitationView { name, region, expires_ms: token.expires_ms, token: Some(token_text), plan: Some(plan) })
     }
 
     /// Adds the node that presents a token, and returns its id with the topology that has it. The same key may repeat it.
-    pub async fn redeem(&self, applicant: &Applicant) -> ApiResult<(NodeId, Arc<Topology>)> {
+    pub async fn redeem_token(&self, applicant: &Applicant) -> ApiResult<(NodeId, Arc<Topology>)> {
         let node = &self.node;
-        let hash = hash(&applicant.secret);
+        let hash = token_hash(&applicant.secret);
         // Another node may have just issued the token.
         if !node.topology().tokens.contains_key(&hash) {
             node.confirmed_now_ms().await;
@@ -212,14 +218,14 @@ impl Manager {
         let now_ms = node.world.clock.wall_ms();
         let token = topology.tokens.get(&hash);
         let resource = token.map_or_else(|| "nodes".into(), |token| format!("nodes/{}", token.name));
-        let address = Some(applicant.from.to_canonical().to_string());
+        let address = Some(applicant.source_address.to_canonical().to_string());
         let draft = AuditDraft {
             address,
             ..self.system_draft(audit::Action::NodeJoin, resource, &applicant.addresses.link.to_string())
         };
-        let repeated = |topology: &Topology| {
+        let joined_id = |topology: &Topology| {
             let (id, key) = topology.tokens.get(&hash).filter(|token| token.expires_ms > now_ms)?.used_by?;
-            (key == applicant.key && topology.members.contains_key(&id)).then_some(id)
+            (key == applicant.key_hash && topology.members.contains_key(&id)).then_some(id)
         };
         let replaced = token.filter(|token| token.used_by.is_none()).and_then(|token| token.replaces);
         let old_responds = match replaced {
@@ -236,57 +242,59 @@ impl Manager {
                 )));
             }
             if let Some(old) = replaced {
-                let is_vacated = vacate(next, old, &applicant.addresses);
-                if is_vacated && old_responds {
+                let is_released = release_addresses(next, old, &applicant.addresses);
+                if is_released && old_responds {
                     let old = next.node_name(old);
                     return Err(Problem::conflict(format!(
                         "{old} still runs at this address: stop it, or use another"
                     )));
                 }
             }
-            let id = register(next, &token, applicant.addresses.clone()).map_err(Problem::conflict)?;
-            next.tokens.insert(hash, JoinToken { used_by: Some((id, applicant.key)), ..token });
-            crate::trust::admit_key(next, id, applicant.key);
+            let id = add_joining_node(next, &token, applicant.addresses.clone()).map_err(Problem::conflict)?;
+            next.tokens.insert(hash, JoinToken { used_by: Some((id, applicant.key_hash)), ..token });
+            crate::trust::pin_key(next, id, applicant.key_hash);
             Ok(())
         };
-        let added = self.update(Vec::new(), draft.clone(), add).await;
+        let result = self.update(Vec::new(), draft.clone(), add).await;
         let topology = node.topology();
-        if let Some(id) = repeated(&topology) {
+        if let Some(id) = joined_id(&topology) {
             return Ok((id, topology));
         }
-        let problem = added.err().unwrap_or_else(crate::manager::outdated);
+        let problem = result.err().unwrap_or_else(crate::service::outdated_problem);
         let draft = AuditDraft { refused: Some(problem.to_string()), values: None, ..draft };
-        node.audit_repeatable_refusal(TenantId::PLATFORM, applicant.from, None, draft).await?;
+        node.audit_repeatable_refusal(TenantId::PLATFORM, applicant.source_address, None, draft).await?;
         Err(problem)
     }
 
     /// Commits this node's addresses, if the topology has others. Nodes that have exchanged theirs change together.
-    pub async fn announce(&self, addresses: &Addresses) -> ApiResult<()> {
-        let own = &self.node.local;
+    pub async fn announce_addresses(&self, addresses: &NodeAddresses) -> ApiResult<()> {
+        let local = &self.node.local;
         let topology = self.node.topology();
-        let Some((_, known)) = topology.cluster.node(own.id).filter(|_| topology.is_adopted()) else { return Ok(()) };
-        if Addresses::of(known) == *addresses {
+        let Some((_, stored)) = topology.cluster.node(local.id).filter(|_| topology.is_adopted()) else {
+            return Ok(());
+        };
+        if NodeAddresses::from_config(stored) == *addresses {
             return Ok(());
         }
-        let mut moved = vec![(own.id, addresses.clone())];
-        if readdress(&mut topology.next(), &moved).is_err() {
+        let mut moved = vec![(local.id, addresses.clone())];
+        if set_addresses(&mut topology.next(), &moved).is_err() {
             // Only a node itself can give up its address, so a mistake in this node's file takes none from another
             // node.
-            let mut asked = Vec::new();
-            for (_, other) in topology.cluster.nodes().filter(|(_, other)| other.id != own.id) {
-                asked.push(async move {
-                    let new = self.node.call(other.id, &OwnAddresses).await.ok()?;
-                    (new != Addresses::of(other)).then_some((other.id, new))
+            let mut requests = Vec::new();
+            for (_, other) in topology.cluster.nodes().filter(|(_, other)| other.id != local.id) {
+                requests.push(async move {
+                    let new = self.node.call(other.id, &GetAddresses).await.ok()?;
+                    (new != NodeAddresses::from_config(other)).then_some((other.id, new))
                 });
             }
-            moved.extend(futures::future::join_all(asked).await.into_iter().flatten());
+            moved.extend(futures::future::join_all(requests).await.into_iter().flatten());
         }
-        let describe = |(id, Addresses { link, api, metrics }): &(NodeId, Addresses)| {
-            let whose = if *id == own.id { String::new() } else { format!("{}: ", topology.node_name(*id)) };
-            format!("{whose}link {link}, api {api}, metrics {metrics}")
+        let describe = |(id, NodeAddresses { link, api, metrics }): &(NodeId, NodeAddresses)| {
+            let prefix = if *id == local.id { String::new() } else { format!("{}: ", topology.node_name(*id)) };
+            format!("{prefix}link {link}, api {api}, metrics {metrics}")
         };
-        let text = Vec::from_iter(moved.iter().map(describe)).join("; ");
-        let draft = self.system_draft(audit::Action::NodeAddress, format!("nodes/{}", own.name), &text);
-        self.update(Vec::new(), draft, |next| readdress(next, &moved)).await
+        let description = Vec::from_iter(moved.iter().map(describe)).join("; ");
+        let draft = self.system_draft(audit::Action::NodeAddress, format!("nodes/{}", local.name), &description);
+        self.update(Vec::new(), draft, |next| set_addresses(next, &moved)).await
     }
 }

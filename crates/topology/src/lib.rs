@@ -15,27 +15,27 @@
 mod adopt;
 mod balance;
 mod coordinator;
-mod copied;
+mod copy_progress;
 pub mod defects;
+mod disk_budget;
 mod enrolment;
 pub mod follow;
 mod groups;
 mod heal;
 pub mod join;
 pub mod leave;
-mod manager;
 mod nodes;
 mod only_copies;
-mod place;
+mod placement;
 mod plan;
 mod reconcile;
 mod recordings;
 mod regions;
-mod release;
 mod relief;
+mod replica_cleanup;
 mod requests;
-mod room;
 pub mod routes;
+mod service;
 mod survey;
 mod tenants;
 #[cfg(test)]
@@ -44,7 +44,7 @@ pub mod trust;
 pub mod types;
 mod view;
 
-pub use manager::Manager;
+pub use service::TopologyService;
 
 use model::GroupId;
 use model::topology::{NodeState, RegionState};
@@ -53,63 +53,63 @@ use replica::call::CallRegistry;
 use std::sync::Arc;
 use std::time::Duration;
 
-const ADMISSION_POLL: Duration = Duration::from_millis(100);
+const ADMISSION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Registers the handlers of the requests of other nodes.
-pub fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
-    survey::register(calls, manager);
-    reconcile::register(calls, &manager.node);
-    release::register(calls, &manager.node);
-    follow::register(calls, &manager.node);
-    store::partitions::register(calls, &manager.node);
-    store::residence::register(calls, &manager.node);
-    coordinator::register(calls, manager);
-    copied::register(calls, &manager.node);
-    heal::register(calls, manager);
-    join::register_calls(calls, &manager.node);
-    leave::register(calls, manager);
-    regions::register(calls, manager);
-    trust::register(calls, manager);
-    enrolment::register(calls, &manager.node);
+pub fn register(calls: &mut CallRegistry, service: &Arc<TopologyService>) {
+    survey::register(calls, service);
+    reconcile::register(calls, &service.node);
+    replica_cleanup::register(calls, &service.node);
+    follow::register(calls, &service.node);
+    store::partitions::register(calls, &service.node);
+    store::residence::register(calls, &service.node);
+    coordinator::register(calls, service);
+    copy_progress::register(calls, &service.node);
+    heal::register(calls, service);
+    join::register_calls(calls, &service.node);
+    leave::register(calls, service);
+    regions::register(calls, service);
+    trust::register(calls, service);
+    enrolment::register(calls, &service.node);
 }
 
 /// Runs the tasks that change the topology, until the node stops.
-pub async fn run(manager: Arc<Manager>) {
-    futures::join!(heal::run(&manager), run_once_adopted(&manager));
+pub async fn run(service: Arc<TopologyService>) {
+    futures::join!(heal::run(&service), run_once_adopted(&service));
 }
 
-async fn run_once_adopted(manager: &Manager) {
-    let node = &manager.node;
+async fn run_once_adopted(service: &TopologyService) {
+    let node = &service.node;
     let _ = node.known_topology.subscribe().wait_for(|epoch| *epoch > 0).await;
     futures::join!(
         node.data_groups.run_each(|group| reconcile::run(node, group)),
         reconcile::run(node, GroupId::CONTROL),
-        release::run(node),
-        coordinator::run(manager),
+        replica_cleanup::run(node),
+        coordinator::run(service),
         store::partitions::run(Arc::clone(node)),
         store::residence::run(Arc::clone(node)),
     );
 }
 
 /// Waits until a node that is new or has lost its disk has the replicas that it needs to serve clients.
-pub async fn admitted(node: &Node) {
+pub async fn wait_for_admission(node: &Node) {
     let is_admitted = || {
         let topology = node.topology();
-        let own = node.local.id;
+        let local_id = node.local.id;
         let is_wanted =
-            |group: &&consensus::RaftGroup| topology.target_members(node.region.id, group.id()).contains(&own);
+            |group: &&consensus::RaftGroup| topology.target_members(node.region.id, group.id()).contains(&local_id);
         let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
-        topology.node_state(own) != Some(NodeState::Joining)
+        topology.node_state(local_id) != Some(NodeState::Joining)
             && !matches!(topology.regions.get(&node.region.id), Some(RegionState::Joining { .. }))
             && groups.filter(is_wanted).all(consensus::RaftGroup::is_member)
     };
     while !is_admitted() {
-        tokio::time::sleep(ADMISSION_POLL).await;
+        tokio::time::sleep(ADMISSION_POLL_INTERVAL).await;
     }
 }
 
 /// Returns the reasons why the running change waits, if it has stalled.
-pub async fn stalled(node: &Node) -> Option<Vec<String>> {
-    let progress = node.call(node.control.group.leader()?, &coordinator::Waiting).await.ok()?;
+pub async fn stall_reasons(node: &Node) -> Option<Vec<String>> {
+    let progress = node.call(node.control.group.leader()?, &coordinator::GetProgress).await.ok()?;
     progress.is_stalled.then_some(progress.waiting)
 }

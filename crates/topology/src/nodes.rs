@@ -3,8 +3,8 @@
 //! Invariant: a node that is leaving never gets another state, and it becomes leaving only after its votes have moved
 //! away.
 
-use crate::place::{active_nodes, refill, refill_control};
-use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
+use crate::placement::{active_nodes, refill_control_voters, refill_voters};
+use crate::plan::{ChangePlan, ChangeStep, ClusterFacts, PlanError, region_waits};
 use model::address::Host;
 use model::topology::{ChangeKind, FormerNode, NodeState, Outage, REPLICATION_FACTOR, RunningChange};
 use model::{GroupId, NodeId, RegionId, Topology};
@@ -14,7 +14,7 @@ use std::time::Duration;
 const DEAD_AFTER: Duration = Duration::from_secs(60);
 
 /// Returns the region and the name of a node.
-fn locate(topology: &Topology, node: NodeId) -> Result<(RegionId, String), Refusal> {
+fn locate(topology: &Topology, node: NodeId) -> Result<(RegionId, String), PlanError> {
     let name = topology.node_name(node);
     topology.node_region(node).map(|region| (region, name.clone())).ok_or(format!("{name} is not in the cluster"))
 }
@@ -31,68 +31,72 @@ fn replaced_by(topology: &Topology, node: NodeId) -> Option<NodeId> {
     topology.members.get(&node)?.replaces.filter(|old| topology.members.contains_key(old))
 }
 
-pub(crate) fn plan_admit(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
+pub(crate) fn plan_admit(facts: ClusterFacts<'_>, node: NodeId) -> Result<ChangePlan, PlanError> {
     let (region, name) = locate(facts.topology, node)?;
     let mut next = facts.topology.next();
     let old = replaced_by(&next, node);
     set_state(&mut next, node, NodeState::Active);
     old.into_iter().for_each(|old| set_state(&mut next, old, NodeState::Draining));
-    refill(&mut next, facts.survey, region, old);
+    refill_voters(&mut next, facts.survey, region, old);
     let is_idle = !next.layout.replicas.values().any(|voters| voters.contains(&node));
     let title = match old {
         Some(old) => format!("replace node {} by {name}", next.node_name(old)),
         None => format!("add node {name} to region {}", next.region_name(region)),
     };
-    let is_first = !next.is_serving(region);
-    let mut plan = Plan::new(title, next);
+    let founds_region = !next.is_serving(region);
+    let mut plan = ChangePlan::new(title, next);
     plan.steps.push(format!("copy the control plane and the platform's records to {name}"));
     plan.steps
         .extend(old.map(|old| format!("remove {}, which destroys its key if it runs", facts.topology.node_name(old))));
     plan.warnings.extend(is_idle.then(|| format!("{name} gets tenants' records with the next rebalance")));
-    plan.warnings.extend(is_first.then(|| "the new region gets a tenant only when that is moved to it".to_owned()));
+    plan.warnings
+        .extend(founds_region.then(|| "the new region gets a tenant only when that is moved to it".to_owned()));
     Ok(plan)
 }
 
 /// Returns the next step of an admission. `catch_up_waits` lists what a new region has yet to fetch from the others.
 pub(crate) fn step_admit(
-    facts: Facts<'_>,
+    facts: ClusterFacts<'_>,
     running: &RunningChange,
     node: NodeId,
-    lacking: Vec<String>,
-    silence: impl FnOnce(NodeId) -> Duration,
-) -> Step {
-    let Ok((region, name)) = locate(facts.topology, node) else { return Step::finish(facts.topology.next()) };
+    catch_up_waits: Vec<String>,
+    unreachable_for: impl FnOnce(NodeId) -> Duration,
+) -> ChangeStep {
+    let Ok((region, name)) = locate(facts.topology, node) else { return ChangeStep::finish(facts.topology.next()) };
     let replicas = facts.survey.0.get(&node).map(|report| &report.replicas);
-    let follows = |group| replicas.and_then(|all| all.get(&group)).is_some_and(|replica| replica.is_held);
-    let mut waiting = [region_waits(facts, region), lacking].concat();
+    let holds_group = |group| replicas.and_then(|by_group| by_group.get(&group)).is_some_and(|replica| replica.is_held);
+    let mut waiting = [region_waits(facts, region), catch_up_waits].concat();
     if waiting.is_empty()
         && !facts.topology.is_evacuated(node)
-        && !(follows(GroupId::CONTROL) && follows(facts.topology.cluster.home_group()))
+        && !(holds_group(GroupId::CONTROL) && holds_group(facts.topology.cluster.home_group()))
     {
         waiting.push(format!("{name} copies the control plane and the platform's records"));
     }
-    Step::unless(waiting, || {
+    ChangeStep::wait_or(waiting, || {
         let mut next = facts.topology.next();
         if let Some(model::topology::RegionState::Joining { .. }) = next.regions.get(&region) {
             next.regions.remove(&region);
-            refill_control(&mut next, facts.survey, None);
-            return Step::next_stage(next, format!("region {} serves", facts.topology.region_name(region)));
+            refill_control_voters(&mut next, facts.survey, None);
+            return ChangeStep::next_stage(next, format!("region {} serves", facts.topology.region_name(region)));
         }
-        let Some(old) = replaced_by(&next, node) else { return Step::finish(next) };
+        let Some(old) = replaced_by(&next, node) else { return ChangeStep::finish(next) };
         let is_dead = !facts.survey.is_reachable(old);
         // A node whose address is taken cannot be merely restarting.
-        if is_dead && !is_displaced(&next, old) && silence(old) < DEAD_AFTER {
+        if is_dead && !is_displaced(&next, old) && unreachable_for(old) < DEAD_AFTER {
             let old = facts.topology.node_name(old);
-            return Step::Wait(vec![format!("{old} does not respond, and is removed as dead within a minute")]);
+            return ChangeStep::Wait(vec![format!("{old} does not respond, and is removed as dead within a minute")]);
         }
         let change = ChangeKind::RemoveNode { node: old, is_dead, allows_fewer_copies: false };
         next.running =
             Some(RunningChange { change, stage: 0, previous_layout: next.layout.clone(), ..running.clone() });
-        Step::Advance(Box::new(next.into()), format!("{name} has the replicas of {}", facts.topology.node_name(old)))
+        ChangeStep::Advance(
+            Box::new(next.into()),
+            format!("{name} has the replicas of {}", facts.topology.node_name(old)),
+        )
     })
 }
 
-pub(crate) fn plan_drain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
+pub(crate) fn plan_drain(facts: ClusterFacts<'_>, node: NodeId) -> Result<ChangePlan, PlanError> {
     let (region, name) = locate(facts.topology, node)?;
     let mut next = facts.topology.next();
     if next.node_state(node) != Some(NodeState::Active) {
@@ -102,18 +106,19 @@ pub(crate) fn plan_drain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal
     if active_nodes(&next, region).is_empty() {
         return Err(format!("{name} is the last active node of region {}", next.region_name(region)));
     }
-    refill(&mut next, facts.survey, region, None);
-    let keeps = next.layout.replicas.values().any(|voters| voters.contains(&node));
-    let mut plan = Plan::new(format!("drain node {name}"), next);
+    refill_voters(&mut next, facts.survey, region, None);
+    let keeps_replicas = next.layout.replicas.values().any(|voters| voters.contains(&node));
+    let mut plan = ChangePlan::new(format!("drain node {name}"), next);
     plan.steps.push(format!("move leaders and leased tasks off {name}, and tell clients to use other nodes"));
-    plan.warnings.extend(keeps.then(|| format!("{name} keeps its replicas, because no other node can take them")));
+    plan.warnings
+        .extend(keeps_replicas.then(|| format!("{name} keeps its replicas, because no other node can take them")));
     Ok(plan)
 }
 
 /// Returns what a node still does for the cluster, apart from voting.
-fn duties(facts: Facts<'_>, node: NodeId) -> Vec<String> {
+fn remaining_work(facts: ClusterFacts<'_>, node: NodeId) -> Vec<String> {
     let (name, Some(report)) = (facts.topology.node_name(node), facts.survey.0.get(&node)) else { return Vec::new() };
-    let led = report.replicas.iter().filter(|(_, replica)| replica.led.is_some());
+    let led = report.replicas.iter().filter(|(_, replica)| replica.leader_state.is_some());
     let leads = led.map(|(group, _)| format!("{name} still leads group {}", group.name()));
     leads
         .chain(
@@ -125,45 +130,50 @@ fn duties(facts: Facts<'_>, node: NodeId) -> Vec<String> {
 }
 
 /// Returns the host of a node whose replacement has taken its address. No such name resolves.
-pub(crate) fn nowhere(node: NodeId) -> Host {
+pub(crate) fn unresolvable_host(node: NodeId) -> Host {
     Host::Name(format!("replaced-{}.invalid", node.get()))
 }
 
 /// Returns whether other nodes reach a node's replacement where they reached that node.
 fn is_displaced(topology: &Topology, node: NodeId) -> bool {
-    topology.cluster.node(node).is_some_and(|(_, old)| old.link.host == nowhere(node))
+    topology.cluster.node(node).is_some_and(|(_, old)| old.link.host == unresolvable_host(node))
 }
 
-pub(crate) fn step_drain(facts: Facts<'_>, node: NodeId) -> Step {
+pub(crate) fn step_drain(facts: ClusterFacts<'_>, node: NodeId) -> ChangeStep {
     let moves = facts.topology.node_region(node).map(|region| region_waits(facts, region)).unwrap_or_default();
-    Step::unless([moves, duties(facts, node)].concat(), || Step::finish(facts.topology.next()))
+    ChangeStep::wait_or([moves, remaining_work(facts, node)].concat(), || ChangeStep::finish(facts.topology.next()))
 }
 
-pub(crate) fn plan_undrain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
+pub(crate) fn plan_undrain(facts: ClusterFacts<'_>, node: NodeId) -> Result<ChangePlan, PlanError> {
     let (region, name) = locate(facts.topology, node)?;
     let mut next = facts.topology.next();
     if next.node_state(node) != Some(NodeState::Draining) {
         return Err(format!("{name} is not drained"));
     }
     set_state(&mut next, node, NodeState::Active);
-    refill(&mut next, facts.survey, region, None);
+    refill_voters(&mut next, facts.survey, region, None);
     next.extension.outages.entry(node).and_modify(|outage| *outage = Outage::Ended { at_ms: facts.now_ms });
-    let mut plan = Plan::new(format!("undrain node {name}"), next);
+    let mut plan = ChangePlan::new(format!("undrain node {name}"), next);
     plan.steps.push(format!("let {name} lead, run tasks and serve clients; the next rebalance gives it replicas"));
     Ok(plan)
 }
 
-pub(crate) fn plan_rack(facts: Facts<'_>, node: NodeId, rack: Option<&String>) -> Result<Plan, Refusal> {
+pub(crate) fn plan_rack(facts: ClusterFacts<'_>, node: NodeId, rack: Option<&String>) -> Result<ChangePlan, PlanError> {
     let (_, name) = locate(facts.topology, node)?;
     let mut next = facts.topology.next();
     next.members.entry(node).and_modify(|member| member.rack = rack.cloned());
     let title = rack.map_or_else(|| format!("remove the rack of {name}"), |rack| format!("put {name} in rack {rack}"));
-    let mut plan = Plan::new(title.clone(), next);
+    let mut plan = ChangePlan::new(title.clone(), next);
     plan.steps.push(format!("{title}; the next rebalance goes by it"));
     Ok(plan)
 }
 
-pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_fewer: bool) -> Result<Plan, Refusal> {
+pub(crate) fn plan_remove(
+    facts: ClusterFacts<'_>,
+    node: NodeId,
+    is_dead: bool,
+    allows_fewer: bool,
+) -> Result<ChangePlan, PlanError> {
     let (region, name) = locate(facts.topology, node)?;
     let mut next = facts.topology.next();
     match (facts.survey.is_reachable(node), is_dead) {
@@ -178,21 +188,23 @@ pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_
         let region = next.region_name(region);
         return Err(format!("{name} has the last copy of region {region}: add a node, or remove the region"));
     }
-    refill(&mut next, facts.survey, region, Some(node));
+    refill_voters(&mut next, facts.survey, region, Some(node));
     let copies =
         |topology: &Topology| topology.voters(region, topology.cluster.home_group()).len().min(REPLICATION_FACTOR);
-    let had = copies(facts.topology);
-    let left = copies(&next);
-    let fewer =
-        (left < had).then(|| format!("region {} would have {left} copies instead of {had}", next.region_name(region)));
-    if let Some(fewer) = fewer.as_ref().filter(|_| !allows_fewer) {
-        return Err(format!("{fewer}: add a node that replaces {name}, or allow fewer copies"));
+    let copies_before = copies(facts.topology);
+    let copies_after = copies(&next);
+    let fewer_warning = (copies_after < copies_before).then(|| {
+        format!("region {} would have {copies_after} copies instead of {copies_before}", next.region_name(region))
+    });
+    if let Some(fewer_warning) = fewer_warning.as_ref().filter(|_| !allows_fewer) {
+        return Err(format!("{fewer_warning}: add a node that replaces {name}, or allow fewer copies"));
     }
-    let how = [is_dead.then_some(" as dead"), fewer.as_ref().map(|_| ", leaving fewer copies")];
-    let mut plan = Plan::new(format!("remove node {name}{}", how.into_iter().flatten().collect::<String>()), next);
-    plan.warnings.extend(fewer);
+    let qualifiers = [is_dead.then_some(" as dead"), fewer_warning.as_ref().map(|_| ", leaving fewer copies")];
+    let mut plan =
+        ChangePlan::new(format!("remove node {name}{}", qualifiers.into_iter().flatten().collect::<String>()), next);
+    plan.warnings.extend(fewer_warning);
     if is_dead {
-        plan.warnings.extend(dead_warnings(&name));
+        plan.warnings.extend(dead_node_warnings(&name));
     } else {
         plan.steps.push(format!("{name} closes its sources of events, and hands over what only it has"));
         plan.steps.push(format!("{name} destroys its key and its data, and stops"));
@@ -201,7 +213,7 @@ pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_
     Ok(plan)
 }
 
-pub(crate) fn dead_warnings(name: &str) -> [String; 2] {
+pub(crate) fn dead_node_warnings(name: &str) -> [String; 2] {
     [
         format!("{name} cannot destroy its key: destroy its disk, and record that"),
         format!("any buffered events, dead letters and unaudited reads of {name} go with its disk"),
@@ -209,37 +221,43 @@ pub(crate) fn dead_warnings(name: &str) -> [String; 2] {
 }
 
 /// Stage 0 moves everything off the node, and stage 1 waits for its key.
-pub(crate) fn step_remove(facts: Facts<'_>, running: &RunningChange, node: NodeId, is_dead: bool) -> Step {
+pub(crate) fn step_remove(facts: ClusterFacts<'_>, running: &RunningChange, node: NodeId, is_dead: bool) -> ChangeStep {
     let mut next = facts.topology.next();
     let name = facts.topology.node_name(node);
     // A node that responds after all gets the time to hand its archive over, and to destroy its key.
     let is_dead = is_dead && !facts.survey.is_reachable(node);
     if running.stage == 0 {
-        if let Step::Wait(waiting) = step_drain(facts, node) {
-            return Step::Wait(waiting);
+        if let ChangeStep::Wait(waiting) = step_drain(facts, node) {
+            return ChangeStep::Wait(waiting);
         }
         // The node may have the only archive of events, which a node of the previous release copies.
         let others =
             facts.topology.node_region(node).map(|region| active_nodes(facts.topology, region)).unwrap_or_default();
-        let lacks = |other: &&NodeId| !is_dead && facts.survey.0.get(*other).is_some_and(|report| report.lacks_archive);
-        if let Some(other) = others.iter().find(lacks) {
-            return Step::Wait(vec![format!("{} copies the archive of events", facts.topology.node_name(*other))]);
+        let lacks_archive =
+            |other: &&NodeId| !is_dead && facts.survey.0.get(*other).is_some_and(|report| report.lacks_archive);
+        if let Some(other) = others.iter().find(lacks_archive) {
+            return ChangeStep::Wait(vec![format!(
+                "{} copies the archive of events",
+                facts.topology.node_name(*other)
+            )]);
         }
         if !is_dead && !facts.survey.is_reachable(node) {
-            return Step::Wait(vec![format!("{name} does not respond: start it, or run `remove-node {name} --dead`")]);
+            return ChangeStep::Wait(vec![format!(
+                "{name} does not respond: start it, or run `remove-node {name} --dead`"
+            )]);
         }
         set_state(&mut next, node, NodeState::Leaving);
-        return Step::next_stage(next, format!("{name} has no vote and no task any more"));
+        return ChangeStep::next_stage(next, format!("{name} has no vote and no task any more"));
     }
     if !is_dead && next.members.get(&node).is_some_and(|member| member.destruction.is_none()) {
-        return Step::Wait(vec![format!("{name} destroys its key")]);
+        return ChangeStep::Wait(vec![format!("{name} destroys its key")]);
     }
-    strike_off(&mut next, node, facts.now_ms);
-    Step::finish(next)
+    remove_from_topology(&mut next, node, facts.now_ms);
+    ChangeStep::finish(next)
 }
 
 /// Takes a node out of the cluster, and keeps its record.
-pub(crate) fn strike_off(next: &mut Topology, node: NodeId, removed_ms: u64) {
+pub(crate) fn remove_from_topology(next: &mut Topology, node: NodeId, removed_ms: u64) {
     let (Some(region), Some(member)) = (next.node_region(node), next.members.remove(&node)) else { return };
     let name = next.node_name(node);
     let region = next.region_name(region);

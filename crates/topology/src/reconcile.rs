@@ -28,37 +28,37 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A member is live if it has responded to the leader within this many milliseconds.
-const HEARD_WITHIN_MS: u64 = 2_000;
+const LIVENESS_TIMEOUT_MS: u64 = 2_000;
 
 /// A learner has caught up once it has applied all that was committed at most this long ago.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
 /// Asks a node about its replica of a group.
 #[derive(Serialize, Deserialize)]
-struct Inspect(GroupId);
+struct GetReplicaStatus(GroupId);
 
 #[derive(Serialize, Deserialize)]
 struct ReplicaStatus {
     /// The applied index, if the node would vote.
     applied: Option<u64>,
     /// Whether the node can copy this group now. It copies one at a time, in the order of their ids.
-    is_turn: bool,
+    is_ready_to_copy: bool,
 }
 
-impl Call for Inspect {
+impl Call for GetReplicaStatus {
     const NAME: &'static str = "topology.inspect";
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
     type Response = ReplicaStatus;
 }
 
-fn group_of(node: &Node, id: GroupId) -> Option<&RaftGroup> {
+fn raft_group(node: &Node, id: GroupId) -> Option<&RaftGroup> {
     if id == GroupId::CONTROL { Some(&node.control.group) } else { node.data_groups.get(&id).map(|data| &data.group) }
 }
 
 pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, |node, _: Peer, Inspect(id)| async move {
-        let group = group_of(&node, id)?;
+    calls.register(node, |node, _: Peer, GetReplicaStatus(id)| async move {
+        let group = raft_group(&node, id)?;
         let topology = node.topology();
         let is_wanted = |other: GroupId| topology.voters(node.region.id, other).contains(&node.local.id);
         let is_copying = node
@@ -66,73 +66,83 @@ pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
             .iter()
             .take(id.get().into())
             .any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
-        Some(ReplicaStatus { applied: group.applied_index().filter(|_| group.has_joined()), is_turn: !is_copying })
+        Some(ReplicaStatus {
+            applied: group.applied_index().filter(|_| group.has_joined()),
+            is_ready_to_copy: !is_copying,
+        })
     });
 }
 
-enum Action {
-    Members(MembershipStep),
-    Transfer(NodeId),
+enum ReconcileAction {
+    ChangeMembers(MembershipStep),
+    TransferLeader(NodeId),
 }
 
 /// A group that this node leads, as it is now.
-struct Situation<'a> {
+struct LeaderView<'a> {
     node: &'a Node,
     topology: &'a Topology,
     members: &'a Members,
     status: &'a GroupStatus,
     /// The wanted voters, and all wanted members.
-    voters: BTreeSet<NodeId>,
-    wanted: BTreeSet<NodeId>,
+    wanted_voters: BTreeSet<NodeId>,
+    wanted_members: BTreeSet<NodeId>,
 }
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: &Node, id: GroupId) {
-    let Some(group) = group_of(node, id) else { return };
+    let Some(group) = raft_group(node, id) else { return };
     let mut changes = node.known_topology.subscribe();
-    let mut pulse = group.watch_leadership();
+    let mut group_changes = group.watch_leadership();
     // The commit index that learners have to reach, and when it was chosen. It expires after `LAG_MAX`.
-    let mut mark: Option<(u64, Instant)> = None;
+    let mut catch_up_target: Option<(u64, Instant)> = None;
     loop {
-        mark.take_if(|(_, at)| at.elapsed() > LAG_MAX);
-        if group.is_leader() && !reconcile(node, group, &mut mark).await {
+        catch_up_target.take_if(|(_, set_at)| set_at.elapsed() > LAG_MAX);
+        if group.is_leader() && !reconcile(node, group, &mut catch_up_target).await {
             tokio::time::sleep(STEP_INTERVAL).await;
             continue;
         }
         tokio::select! {
             biased;
             _ = changes.changed() => {}
-            Ok(()) = pulse.changed() => {}
+            Ok(()) = group_changes.changed() => {}
             () = tokio::time::sleep(node.world.until_next_tick(IDLE_INTERVAL)), if group.is_leader() => {}
         }
     }
 }
 
 /// Takes at most one step. Returns whether the group matches the layout.
-async fn reconcile(node: &Node, group: &RaftGroup, mark: &mut Option<(u64, Instant)>) -> bool {
+async fn reconcile(node: &Node, group: &RaftGroup, catch_up_target: &mut Option<(u64, Instant)>) -> bool {
     let topology = node.topology();
     let members = group.members();
     let status = group.status();
     let id = group.id();
     let voters: BTreeSet<NodeId> = topology.voters(node.region.id, id).iter().copied().collect();
     let wanted = topology.target_members(node.region.id, id);
-    let situation = Situation { node, topology: &topology, members: &members, status: &status, voters, wanted };
-    if situation.voters.is_empty() || situation.is_in_place() {
+    let view = LeaderView {
+        node,
+        topology: &topology,
+        members: &members,
+        status: &status,
+        wanted_voters: voters,
+        wanted_members: wanted,
+    };
+    if view.wanted_voters.is_empty() || view.matches_layout() {
         return true;
     }
-    let (committed, _) = *mark.get_or_insert((status.committed.unwrap_or(0), Instant::now()));
-    let action = if members.is_settled { situation.next(committed).await } else { None };
+    let (committed, _) = *catch_up_target.get_or_insert((status.committed.unwrap_or(0), Instant::now()));
+    let action = if members.is_settled { view.next_action(committed).await } else { None };
     let Some(action) = action else { return false };
     let only_adds = match &action {
-        Action::Members(MembershipStep::SetVoters(voters)) => voters.is_superset(&members.voters),
-        Action::Members(MembershipStep::AddLearner(_)) | Action::Transfer(_) => true,
-        Action::Members(MembershipStep::RemoveLearner(_)) => false,
+        ReconcileAction::ChangeMembers(MembershipStep::SetVoters(voters)) => voters.is_superset(&members.voters),
+        ReconcileAction::ChangeMembers(MembershipStep::AddLearner(_)) | ReconcileAction::TransferLeader(_) => true,
+        ReconcileAction::ChangeMembers(MembershipStep::RemoveLearner(_)) => false,
     };
     if !only_adds && (node.confirmed_now_ms().await.is_none() || node.topology().epoch != topology.epoch) {
         return false;
     }
-    let done = match action {
-        Action::Members(step) => {
+    let result = match action {
+        ReconcileAction::ChangeMembers(step) => {
             tracing::info!(group = id.name(), ?step, "changing the members");
             if matches!(step, MembershipStep::AddLearner(_)) {
                 // If this fails, the learner only has more of the log to replay.
@@ -140,43 +150,43 @@ async fn reconcile(node: &Node, group: &RaftGroup, mark: &mut Option<(u64, Insta
             }
             timeout(STEP_TIMEOUT, group.change_members(&members, step)).await
         }
-        Action::Transfer(to) => {
-            let mut pulse = group.watch_leadership();
-            let done = timeout(STEP_TIMEOUT, group.transfer_leader(to)).await;
-            let _ = timeout(IDLE_INTERVAL, pulse.changed()).await;
-            done
+        ReconcileAction::TransferLeader(to) => {
+            let mut group_changes = group.watch_leadership();
+            let result = timeout(STEP_TIMEOUT, group.transfer_leader(to)).await;
+            let _ = timeout(IDLE_INTERVAL, group_changes.changed()).await;
+            result
         }
     };
-    if !matches!(done, Ok(Ok(()))) {
-        tracing::debug!(group = id.name(), ?done, "change of members or leader failed; retrying");
+    if !matches!(result, Ok(Ok(()))) {
+        tracing::debug!(group = id.name(), ?result, "change of members or leader failed; retrying");
     }
     false
 }
 
-impl Situation<'_> {
+impl LeaderView<'_> {
     fn is_live(&self, id: NodeId) -> bool {
-        id == self.node.local.id || self.status.ack_age_ms.get(&id).is_some_and(|ms| *ms <= HEARD_WITHIN_MS)
+        id == self.node.local.id || self.status.ack_age_ms.get(&id).is_some_and(|ms| *ms <= LIVENESS_TIMEOUT_MS)
     }
 
-    fn is_in_place(&self) -> bool {
-        self.members.voters == self.voters
-            && self.members.learners.iter().eq(self.wanted.difference(&self.voters))
+    fn matches_layout(&self) -> bool {
+        self.members.voters == self.wanted_voters
+            && self.members.learners.iter().eq(self.wanted_members.difference(&self.wanted_voters))
             && self.better_leader().is_none()
     }
 
     /// Returns a voter that should and can lead instead of this node.
     fn better_leader(&self) -> Option<NodeId> {
-        let own = self.node.local.id;
+        let local_id = self.node.local.id;
         let topology = self.topology;
         let is_active = |id: NodeId| topology.node_state(id) == Some(NodeState::Active);
-        let can_lead = |id: &NodeId| *id != own && self.members.voters.contains(id) && self.is_live(*id);
+        let can_lead = |id: &NodeId| *id != local_id && self.members.voters.contains(id) && self.is_live(*id);
         let wanted = topology.voters(self.node.region.id, self.status.group);
-        let most_complete = |id: &NodeId| (is_active(*id), self.status.matched.get(id).copied());
-        if !self.voters.contains(&own) {
-            return wanted.iter().copied().filter(can_lead).max_by_key(most_complete);
+        let preference = |id: &NodeId| (is_active(*id), self.status.matched.get(id).copied());
+        if !self.wanted_voters.contains(&local_id) {
+            return wanted.iter().copied().filter(can_lead).max_by_key(preference);
         }
-        if !is_active(own) {
-            return wanted.iter().copied().filter(|id| can_lead(id) && is_active(*id)).max_by_key(most_complete);
+        if !is_active(local_id) {
+            return wanted.iter().copied().filter(|id| can_lead(id) && is_active(*id)).max_by_key(preference);
         }
         let is_rebalanced = topology.running.as_ref().is_some_and(|running| running.change == ChangeKind::Rebalance);
         // A change of leader would interrupt the move of a partition.
@@ -188,45 +198,46 @@ impl Situation<'_> {
         wanted.first().copied().filter(|id| is_rebalanced && !is_moving && can_lead(id) && is_active(*id))
     }
 
-    async fn inspect(&self, id: NodeId) -> Option<ReplicaStatus> {
-        self.node.call(id, &Inspect(self.status.group)).await.ok()
+    async fn replica_status(&self, id: NodeId) -> Option<ReplicaStatus> {
+        self.node.call(id, &GetReplicaStatus(self.status.group)).await.ok()
     }
 
     /// Returns the next step, or `None` while it has to wait. Learners must have applied the entry `committed`.
-    async fn next(&self, committed: u64) -> Option<Action> {
+    async fn next_action(&self, committed: u64) -> Option<ReconcileAction> {
         let members = self.members;
         let group = self.status.group;
-        for missing in self.wanted.iter().copied().filter(|id| !members.contains(*id)) {
-            let is_followed = group == GroupId::CONTROL || group == self.node.home_group_id();
-            if is_followed || self.inspect(missing).await.is_some_and(|status| status.is_turn) {
-                return Some(Action::Members(MembershipStep::AddLearner(missing)));
+        for missing in self.wanted_members.iter().copied().filter(|id| !members.contains(*id)) {
+            let is_on_all_nodes = group == GroupId::CONTROL || group == self.node.home_group_id();
+            if is_on_all_nodes || self.replica_status(missing).await.is_some_and(|status| status.is_ready_to_copy) {
+                return Some(ReconcileAction::ChangeMembers(MembershipStep::AddLearner(missing)));
             }
         }
-        if let Some(unwanted) = members.learners.difference(&self.wanted).next() {
-            return Some(Action::Members(MembershipStep::RemoveLearner(*unwanted)));
+        if let Some(unwanted) = members.learners.difference(&self.wanted_members).next() {
+            return Some(ReconcileAction::ChangeMembers(MembershipStep::RemoveLearner(*unwanted)));
         }
-        if members.voters == self.voters {
-            return self.better_leader().map(Action::Transfer);
+        if members.voters == self.wanted_voters {
+            return self.better_leader().map(ReconcileAction::TransferLeader);
         }
         let mut ready = members.voters.clone();
-        for learner in self.voters.intersection(&members.learners) {
+        for learner in self.wanted_voters.intersection(&members.learners) {
             let is_early = self.node.home_group().machine.has_defect(defects::PROMOTED_EARLY);
-            if is_early || self.inspect(*learner).await.is_some_and(|status| status.applied >= Some(committed)) {
+            if is_early || self.replica_status(*learner).await.is_some_and(|status| status.applied >= Some(committed)) {
                 ready.insert(*learner);
             }
         }
-        let is_complete = ready.is_superset(&self.voters);
-        let next = if is_complete && self.voters.contains(&self.node.local.id) {
-            self.voters.clone()
+        let is_complete = ready.is_superset(&self.wanted_voters);
+        let next = if is_complete && self.wanted_voters.contains(&self.node.local.id) {
+            self.wanted_voters.clone()
         } else if let Some(to) = self.better_leader().filter(|_| is_complete) {
-            return Some(Action::Transfer(to));
-        } else if is_complete || ready.is_subset(&self.voters) {
+            return Some(ReconcileAction::TransferLeader(to));
+        } else if is_complete || ready.is_subset(&self.wanted_voters) {
             // No wanted voter can take the lead yet, or the group has too few voters anyway.
             ready
         } else {
             return None;
         };
         let has_majority = 2 * next.iter().filter(|id| self.is_live(**id)).count() > next.len();
-        (has_majority && next != members.voters).then_some(Action::Members(MembershipStep::SetVoters(next)))
+        (has_majority && next != members.voters)
+            .then_some(ReconcileAction::ChangeMembers(MembershipStep::SetVoters(next)))
     }
 }

@@ -1,6 +1,6 @@
 //! Routes for the topology.
 
-use crate::manager::Manager;
+use crate::service::TopologyService;
 use crate::types::{
     InvitationView, NewDestruction, NewInvitation, NewTopologyChange, NodeList, TopologyCancellation, TopologyChange,
     TopologyPlan, TopologyView,
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub fn router() -> OpenApiRouter<Arc<Manager>> {
+pub fn router() -> OpenApiRouter<Arc<TopologyService>> {
     OpenApiRouter::new()
         .routes(routes!(list_nodes))
         .routes(routes!(topology))
@@ -35,8 +35,8 @@ pub fn router() -> OpenApiRouter<Arc<Manager>> {
 /// A client asks again when the header `Holdfast-Topology` of a response has a higher epoch.
 #[utoipa::path(get, path = "/v1/nodes", tag = "cluster",
     responses((status = 200, body = NodeList)))]
-async fn list_nodes(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.nodes_for(&who))
+async fn list_nodes(service: State<TopologyService>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &service.nodes_for(&requester))
 }
 
 /// Get the topology
@@ -44,8 +44,8 @@ async fn list_nodes(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiRes
 /// It has the regions and nodes, the running change with its progress, and the removed nodes.
 #[utoipa::path(get, path = "/v1/topology", tag = "cluster",
     responses((status = 200, body = TopologyView)))]
-async fn topology(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.show(&who).await?)
+async fn topology(service: State<TopologyService>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &service.get_topology(&requester).await?)
 }
 
 /// Adopt the cluster
@@ -53,8 +53,8 @@ async fn topology(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResul
 /// The control plane takes the topology over from `cluster.toml`. The first token or change does this too.
 #[utoipa::path(post, path = "/v1/topology/adoption", tag = "cluster",
     responses((status = 200, body = TopologyView)))]
-async fn adopt_topology(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.adopt_on_request(&who).await?)
+async fn adopt_topology(service: State<TopologyService>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &service.adopt_on_request(&requester).await?)
 }
 
 /// Plan a change of the topology
@@ -63,12 +63,12 @@ async fn adopt_topology(topic: State<Manager>, who: Requester, _: NoQuery) -> Ap
 #[utoipa::path(post, path = "/v1/topology/plans", tag = "cluster", request_body = TopologyChange,
     responses((status = 200, body = TopologyPlan)))]
 async fn plan_topology_change(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<TopologyChange>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.plan(&who, &request.value).await?)
+    json(StatusCode::OK, &service.preview_change(&requester, &request.value).await?)
 }
 
 /// Begin a change of the topology
@@ -77,12 +77,12 @@ async fn plan_topology_change(
 #[utoipa::path(post, path = "/v1/topology/changes", tag = "cluster", request_body = NewTopologyChange,
     responses((status = 202, body = TopologyView)))]
 async fn begin_topology_change(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewTopologyChange>,
 ) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.begin(&who, &request.value).await?)
+    json(StatusCode::ACCEPTED, &service.start_change(&requester, &request.value).await?)
 }
 
 /// Cancel the running change
@@ -91,12 +91,12 @@ async fn begin_topology_change(
 #[utoipa::path(post, path = "/v1/topology/cancellation", tag = "cluster", request_body = TopologyCancellation,
     responses((status = 200, body = TopologyView)))]
 async fn cancel_topology_change(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<TopologyCancellation>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.cancel(&who, request.value.id).await?)
+    json(StatusCode::OK, &service.cancel_change(&requester, request.value.id).await?)
 }
 
 /// Issue a token for a new node
@@ -105,12 +105,12 @@ async fn cancel_topology_change(
 #[utoipa::path(post, path = "/v1/topology/tokens", tag = "cluster", request_body = NewInvitation,
     responses((status = 201, body = InvitationView)))]
 async fn invite_node(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewInvitation>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.invite(&who, request.value).await?)
+    json(StatusCode::CREATED, &service.invite(&requester, request.value).await?)
 }
 
 /// Record that the disk of a removed node is destroyed
@@ -119,10 +119,10 @@ async fn invite_node(
 #[utoipa::path(post, path = "/v1/topology/destructions", tag = "cluster", request_body = NewDestruction,
     responses((status = 200, body = TopologyView)))]
 async fn record_destruction(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewDestruction>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.attest(&who, &request.value).await?)
+    json(StatusCode::OK, &service.attest_destruction(&requester, &request.value).await?)
 }

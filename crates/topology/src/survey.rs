@@ -1,7 +1,7 @@
 //! Asks all nodes for their replicas, leaders and free space. Plans and progress rely on this, never on the layout
 //! alone.
 
-use crate::manager::Manager;
+use crate::service::TopologyService;
 use futures::future::join_all;
 use model::topology::ChangeKind;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
@@ -15,28 +15,28 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::Peer;
 
-/// Asks a node for its [`Report`], with the sizes of partitions if the flag is set.
+/// Asks a node for its [`SurveyReport`], with the sizes of partitions if the flag is set.
 #[derive(Serialize, Deserialize)]
-struct Look(bool);
+struct GetReport(bool);
 
-impl Call for Look {
+impl Call for GetReport {
     const NAME: &'static str = "topology.look";
     const TIMEOUT: Duration = Duration::from_secs(2);
     const CROSSES_REGIONS: bool = true;
-    type Response = Report;
+    type Response = SurveyReport;
 }
 
 #[derive(Serialize, Deserialize)]
-struct DiskSize;
+struct GetDiskSize;
 
-impl Call for DiskSize {
+impl Call for GetDiskSize {
     const NAME: &'static str = "topology.disk_size";
     const CROSSES_REGIONS: bool = true;
     type Response = u64;
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub(crate) struct SurveyReport {
     pub epoch: u64,
     /// The digest of the description that it was started with.
     pub description: [u8; 32],
@@ -52,21 +52,21 @@ pub(crate) struct Report {
     pub has_leases: bool,
     pub lacks_archive: bool,
     /// The groups of which it has any state.
-    pub replicas: BTreeMap<GroupId, Replica>,
+    pub replicas: BTreeMap<GroupId, ReplicaReport>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Replica {
+pub(crate) struct ReplicaReport {
     pub is_held: bool,
     pub size_bytes: u64,
     /// The estimated size of the records of each partition that has tenants, if that was asked for.
     pub partition_bytes: BTreeMap<PartitionId, u64>,
     /// Set if the node leads the group with a majority.
-    pub led: Option<Led>,
+    pub leader_state: Option<LeaderState>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Led {
+pub(crate) struct LeaderState {
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
     pub is_settled: bool,
@@ -78,35 +78,35 @@ pub(crate) struct Led {
 
 /// The reports of the nodes that have responded.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Survey(pub BTreeMap<NodeId, Report>);
+pub(crate) struct Survey(pub BTreeMap<NodeId, SurveyReport>);
 
 impl Survey {
     pub async fn take(node: &Node, topology: &Topology, with_sizes: bool) -> Self {
-        let ask = |id: NodeId| async move {
-            let mut report = node.call(id, &Look(with_sizes)).await.ok()?;
+        let fetch_report = |id: NodeId| async move {
+            let mut report = node.call(id, &GetReport(with_sizes)).await.ok()?;
             if with_sizes && report.free_bytes.is_some() {
-                report.disk_bytes = node.call(id, &DiskSize).await.ok();
+                report.disk_bytes = node.call(id, &GetDiskSize).await.ok();
             }
             Some((id, report))
         };
-        let asked: Vec<_> = topology.members.keys().copied().map(ask).collect();
-        Self(join_all(asked).await.into_iter().flatten().collect())
+        let requests: Vec<_> = topology.members.keys().copied().map(fetch_report).collect();
+        Self(join_all(requests).await.into_iter().flatten().collect())
     }
 
     /// Takes the survey that the plan of a change needs. Listing recordings is slow, so only a rebalance does it.
     pub async fn for_plan(node: &Node, topology: &Topology, change: &ChangeKind) -> Self {
         let mut survey = Self::take(node, topology, true).await;
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         let measured = survey.0.iter_mut().filter(|(_, report)| report.disk_bytes.is_some());
         for (id, report) in measured.filter(|_| matches!(change, ChangeKind::Rebalance)) {
-            asked.push(async move {
+            requests.push(async move {
                 if let Ok(stored) = node.call(*id, &RecordingUsageRequest).await {
                     report.file_bytes = stored.bytes.values().sum();
                     report.file_room = stored.free_bytes;
                 }
             });
         }
-        join_all(asked).await;
+        join_all(requests).await;
         survey
     }
 
@@ -115,14 +115,16 @@ impl Survey {
     }
 
     /// Returns the replicas of a group. The region does not matter for control.
-    pub fn replicas(&self, topology: &Topology, region: RegionId, group: GroupId) -> Vec<(NodeId, &Replica)> {
+    pub fn replicas(&self, topology: &Topology, region: RegionId, group: GroupId) -> Vec<(NodeId, &ReplicaReport)> {
         let is_of_region = |id: NodeId| group == GroupId::CONTROL || topology.node_region(id) == Some(region);
         let reports = self.0.iter().filter(|(id, _)| is_of_region(**id));
         reports.filter_map(|(id, report)| Some((*id, report.replicas.get(&group)?))).collect()
     }
 
-    pub fn leader(&self, topology: &Topology, region: RegionId, group: GroupId) -> Option<(NodeId, &Led)> {
-        self.replicas(topology, region, group).into_iter().find_map(|(id, replica)| Some((id, replica.led.as_ref()?)))
+    pub fn leader(&self, topology: &Topology, region: RegionId, group: GroupId) -> Option<(NodeId, &LeaderState)> {
+        self.replicas(topology, region, group)
+            .into_iter()
+            .find_map(|(id, replica)| Some((id, replica.leader_state.as_ref()?)))
     }
 
     pub fn group_bytes(&self, topology: &Topology, region: RegionId, group: GroupId) -> u64 {
@@ -140,25 +142,29 @@ impl Survey {
         let reports = self.0.iter().filter(|(id, _)| topology.node_region(**id) == Some(region));
         let replicas = reports.flat_map(|(_, report)| report.replicas.values());
         for (partition, size_bytes) in replicas.flat_map(|replica| &replica.partition_bytes) {
-            let known = sizes.entry(*partition).or_default();
-            *known = (*known).max(*size_bytes);
+            let largest = sizes.entry(*partition).or_default();
+            *largest = (*largest).max(*size_bytes);
         }
         sizes
     }
 }
 
-pub(crate) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
-    calls.register(manager, |manager, _: Peer, Look(with_sizes)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, service: &Arc<TopologyService>) {
+    calls.register(service, |service, _: Peer, GetReport(with_sizes)| async move {
         // Small tenants are measured by reading them.
-        if with_sizes { run_blocking(move || report(&manager, true)).await.ok() } else { Some(report(&manager, false)) }
+        if with_sizes {
+            run_blocking(move || build_report(&service, true)).await.ok()
+        } else {
+            Some(build_report(&service, false))
+        }
     });
-    calls.register(&manager.node, |node, _: Peer, _: DiskSize| async move {
+    calls.register(&service.node, |node, _: Peer, _: GetDiskSize| async move {
         Some(node.metrics.disk_bytes.with_label_values(&["size"]).get() as u64)
     });
 }
 
-fn report(manager: &Manager, with_sizes: bool) -> Report {
-    let node = &manager.node;
+fn build_report(service: &TopologyService, with_sizes: bool) -> SurveyReport {
+    let node = &service.node;
     let topology = node.topology();
     let control = node.control();
     let mut replicas = BTreeMap::new();
@@ -171,35 +177,44 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
             }
         }
         let owned = topology.unsettled.keys().copied().filter(|partition| data.machine.owns(*partition)).collect();
-        let led = led(&data.group).map(|led| Led { owned, moving: data.machine.moving_partitions(), ..led });
+        let leader_state = local_leader_state(&data.group).map(|leader_state| LeaderState {
+            owned,
+            moving: data.machine.moving_partitions(),
+            ..leader_state
+        });
         let is_held = node.holds(data.group.id());
         let size_bytes = data.machine.read_store().size_bytes();
-        replicas.insert(data.group.id(), Replica { is_held, size_bytes, partition_bytes, led });
+        replicas.insert(data.group.id(), ReplicaReport { is_held, size_bytes, partition_bytes, leader_state });
     }
     let is_held = node.control.group.is_member();
-    let led = led(&node.control.group);
-    replicas.insert(GroupId::CONTROL, Replica { is_held, led, ..Replica::default() });
+    let leader_state = local_leader_state(&node.control.group);
+    replicas.insert(GroupId::CONTROL, ReplicaReport { is_held, leader_state, ..ReplicaReport::default() });
     // The gauge is 0 where nothing measures the disk.
     let free_bytes = node.metrics.disk_bytes.with_label_values(&["free"]).get() as u64;
     let leases = node.home_group().machine.leases().unwrap_or_default();
-    Report {
+    SurveyReport {
         epoch: topology.epoch,
-        description: description(&topology),
+        description: description_digest(&topology),
         free_bytes: (free_bytes > 0).then_some(free_bytes),
         lacks_archive: false,
         has_leases: leases.values().any(|lease| lease.holder == node.local.id),
         replicas,
-        ..Report::default()
+        ..SurveyReport::default()
     }
 }
 
-fn led(group: &consensus::RaftGroup) -> Option<Led> {
+fn local_leader_state(group: &consensus::RaftGroup) -> Option<LeaderState> {
     let consensus::Members { voters, learners, is_settled, .. } = group.members();
-    (group.is_leader() && group.has_live_leader()).then(|| Led { voters, learners, is_settled, ..Led::default() })
+    (group.is_leader() && group.has_live_leader()).then(|| LeaderState {
+        voters,
+        learners,
+        is_settled,
+        ..LeaderState::default()
+    })
 }
 
 /// Returns the digest of the founding description. Incarnations are left out: each node knows only its region's.
-pub(crate) fn description(topology: &Topology) -> [u8; 32] {
+pub(crate) fn description_digest(topology: &Topology) -> [u8; 32] {
     let mut cluster = topology.founding.clone();
     cluster.regions.iter_mut().for_each(|region| region.incarnation = 0);
     blake3::hash(cluster.to_toml().as_bytes()).into()

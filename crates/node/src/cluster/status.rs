@@ -221,7 +221,7 @@ impl Overview {
     /// Reports a change of the topology that has stalled.
     async fn stuck_change(&self) -> Option<Stuck> {
         let running = self.node.topology().running.clone()?;
-        let waiting = topology::stalled(&self.node).await?;
+        let waiting = topology::stall_reasons(&self.node).await?;
         let why = format!("has stalled: {}", waiting.join("; "));
         Some(Stuck { what: format!("change {} ({})", running.id, running.title), why, since_ms: None })
     }

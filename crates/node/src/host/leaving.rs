@@ -204,7 +204,7 @@ async fn report(
         loop {
             let topology = known.get();
             let is_recorded = topology.members.get(&own).is_none_or(|member| member.destruction.is_some());
-            if is_recorded || topology::leave::report(link, &topology, own, &marker.keys).await {
+            if is_recorded || topology::leave::report_destroyed_keys(link, &topology, own, &marker.keys).await {
                 return;
             }
             tokio::time::sleep(RETRY_AFTER).await;

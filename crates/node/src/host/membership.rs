@@ -12,8 +12,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use topology::Manager;
-use topology::join::Addresses;
+use topology::TopologyService;
+use topology::join::NodeAddresses;
 use transport::QuicLink;
 
 const RETRY_AFTER: Duration = Duration::from_secs(3);
@@ -22,19 +22,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ISOLATION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the tasks that run from a node's start on, also while it joins or leaves.
-pub(super) fn spawn(tasks: &mut JoinSet<()>, manager: &Arc<Manager>, link: &Arc<QuicLink>) {
+pub(super) fn spawn(tasks: &mut JoinSet<()>, manager: &Arc<TopologyService>, link: &Arc<QuicLink>) {
     tasks.spawn(announce(Arc::clone(manager)));
     tasks.spawn(topology::follow::run(Arc::clone(&manager.node)));
     tasks.spawn(warn_of_isolation(Arc::clone(&manager.node), Arc::clone(link)));
 }
 
 /// Keeps this node's addresses in the topology.
-async fn announce(manager: Arc<Manager>) {
+async fn announce(manager: Arc<TopologyService>) {
     let mut changes = manager.node.known_topology.subscribe();
-    let addresses = Addresses::of(&manager.node.local);
+    let addresses = NodeAddresses::from_config(&manager.node.local);
     let mut logged = String::new();
     loop {
-        let Err(problem) = manager.announce(&addresses).await.map_err(|problem| problem.to_string()) else {
+        let Err(problem) = manager.announce_addresses(&addresses).await.map_err(|problem| problem.to_string()) else {
             let _ = changes.changed().await;
             continue;
         };

@@ -190,7 +190,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     };
     if is_removed {
         server.explain("this node is being removed".into());
-        topology::leave::due(&node).await;
+        topology::leave::wait_for_removal(&node).await;
         return leaving::leave(running, &config.data, files, &mut signals).await;
     }
     tokio::select! {
@@ -356,7 +356,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         () = pipeline.keep_current(hangup, new_settings) => false,
     };
     if is_removed {
-        topology::leave::due(&node).await;
+        topology::leave::wait_for_removal(&node).await;
     } else {
         let notice = Duration::from_millis(config.stop.notice_ms);
         tracing::info!(?notice, "stopping: /readyz reports it, and requests are still accepted for a short time");

@@ -62,7 +62,7 @@ impl Keys {
     /// Runs until the node stops.
     pub(crate) async fn run(self) {
         // A new node first copies its groups, whose files may have what a rotation destroys.
-        topology::admitted(&self.node).await;
+        topology::wait_for_admission(&self.node).await;
         let keys = Arc::new(self);
         let mut progress = Progress::default();
         let mut retry = RETRY_MIN;

@@ -242,14 +242,14 @@ impl Running {
     pub async fn finish_rejoin(&mut self) {
         match &self.recovery {
             Recovery::Complete => return,
-            Recovery::Joining => topology::admitted(&self.node).await,
+            Recovery::Joining => topology::wait_for_admission(&self.node).await,
             Recovery::Rejoining(rejoin) => {
                 for data in self.node.data_groups.values() {
                     if self.gates.has_lost(data.group.id()) {
                         rejoin.data(&data.group).await;
                     }
                 }
-                topology::admitted(&self.node).await;
+                topology::wait_for_admission(&self.node).await;
             }
             // `raise_fences` deletes erased records that the restored or copied data has brought back.
             Recovery::Restored => erasure::task::raise_fences_after_restore(&self.node).await,

@@ -9,7 +9,7 @@ use replica::call::Call;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use topology::join::Addresses;
+use topology::join::NodeAddresses;
 
 pub(super) const AREAS: [&str; 5] = ["certificates", "disks", "files", "pipeline", "settings"];
 /// The areas that a node of the previous release does not report.
@@ -69,7 +69,7 @@ impl Examiner {
             .topology()
             .cluster
             .node(node.local.id)
-            .is_some_and(|(_, known)| Addresses::of(known) != Addresses::of(&node.local))
+            .is_some_and(|(_, known)| NodeAddresses::from_config(known) != NodeAddresses::from_config(&node.local))
         {
             let next = "start the node that had them with its new ones, or read this node's log";
             found.add(Warning, "settings", "the cluster does not have the addresses in its cluster.toml yet", next);

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use topology::join::{Addresses, Applicant};
+use topology::join::{Applicant, NodeAddresses};
 
 /// The interval between two checks of the cluster, and the shorter one while a partition may be sealed.
 const TICK: Duration = Duration::from_millis(25);
@@ -59,16 +59,16 @@ impl Provider {
 impl Machines for Provider {
     /// The node that redeems the token is called directly, because the simulator has no certificates.
     async fn provide(&self, node: Node, token: &str) -> Result<(), String> {
-        let secret = topology::trust::secret_of(token).ok_or("the token cannot be read")?;
+        let secret = topology::trust::token_secret(token).ok_or("the token cannot be read")?;
         let number = 1_000 + 256 * node.region as u64 + node.index as u64;
         let [link, api, metrics] = setup::addresses(number);
         let key = blake3::hash(&number.to_le_bytes()).into();
-        let addresses = Addresses { link, api, metrics };
-        let applicant = Applicant { secret, key, addresses, from: setup::address() };
+        let addresses = NodeAddresses { link, api, metrics };
+        let applicant = Applicant { secret, key_hash: key, addresses, source_address: setup::address() };
         let all: Vec<_> = self.handles.lock().values().cloned().collect();
         let turn = self.attempts.fetch_add(1, Ordering::Relaxed) % all.len().max(1);
         let topics = &all.get(turn).ok_or("no node serves")?.topics;
-        let redeeming = logging::on(topics.node.local.id, topics.topology.redeem(&applicant));
+        let redeeming = logging::on(topics.node.local.id, topics.topology.redeem_token(&applicant));
         let redeemed = tokio::time::timeout(REDEEM_TIMEOUT, redeeming).await.map_err(|_| "no response")?;
         let (id, latest) = redeemed.map_err(|problem| format!("{}: {problem}", topics.node.local.name))?;
         self.order(Order::Install(id, node, latest)).await;

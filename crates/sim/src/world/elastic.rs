@@ -64,7 +64,7 @@ impl World {
                 loop {
                     let latest = known.get();
                     let is_recorded = latest.members.get(&id).is_none_or(|member| member.destruction.is_some());
-                    if is_recorded || topology::leave::report(&*link, &latest, id, &keys).await {
+                    if is_recorded || topology::leave::report_destroyed_keys(&*link, &latest, id, &keys).await {
                         return;
                     }
                     tokio::time::sleep(REPORT_INTERVAL).await;

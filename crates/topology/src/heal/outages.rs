@@ -4,8 +4,8 @@
 //! nodes, or that node alone, are unreachable.
 
 use crate::coordinator;
-use crate::place::active_nodes;
-use crate::plan::{Facts, Plan, Refusal, record};
+use crate::placement::active_nodes;
+use crate::plan::{ChangePlan, ClusterFacts, PlanError, record_finished};
 use model::duration::DAY_MS;
 use model::topology::{ChangeKind, FinishedChange, HEALING_AUTHOR, Outage, REPLICATION_FACTOR};
 use model::{NodeId, Topology};
@@ -15,33 +15,33 @@ const NODES_PER_FAILURE: usize = 4;
 
 /// Returns the other active nodes of a node's region.
 pub(super) fn neighbours(topology: &Topology, node: NodeId) -> Vec<NodeId> {
-    let all = topology.node_region(node).map(|region| active_nodes(topology, region)).unwrap_or_default();
-    all.into_iter().filter(|other| *other != node).collect()
+    let nodes = topology.node_region(node).map(|region| active_nodes(topology, region)).unwrap_or_default();
+    nodes.into_iter().filter(|other| *other != node).collect()
 }
 
 /// Fails unless the region agrees that a node is dead. `reached` has one entry for each neighbour that responded.
-pub(crate) fn confirm(topology: &Topology, node: NodeId, reached: &[bool]) -> Result<(), Refusal> {
-    let nodes = neighbours(topology, node).len() + 1;
-    let silent = nodes - reached.len();
+pub(crate) fn confirm_dead(topology: &Topology, node: NodeId, reached: &[bool]) -> Result<(), PlanError> {
+    let node_count = neighbours(topology, node).len() + 1;
+    let unreachable = node_count - reached.len();
     if reached.contains(&true) {
         return Err("other nodes of its region reach it".into());
     }
-    if silent > (nodes / NODES_PER_FAILURE).max(1) {
+    if unreachable > (node_count / NODES_PER_FAILURE).max(1) {
         return Err(format!(
-            "{silent} of the {nodes} nodes of its region are silent, which is for an operator to judge"
+            "{unreachable} of the {node_count} nodes of its region are silent, which is for an operator to judge"
         ));
     }
     Ok(())
 }
 
 /// Plans the drain of a dead node, also beside a running change, which may be waiting for that node.
-pub(crate) fn plan(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
+pub(crate) fn plan_evacuation(facts: ClusterFacts<'_>, node: NodeId) -> Result<ChangePlan, PlanError> {
     if neighbours(facts.topology, node).iter().filter(|other| facts.survey.is_reachable(**other)).count()
         < REPLICATION_FACTOR
     {
         return Err("no other node can take its copies: add one".into());
     }
-    let mut plan = coordinator::plan(facts, &ChangeKind::Drain(node))?;
+    let mut plan = coordinator::plan_change(facts, &ChangeKind::Drain(node))?;
     plan.title.push_str(", which does not respond");
     let next = &mut plan.update.topology;
     let outage = match next.extension.outages.get(&node) {
@@ -66,7 +66,7 @@ pub(crate) fn plan(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
         let now_ms = facts.now_ms;
         let id = next.epoch;
         let by = HEALING_AUTHOR.into();
-        record(
+        record_finished(
             next,
             FinishedChange { id, title, author: by, started_ms: now_ms, ended_ms: now_ms, is_cancelled: false },
         );

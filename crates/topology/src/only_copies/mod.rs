@@ -11,75 +11,81 @@
 //! | a node's own archive, buffers, dead letters, notifications, any unknown folder | `holdings` |
 //! | the protection by backups | `backups` |
 
-mod answer;
 mod backups;
+mod check;
 mod files;
+mod findings;
 mod holdings;
-mod inquiry;
 
-pub(crate) use answer::{ADVICE, Answer, accept, is_accepted};
-pub(crate) use inquiry::Inquiry;
+pub(crate) use check::OnlyCopyCheck;
+pub(crate) use findings::{ACCEPT_LOSS_ADVICE, OnlyCopyFindings, append_accepted_loss, is_loss_accepted};
 
 use model::topology::{ChangeKind, RegionState};
 use model::{NodeId, RegionId, Tenant, VersionVector};
 
-impl Inquiry<'_> {
+impl OnlyCopyCheck<'_> {
     /// Finds the only copies that a change would delete.
-    pub async fn of_change(self, change: &ChangeKind) -> Answer {
+    pub async fn check_change(self, change: &ChangeKind) -> OnlyCopyFindings {
         let topology = self.facts.topology;
         match *change {
-            ChangeKind::RemoveNode { node, .. } => self.of_node(node).await,
+            ChangeKind::RemoveNode { node, .. } => self.check_node(node).await,
             ChangeKind::Admit(node) => match topology.members.get(&node).and_then(|member| member.replaces) {
-                Some(old) => self.of_node(old).await,
-                None => self.answer,
+                Some(old) => self.check_node(old).await,
+                None => self.findings,
             },
-            ChangeKind::MoveTenant(tenant, ref to) => match self.facts.control.tenants.get(&tenant) {
-                Some(owner) => self.of_tenant(owner, to, &VersionVector::new()).await,
-                None => self.answer,
+            ChangeKind::MoveTenant(tenant, ref target_regions) => match self.facts.control.tenants.get(&tenant) {
+                Some(owner) => self.check_tenant(owner, target_regions, &VersionVector::new()).await,
+                None => self.findings,
             },
-            ChangeKind::RemoveRegion(region) => self.of_region(region).await,
-            ChangeKind::ForgetRegion { region, .. } => self.of_lost_region(region).await,
+            ChangeKind::RemoveRegion(region) => self.check_region(region).await,
+            ChangeKind::ForgetRegion { region, .. } => self.check_lost_region(region).await,
             // They delete only replicas whose group has confirmed its new members.
             ChangeKind::Drain(_) | ChangeKind::Undrain(_) | ChangeKind::Rebalance | ChangeKind::MovePartition(..) => {
-                self.answer
+                self.findings
             }
             ChangeKind::SetRack(..)
             | ChangeKind::AddGroups(_)
             | ChangeKind::SetHealing(_)
             | ChangeKind::FenceRegion(_)
-            | ChangeKind::UnfenceRegion(_) => self.answer,
+            | ChangeKind::UnfenceRegion(_) => self.findings,
         }
     }
 
-    async fn of_node(mut self, node: NodeId) -> Answer {
+    async fn check_node(mut self, node: NodeId) -> OnlyCopyFindings {
         if let Some(region) = self.facts.topology.node_region(node) {
-            self.files_of_node(node, region).await;
-            self.holdings_of_node(node, region).await;
+            self.check_node_files(node, region).await;
+            self.check_node_holdings(node, region).await;
         }
-        self.answer
+        self.findings
     }
 
     /// Finds the only copies of a tenant that moves to `target_regions`, which have applied these changes.
-    pub async fn of_tenant(mut self, owner: &Tenant, to: &[RegionId], changes: &VersionVector) -> Answer {
-        let leaving: Vec<RegionId> = owner.allowed_regions.iter().copied().filter(|id| !to.contains(id)).collect();
-        let absent_files = self.files_of_tenant(owner, to, changes, !leaving.is_empty()).await;
+    pub async fn check_tenant(
+        mut self,
+        owner: &Tenant,
+        target_regions: &[RegionId],
+        changes: &VersionVector,
+    ) -> OnlyCopyFindings {
+        let leaving: Vec<RegionId> =
+            owner.allowed_regions.iter().copied().filter(|id| !target_regions.contains(id)).collect();
+        let absent_files = self.check_tenant_files(owner, target_regions, changes, !leaving.is_empty()).await;
         // Probes and drills recreate their data, so their tenants need no backup.
         if ![self.facts.control.probe_tenant, self.facts.control.drill_tenant].contains(&Some(owner.id)) {
-            self.backups_of_tenant(owner, &leaving, to, absent_files).await;
+            self.check_tenant_backups(owner, &leaving, target_regions, absent_files).await;
         }
-        self.answer
+        self.findings
     }
 
-    async fn of_region(mut self, region: RegionId) -> Answer {
+    async fn check_region(mut self, region: RegionId) -> OnlyCopyFindings {
         if !matches!(self.facts.topology.regions.get(&region), Some(RegionState::Joining { .. })) {
-            self.holdings_of_region(region).await;
-            self.backups_of_region(region).await;
+            self.check_region_holdings(region).await;
+            self.check_region_backups(region).await;
         }
-        self.answer
+        self.findings
     }
 
-    async fn of_lost_region(mut self, region: RegionId) -> Answer {
-        self.files_of_lost_region(region).await;
-        self.answer
+    async fn check_lost_region(mut self, region: RegionId) -> OnlyCopyFindings {
+        self.check_lost_region_files(region).await;
+        self.findings
     }
 }

@@ -3,35 +3,35 @@
 //! Invariant: a plan passes only if each group whose voters change has a reachable majority before and after, and the
 //! moves fit the free space that the nodes report.
 
-use super::{Facts, Plan, Refusal, size};
+use super::{ChangePlan, ClusterFacts, PlanError, format_size};
 use model::topology::RegionState;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The share of a node's free space that moves may fill. Compactions need the rest.
-pub(crate) const FILL_PERCENT: u64 = 80;
+pub(crate) const FILL_PERCENT_MAX: u64 = 80;
 
 /// Refuses an impossible plan, and adds its moves, its bytes and the failures that the cluster survives afterwards.
-pub(crate) fn review(facts: Facts<'_>, plan: &mut Plan) -> Result<(), Refusal> {
+pub(crate) fn review_plan(facts: ClusterFacts<'_>, plan: &mut ChangePlan) -> Result<(), PlanError> {
     let before = facts.topology;
     let next = &plan.update.topology;
     let mut steps = Vec::new();
     let mut incoming = BTreeMap::<NodeId, u64>::new();
     let control = (RegionId::default(), GroupId::CONTROL);
     for (region, group) in next.layout.replicas.keys().copied().chain([control]) {
-        let set = |topology: &Topology| topology.voters(region, group).iter().copied().collect::<BTreeSet<_>>();
-        let old = set(before);
-        let new = set(next);
+        let voter_set = |topology: &Topology| topology.voters(region, group).iter().copied().collect::<BTreeSet<_>>();
+        let old = voter_set(before);
+        let new = voter_set(next);
         if old == new {
             continue;
         }
         let name = super::wait::group_name(next, region, group);
         check_quorum(facts, &name, &old, &new)?;
         let size_bytes = facts.survey.group_bytes(before, region, group);
-        let copies = new.difference(&old).filter(|node| !holds(facts, **node, group));
+        let copies = new.difference(&old).filter(|node| !holds_group(facts, **node, group));
         copies.for_each(|node| *incoming.entry(*node).or_default() += size_bytes);
-        let gained = names(next, new.difference(&old));
-        let lost = names(before, old.difference(&new));
+        let gained = node_names(next, new.difference(&old));
+        let lost = node_names(before, old.difference(&new));
         steps.push(match (gained.is_empty(), lost.is_empty()) {
             (false, true) => format!("{name}: add {gained} as voter"),
             (true, false) => format!("{name}: remove {lost} as voter"),
@@ -41,40 +41,48 @@ pub(crate) fn review(facts: Facts<'_>, plan: &mut Plan) -> Result<(), Refusal> {
     steps.extend(partition_moves(facts, next, &mut incoming));
     for (node, needed) in &incoming {
         let free = facts.survey.0.get(node).and_then(|report| report.free_bytes);
-        if let Some(free) = free.filter(|free| *needed > free / 100 * FILL_PERCENT) {
+        if let Some(free) = free.filter(|free| *needed > free / 100 * FILL_PERCENT_MAX) {
             return Err(format!(
                 "{} would get {}, and has only {} free",
                 next.node_name(*node),
-                size(*needed),
-                size(free)
+                format_size(*needed),
+                format_size(free)
             ));
         }
     }
-    plan.tolerance = tolerance(next);
-    plan.bytes += incoming.values().sum::<u64>();
+    plan.fault_tolerance = describe_fault_tolerance(next);
+    plan.copy_bytes += incoming.values().sum::<u64>();
     plan.steps.splice(..0, steps);
     Ok(())
 }
 
-fn holds(facts: Facts<'_>, node: NodeId, group: GroupId) -> bool {
+fn holds_group(facts: ClusterFacts<'_>, node: NodeId, group: GroupId) -> bool {
     facts.survey.0.get(&node).and_then(|report| report.replicas.get(&group)).is_some_and(|replica| replica.is_held)
 }
 
-fn names<'a>(topology: &Topology, nodes: impl Iterator<Item = &'a NodeId>) -> String {
+fn node_names<'a>(topology: &Topology, nodes: impl Iterator<Item = &'a NodeId>) -> String {
     nodes.map(|node| topology.node_name(*node)).collect::<Vec<_>>().join(", ")
 }
 
-fn check_quorum(facts: Facts<'_>, group: &str, old: &BTreeSet<NodeId>, new: &BTreeSet<NodeId>) -> Result<(), Refusal> {
+fn check_quorum(
+    facts: ClusterFacts<'_>,
+    group: &str,
+    old: &BTreeSet<NodeId>,
+    new: &BTreeSet<NodeId>,
+) -> Result<(), PlanError> {
     let down = |voters: &BTreeSet<NodeId>| -> Vec<NodeId> {
         voters.iter().copied().filter(|node| !facts.survey.is_reachable(*node)).collect()
     };
     if new.is_empty() {
         return Err(format!("{group} would lose its last copy"));
     }
-    for (voters, has) in [(old, "has"), (new, "would have")] {
+    for (voters, verb) in [(old, "has"), (new, "would have")] {
         let down = down(voters);
         if !voters.is_empty() && 2 * down.len() >= voters.len() {
-            return Err(format!("{group} {has} no majority: no response from {}", names(facts.topology, down.iter())));
+            return Err(format!(
+                "{group} {verb} no majority: no response from {}",
+                node_names(facts.topology, down.iter())
+            ));
         }
     }
     match down(new).into_iter().find(|node| !old.contains(node)) {
@@ -84,7 +92,7 @@ fn check_quorum(facts: Facts<'_>, group: &str, old: &BTreeSet<NodeId>, new: &BTr
 }
 
 /// Describes the moves of partitions by their two groups, and adds their sizes to the nodes that receive them.
-fn partition_moves(facts: Facts<'_>, next: &Topology, incoming: &mut BTreeMap<NodeId, u64>) -> Vec<String> {
+fn partition_moves(facts: ClusterFacts<'_>, next: &Topology, incoming: &mut BTreeMap<NodeId, u64>) -> Vec<String> {
     let before = facts.topology;
     let mut moves = BTreeMap::<(GroupId, GroupId), Vec<PartitionId>>::new();
     for partition in (0..before.cluster.partitions).map(PartitionId::new) {
@@ -102,18 +110,18 @@ fn partition_moves(facts: Facts<'_>, next: &Topology, incoming: &mut BTreeMap<No
         }
     }
     let describe = |((from, to), partitions): (&(GroupId, GroupId), &Vec<PartitionId>)| {
-        let what = match partitions.as_slice() {
-            [one] => format!("partition {}", one.get()),
+        let subject = match partitions.as_slice() {
+            [single] => format!("partition {}", single.get()),
             many => format!("{} partitions", many.len()),
         };
-        format!("all regions: move {what} from group {} to group {}", from.get(), to.get())
+        format!("all regions: move {subject} from group {} to group {}", from.get(), to.get())
     };
     moves.iter().map(describe).collect()
 }
 
-fn tolerance(topology: &Topology) -> Vec<String> {
-    let spare = |voters: &[NodeId]| voters.len().saturating_sub(1) / 2;
-    let in_words = |count: usize| match count {
+fn describe_fault_tolerance(topology: &Topology) -> Vec<String> {
+    let tolerated_failures = |voters: &[NodeId]| voters.len().saturating_sub(1) / 2;
+    let describe_count = |count: usize| match count {
         0 => "no node".to_owned(),
         1 => "1 node".to_owned(),
         _ => format!("{count} nodes"),
@@ -124,11 +132,11 @@ fn tolerance(topology: &Topology) -> Vec<String> {
     let mut lines = Vec::new();
     for region in &staying {
         let groups = || (0..topology.group_count()).map(|group| topology.voters(region.id, GroupId::new(group)));
-        let nodes = in_words(groups().map(spare).min().unwrap_or(0));
+        let nodes = describe_count(groups().map(tolerated_failures).min().unwrap_or(0));
         let rack = |node: &NodeId| topology.members.get(node).and_then(|member| member.rack.as_ref());
         let survives_rack = |voters: &[NodeId]| {
-            let in_rack = |own| voters.iter().filter(|other| rack(other) == own).count();
-            voters.iter().all(|node| in_rack(rack(node)) <= spare(voters))
+            let in_rack = |rack_name| voters.iter().filter(|other| rack(other) == rack_name).count();
+            voters.iter().all(|node| in_rack(rack(node)) <= tolerated_failures(voters))
         };
         let racks = match region.nodes.iter().any(|node| rack(&node.id).is_some()) {
             true if groups().all(survives_rack) => ", and of any rack",
@@ -140,10 +148,15 @@ fn tolerance(topology: &Topology) -> Vec<String> {
     let voters = topology.layout.control.as_slice();
     let in_region = |id| voters.iter().filter(|node| topology.node_region(**node) == Some(id)).count();
     let regions = match staying.len() > 1 {
-        true if staying.iter().all(|region| in_region(region.id) <= spare(voters)) => ", and of any region",
+        true if staying.iter().all(|region| in_region(region.id) <= tolerated_failures(voters)) => {
+            ", and of any region"
+        }
         true => ", but not of every region",
         false => "",
     };
-    lines.push(format!("the control plane survives the loss of {}{regions}", in_words(spare(voters))));
+    lines.push(format!(
+        "the control plane survives the loss of {}{regions}",
+        describe_count(tolerated_failures(voters))
+    ));
     lines
 }

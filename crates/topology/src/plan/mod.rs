@@ -4,7 +4,7 @@
 mod check;
 mod wait;
 
-pub(crate) use check::{FILL_PERCENT, review};
+pub(crate) use check::{FILL_PERCENT_MAX, review_plan};
 pub(crate) use wait::{group_waits, partition_waits, region_waits};
 
 use crate::survey::Survey;
@@ -18,19 +18,19 @@ use model::{NodeId, RegionId, Topology};
 const FINISHED_MAX: usize = 20;
 
 /// The reason why a change is impossible, for the operator.
-pub(crate) type Refusal = String;
+pub(crate) type PlanError = String;
 
 /// A value, or the reasons to wait for it.
-pub(crate) type Awaited<T> = Result<T, Vec<String>>;
+pub(crate) type WaitResult<T> = Result<T, Vec<String>>;
 
 /// Succeeds if there is no reason to wait.
-pub(crate) fn require(waiting: Vec<String>) -> Awaited<()> {
+pub(crate) fn wait_if_any(waiting: Vec<String>) -> WaitResult<()> {
     if waiting.is_empty() { Ok(()) } else { Err(waiting) }
 }
 
 /// The inputs of a plan or a step.
 #[derive(Clone, Copy)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct ClusterFacts<'a> {
     pub control: &'a ControlState,
     /// The topology of `control`, unless the plan is for one that is not committed yet.
     pub topology: &'a Topology,
@@ -38,45 +38,45 @@ pub(crate) struct Facts<'a> {
     pub now_ms: u64,
 }
 
-impl Facts<'_> {
+impl ClusterFacts<'_> {
     /// Returns the nodes of a region that have responded to the survey.
-    pub fn reachable(self, region: RegionId) -> Vec<NodeId> {
+    pub fn reachable_nodes(self, region: RegionId) -> Vec<NodeId> {
         self.topology.nodes_in(region).into_iter().filter(|node| self.survey.is_reachable(*node)).collect()
     }
 }
 
-pub(crate) struct Plan {
+pub(crate) struct ChangePlan {
     /// The description of the change, such as `remove node eu-2`. It names everything that a second person has to
     /// approve.
     pub title: String,
     /// The topology with which the change begins; `running` is set when it does.
     pub update: TopologyUpdate,
-    /// The steps besides the moves of replicas and partitions, which [`review`] adds.
+    /// The steps besides the moves of replicas and partitions, which [`review_plan`] adds.
     pub steps: Vec<String>,
     pub warnings: Vec<String>,
     /// The bytes to be copied.
-    pub bytes: u64,
+    pub copy_bytes: u64,
     /// The failures that the cluster survives afterwards.
-    pub tolerance: Vec<String>,
+    pub fault_tolerance: Vec<String>,
     pub only_copies: Vec<OnlyCopy>,
 }
 
-impl Plan {
+impl ChangePlan {
     pub fn new(title: String, next: Topology) -> Self {
         Self {
             title,
             update: next.into(),
             steps: Vec::new(),
             warnings: Vec::new(),
-            bytes: 0,
-            tolerance: Vec::new(),
+            copy_bytes: 0,
+            fault_tolerance: Vec::new(),
             only_copies: Vec::new(),
         }
     }
 }
 
 /// The next thing to do for the running change.
-pub(crate) enum Step {
+pub(crate) enum ChangeStep {
     /// Nothing, for these reasons. They change whenever there is progress.
     Wait(Vec<String>),
     /// Commits a topology in which the change goes on. The text is for the audit log.
@@ -85,17 +85,17 @@ pub(crate) enum Step {
     Finish(Box<TopologyUpdate>),
 }
 
-impl Step {
+impl ChangeStep {
     /// Waits if there are reasons to, and otherwise takes the step.
-    pub fn unless(waiting: Vec<String>, step: impl FnOnce() -> Self) -> Self {
+    pub fn wait_or(waiting: Vec<String>, step: impl FnOnce() -> Self) -> Self {
         if waiting.is_empty() { step() } else { Self::Wait(waiting) }
     }
 
     /// Adds reasons to wait, if there are any.
-    pub fn after(self, reasons: Vec<String>) -> Self {
+    pub fn also_wait_for(self, reasons: Vec<String>) -> Self {
         match self {
             Self::Wait(waiting) => Self::Wait([waiting, reasons].concat()),
-            step => Self::unless(reasons, || step),
+            step => Self::wait_or(reasons, || step),
         }
     }
 
@@ -114,13 +114,13 @@ impl Step {
 }
 
 /// Ends the running change of a topology that is about to be committed.
-pub(crate) fn end(next: &mut Topology, ended_ms: u64, is_cancelled: bool) {
+pub(crate) fn end_change(next: &mut Topology, ended_ms: u64, is_cancelled: bool) {
     let Some(RunningChange { id, title, author: by, started_ms: began_ms, .. }) = next.running.take() else { return };
-    record(next, FinishedChange { id, title, author: by, started_ms: began_ms, ended_ms, is_cancelled });
+    record_finished(next, FinishedChange { id, title, author: by, started_ms: began_ms, ended_ms, is_cancelled });
 }
 
 /// Adds a change to the history of finished ones, and drops the oldest.
-pub(crate) fn record(next: &mut Topology, change: FinishedChange) {
+pub(crate) fn record_finished(next: &mut Topology, change: FinishedChange) {
     next.finished.push(change);
     next.finished.drain(..next.finished.len().saturating_sub(FINISHED_MAX));
 }
@@ -134,13 +134,13 @@ pub(crate) fn without_healing(topology: &Topology, now_ms: u64) -> Topology {
     };
     if let Some(running) = topology.running.as_mut().filter(gives_way) {
         running.title.push_str(" (superseded)");
-        end(&mut topology, now_ms, false);
+        end_change(&mut topology, now_ms, false);
     }
     topology
 }
 
 /// Notes the groups that partitions are leaving, so that regions go on pulling from them.
-pub(crate) fn unsettle(before: &Topology, next: &mut Topology) {
+pub(crate) fn mark_unsettled(before: &Topology, next: &mut Topology) {
     for partition in (0..before.cluster.partitions).map(model::PartitionId::new) {
         let from = before.partition_group(partition);
         if from != next.partition_group(partition) {
@@ -150,7 +150,7 @@ pub(crate) fn unsettle(before: &Topology, next: &mut Topology) {
 }
 
 /// Formats a size in decimal units.
-pub(crate) fn size(bytes: u64) -> String {
+pub(crate) fn format_size(bytes: u64) -> String {
     match bytes {
         0..1_000_000 => format!("{} kB", bytes.div_ceil(1_000)),
         1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),

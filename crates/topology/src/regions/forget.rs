@@ -3,52 +3,61 @@
 //! Invariant: the plan is accepted only if the region has a cut and none of its nodes responds. A tenant's only copy is
 //! given up only if the operator accepts the loss.
 
-use super::cut::{self, Cut, lagging};
-use super::positions::furthest;
+use super::cut::{self, RegionCut, lag_waits};
+use super::positions::join_vectors;
 use super::roster::{
-    dependants, fence_of, name_of, names, other_fenced, others, responding, stopped_writes, strike_region,
+    any_reachable_node, dependent_tenants, join_tenant_names, member_region_name, other_fenced_regions,
+    other_serving_regions, region_fence, remove_region, stopped_writes_warning,
 };
-use crate::manager::Manager;
-use crate::only_copies::Inquiry;
-use crate::plan::{Awaited, Facts, Plan, Refusal, Step, require};
+use crate::only_copies::OnlyCopyCheck;
+use crate::plan::{ChangePlan, ChangeStep, ClusterFacts, PlanError, WaitResult, wait_if_any};
+use crate::service::TopologyService;
 use model::RegionId;
 use model::topology::{ChangeKind, RunningChange};
 
-pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Result<Plan, Refusal> {
+pub(super) fn plan(facts: ClusterFacts<'_>, region: RegionId, accepts_loss: bool) -> Result<ChangePlan, PlanError> {
     let topology = facts.topology;
-    let name = name_of(facts.topology, region)?;
-    if fence_of(topology, region).is_none_or(|(_, cuts)| cuts.is_empty()) {
+    let name = member_region_name(facts.topology, region)?;
+    if region_fence(topology, region).is_none_or(|(_, cuts)| cuts.is_empty()) {
         return Err(format!("region {name} has no cut: fence it first"));
     }
-    if let Some(node) = responding(facts, region) {
+    if let Some(node) = any_reachable_node(facts, region) {
         return Err(format!(
             "{} responds: unfence region {name} to keep its changes, or stop it",
             topology.node_name(node)
         ));
     }
-    if let Some(silent) = others(topology, region).into_iter().find(|other| responding(facts, *other).is_none()) {
-        let silent = topology.region_name(silent);
-        return Err(format!("region {silent} does not respond, and may have changes of {name}: start it, or fence it"));
+    if let Some(unreachable) =
+        other_serving_regions(topology, region).into_iter().find(|other| any_reachable_node(facts, *other).is_none())
+    {
+        let unreachable = topology.region_name(unreachable);
+        return Err(format!(
+            "region {unreachable} does not respond, and may have changes of {name}: start it, or fence it"
+        ));
     }
-    let (only, homed) = dependants(facts.control, region);
-    let lost = names(&only).map(|all| format!("these tenants lose their only copy: {all}"));
-    if let Some(lost) = lost.as_ref().filter(|_| !accepts_loss) {
-        return Err(format!("{lost}; restore region {name} from its backups, or accept the loss"));
+    let (only_here, homed) = dependent_tenants(facts.control, region);
+    let loss_warning =
+        join_tenant_names(&only_here).map(|tenant_names| format!("these tenants lose their only copy: {tenant_names}"));
+    if let Some(loss_warning) = loss_warning.as_ref().filter(|_| !accepts_loss) {
+        return Err(format!("{loss_warning}; restore region {name} from its backups, or accept the loss"));
     }
-    let how = names(&only).map(|all| format!(", losing {all}")).unwrap_or_default();
-    let mut plan = Plan::new(format!("forget region {name}{how}"), topology.next());
+    let suffix =
+        join_tenant_names(&only_here).map(|tenant_names| format!(", losing {tenant_names}")).unwrap_or_default();
+    let mut plan = ChangePlan::new(format!("forget region {name}{suffix}"), topology.next());
     plan.steps.push(format!("take the final cut of {name}, and refuse its nodes for good"));
-    plan.steps.extend(names(&homed).map(|all| format!("the next region becomes the home of {all}")));
+    plan.steps.extend(
+        join_tenant_names(&homed).map(|tenant_names| format!("the next region becomes the home of {tenant_names}")),
+    );
     plan.steps.push("all regions pass over the changes whose content is lost, and become level".into());
     let missing = topology.losses.get(&region).into_iter().flat_map(|losses| losses.missing.values());
     let count: u64 = missing.map(|missing| missing.count).sum();
     plan.warnings
         .push(format!("this cannot be undone: {count} changes of records are known to be lost, and more may be"));
-    plan.warnings.extend(lost);
+    plan.warnings.extend(loss_warning);
     plan.warnings.push(format!("the audit logs and events of {name} stay only in its backups; its buffers are lost"));
-    plan.warnings.extend(stopped_writes(facts, region));
+    plan.warnings.extend(stopped_writes_warning(facts, region));
     plan.warnings.push(format!("the nodes of {name} cannot destroy their keys: destroy their disks, and record that"));
-    for other in other_fenced(topology, region) {
+    for other in other_fenced_regions(topology, region) {
         plan.warnings
             .push(format!("region {} is fenced too, and can then only be forgotten", topology.region_name(other)));
     }
@@ -57,37 +66,41 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Re
 
 /// Stage 0 forgets the region, and stage 1 waits until all survivors have the same changes of it.
 pub(super) async fn step(
-    manager: &Manager,
-    facts: Facts<'_>,
+    service: &TopologyService,
+    facts: ClusterFacts<'_>,
     running: &RunningChange,
     region: RegionId,
-) -> Awaited<Step> {
+) -> WaitResult<ChangeStep> {
     let topology = facts.topology;
-    let survivors = others(facts.topology, region);
+    let survivors = other_serving_regions(facts.topology, region);
     if running.stage > 0 {
-        let cuts = cut::cuts(manager, facts, region, &survivors).await?;
-        require(lagging(topology, region, &cuts, |_| furthest(cuts.values())))?;
-        return Ok(Step::finish(topology.next()));
+        let cuts = cut::fetch_cuts(service, facts, region, &survivors).await?;
+        wait_if_any(lag_waits(topology, region, &cuts, |_| join_vectors(cuts.values())))?;
+        return Ok(ChangeStep::finish(topology.next()));
     }
     if matches!(running.change, ChangeKind::ForgetRegion { accepts_loss: false, .. }) {
-        require(manager.waits(topology, Inquiry::for_step(&manager.node, facts).of_change(&running.change).await))?;
+        wait_if_any(service.record_findings(
+            topology,
+            OnlyCopyCheck::for_step(&service.node, facts).check_change(&running.change).await,
+        ))?;
     }
     // The survivors may not be those of the fence: another region may have been fenced since, or have returned.
-    let cut = Cut::take(manager, facts, region, &survivors).await?;
-    let mut losses = cut.losses(facts, region, fence_of(topology, region).map_or(facts.now_ms, |(at_ms, _)| at_ms));
+    let cut = RegionCut::take(service, facts, region, &survivors).await?;
+    let mut losses = cut.losses(facts, region, region_fence(topology, region).map_or(facts.now_ms, |(at_ms, _)| at_ms));
     // The change log may have been purged since the fence.
     if let Some(earlier) = topology.losses.get(&region) {
         losses.last_replicated_ms = losses.last_replicated_ms.max(earlier.last_replicated_ms);
-        let has_same_survivors = fence_of(topology, region).is_some_and(|(_, cuts)| cuts.keys().eq(cut.cuts.keys()));
+        let has_same_survivors =
+            region_fence(topology, region).is_some_and(|(_, cuts)| cuts.keys().eq(cut.cuts.keys()));
         if has_same_survivors && cut.lacks_headers() {
             for (tenant, counted) in &earlier.missing {
-                if losses.missing.get(tenant).is_none_or(|now| now.count < counted.count) {
+                if losses.missing.get(tenant).is_none_or(|current| current.count < counted.count) {
                     losses.missing.insert(*tenant, *counted);
                 }
             }
         }
     }
-    let mut update = strike_region(facts, region, Some(cut.cuts));
+    let mut update = remove_region(facts, region, Some(cut.cuts));
     update.topology.losses.insert(region, losses);
-    Ok(Step::next_stage(update, format!("region {} is forgotten", topology.region_name(region))))
+    Ok(ChangeStep::next_stage(update, format!("region {} is forgotten", topology.region_name(region))))
 }

@@ -1,9 +1,9 @@
 //! The route that lists the known losses of fenced regions. They were recorded with each cut, except for recordings
 //! without bytes, which the other regions count for each request.
 
-use super::positions::furthest;
-use super::roster::fence_of;
-use crate::manager::Manager;
+use super::positions::join_vectors;
+use super::roster::region_fence;
+use crate::service::TopologyService;
 use crate::types::{CutPosition, LossList, RecordingLoss, RegionLoss, TenantLoss};
 use api::ApiResult;
 use api::extract::{NoQuery, State};
@@ -23,10 +23,10 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 const RESOURCE: &str = "topology/losses";
-const NOTICE: &str = "This is a lower bound. A change that reached no other region leaves no trace, and a region that \
+const LOWER_BOUND_NOTE: &str = "This is a lower bound. A change that reached no other region leaves no trace, and a region that \
                       is cut off goes on accepting writes.";
 
-pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
+pub(crate) fn router() -> OpenApiRouter<Arc<TopologyService>> {
     OpenApiRouter::new().routes(routes!(list_losses))
 }
 
@@ -34,12 +34,12 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
 ///
 /// It has each region that is fenced or forgotten, or has returned. The losses are a lower bound.
 #[utoipa::path(get, path = "/v1/topology/losses", tag = "cluster", responses((status = 200, body = LossList)))]
-async fn list_losses(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-    topic.node.audit_view(&who, RESOURCE).await?;
-    let mut losses = list(&topic.node.control());
+async fn list_losses(service: State<TopologyService>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    service.node.authorize(&requester, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+    service.node.audit_view(&requester, RESOURCE).await?;
+    let mut losses = build_loss_list(&service.node.control());
     if !losses.regions.is_empty() {
-        add_recordings(&topic.node, &mut losses).await;
+        add_recordings(&service.node, &mut losses).await;
     }
     json(StatusCode::OK, &losses)
 }
@@ -57,8 +57,8 @@ async fn add_recordings(node: &Node, losses: &mut LossList) {
         for (tenant, arrears) in request.send(node, topology.nodes_in(survivor.id)).await {
             for (region, count) in arrears.absent_recordings {
                 // Each region of the tenant counts the same recordings.
-                let most = absent.entry((region, tenant)).or_default();
-                *most = count.max(*most);
+                let highest = absent.entry((region, tenant)).or_default();
+                *highest = count.max(*highest);
             }
         }
     }
@@ -73,17 +73,20 @@ async fn add_recordings(node: &Node, losses: &mut LossList) {
     }
 }
 
-pub(super) fn list(control: &ControlState) -> LossList {
+pub(super) fn build_loss_list(control: &ControlState) -> LossList {
     let topology = &control.topology;
     let fenced = topology.regions.keys().filter(|region| !topology.is_replication_source(**region));
     let forgotten = topology.former_regions.iter().filter(|(_, former)| former.cuts.is_some()).map(|(id, _)| id);
     let regions: BTreeSet<RegionId> = fenced.chain(forgotten).chain(topology.losses.keys()).copied().collect();
-    LossList { regions: regions.into_iter().map(|region| of_region(control, region)).collect(), notice: NOTICE.into() }
+    LossList {
+        regions: regions.into_iter().map(|region| region_loss(control, region)).collect(),
+        notice: LOWER_BOUND_NOTE.into(),
+    }
 }
 
-fn of_region(control: &ControlState, region: RegionId) -> RegionLoss {
+fn region_loss(control: &ControlState, region: RegionId) -> RegionLoss {
     let topology = &control.topology;
-    let fence = fence_of(topology, region);
+    let fence = region_fence(topology, region);
     let former = topology.former_regions.get(&region);
     let fenced_ms = fence.map(|(at_ms, _)| at_ms).or(former.map(|former| former.removed_ms)).unwrap_or(0);
     let unknown = || RegionLosses { fenced_ms, ..RegionLosses::default() };
@@ -98,11 +101,11 @@ fn of_region(control: &ControlState, region: RegionId) -> RegionLoss {
         losses.unreplicated_tenants.clear();
     }
     let name = |id: &TenantId| control.tenants.get(id).map_or_else(|| id.to_string(), |tenant| tenant.name.clone());
-    let of_tenant = |(id, one): (&TenantId, &MissingChanges)| TenantLoss {
+    let tenant_loss = |(id, missing): (&TenantId, &MissingChanges)| TenantLoss {
         tenant: name(id),
-        changes: one.count,
-        first_ms: one.first_ms,
-        last_ms: one.last_ms,
+        changes: missing.count,
+        first_ms: missing.first_ms,
+        last_ms: missing.last_ms,
     };
     RegionLoss {
         region: topology.region_name(region),
@@ -110,17 +113,17 @@ fn of_region(control: &ControlState, region: RegionId) -> RegionLoss {
         fenced_ms: losses.fenced_ms,
         forgotten_ms: former.map(|former| former.removed_ms),
         last_change_ms: losses.last_replicated_ms,
-        cut: cuts.map(positions).unwrap_or_default(),
-        missing: losses.missing.iter().map(of_tenant).collect(),
+        cut: cuts.map(cut_positions).unwrap_or_default(),
+        missing: losses.missing.iter().map(tenant_loss).collect(),
         only_there: losses.unreplicated_tenants.iter().map(name).collect(),
         late_changes: losses.late_changes,
         recordings: Vec::new(),
     }
 }
 
-fn positions(cuts: &Cuts) -> Vec<CutPosition> {
+fn cut_positions(cuts: &Cuts) -> Vec<CutPosition> {
     let mut positions = Vec::new();
-    for (partition, vector) in furthest(cuts.values()) {
+    for (partition, vector) in join_vectors(cuts.values()) {
         for (origin, sequence) in vector.iter() {
             positions.push(CutPosition { partition: partition.get(), incarnation: origin.incarnation, sequence });
         }

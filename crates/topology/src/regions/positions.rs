@@ -3,8 +3,8 @@
 //! Invariant: with `fenced`, a leader responds only after it has stopped pulling from that region, and has applied all
 //! that it pulled.
 
-use crate::manager::Manager;
-use crate::plan::{Awaited, Facts, require};
+use crate::plan::{ClusterFacts, WaitResult, wait_if_any};
+use crate::service::TopologyService;
 use futures::future::join_all;
 use machine::command::Command;
 use model::topology::Cuts;
@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use transport::Peer;
 
-pub(super) type Vectors = BTreeMap<PartitionId, VersionVector>;
+pub(super) type PartitionVectors = BTreeMap<PartitionId, VersionVector>;
 
-/// Asks the leader of a group for its [`Positions`]. Any other node refuses, and so does one before `epoch`.
+/// Asks the leader of a group for its [`GroupPositions`]. Any other node refuses, and so does one before `epoch`.
 #[derive(Serialize, Deserialize)]
-struct Inquire {
+struct GetPositions {
     group: GroupId,
     epoch: u64,
     /// A region of which the group must have applied all that it will ever pull.
@@ -27,74 +27,74 @@ struct Inquire {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Positions {
+pub(super) struct GroupPositions {
     /// The versions of all partitions that the group has, also of those without changes.
-    pub vectors: Vectors,
+    pub vectors: PartitionVectors,
     /// The regions that it has caught up with, as of the start of their link.
     pub caught_up: BTreeSet<RegionId>,
 }
 
-impl Call for Inquire {
+impl Call for GetPositions {
     const NAME: &'static str = "regions.standing";
     const CROSSES_REGIONS: bool = true;
-    type Response = Positions;
+    type Response = GroupPositions;
 }
 
-pub(super) fn register(calls: &mut CallRegistry, manager: &Arc<Manager>) {
-    calls.register(manager, answer);
+pub(super) fn register(calls: &mut CallRegistry, service: &Arc<TopologyService>) {
+    calls.register(service, handle_get_positions);
 }
 
-async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Positions> {
-    let node = &manager.node;
-    let Inquire { group, epoch, fenced } = request;
+async fn handle_get_positions(service: Arc<TopologyService>, _: Peer, request: GetPositions) -> Option<GroupPositions> {
+    let node = &service.node;
+    let GetPositions { group, epoch, fenced } = request;
     let data = node.data_groups.get(&group).filter(|data| data.group.is_leader() && node.topology().epoch >= epoch)?;
     if let Some(region) = fenced {
-        let is_pulling = manager.links.views.lock().contains_key(&(group, region));
+        let is_pulling = service.links.views.lock().contains_key(&(group, region));
         if is_pulling {
             return None;
         }
         // This changes nothing, and is applied after all that the link has proposed.
-        let barrier = Command::Acknowledge { region, vectors: Vectors::new() };
+        let barrier = Command::Acknowledge { region, vectors: PartitionVectors::new() };
         node.propose(group, &barrier).await.ok()?;
     }
     let index = data.group.read_index().await?;
     replica::wait::wait_for_index(data, index).await.ok()?;
-    let mut vectors = Vectors::new();
+    let mut vectors = PartitionVectors::new();
     for partition in (0..node.partitioning.partitions).map(PartitionId::new) {
         // Read first: the group deletes a partition only after it has given it up.
         let vector = data.machine.vector(partition);
         vectors.extend(data.machine.owns(partition).then_some((partition, vector)));
     }
-    let views = manager.links.views.lock().clone();
-    let caught_up = views.iter().filter(|((of, _), link)| *of == group && link.has_caught_up);
-    Some(Positions { vectors, caught_up: caught_up.map(|((_, from), _)| *from).collect() })
+    let views = service.links.views.lock().clone();
+    let caught_up = views.iter().filter(|((link_group, _), link)| *link_group == group && link.has_caught_up);
+    Some(GroupPositions { vectors, caught_up: caught_up.map(|((_, from), _)| *from).collect() })
 }
 
-async fn of_group(
-    manager: &Manager,
-    facts: Facts<'_>,
+async fn fetch_group(
+    service: &TopologyService,
+    facts: ClusterFacts<'_>,
     region: RegionId,
-    request: Inquire,
-) -> Result<Positions, String> {
+    request: GetPositions,
+) -> Result<GroupPositions, String> {
     let name = format!("group {} of {}", request.group.get(), facts.topology.region_name(region));
     let leader = facts.survey.leader(facts.topology, region, request.group).map(|(leader, _)| leader);
     let leader = leader.ok_or_else(|| format!("{name} has no leader with a majority"))?;
-    manager.node.call(leader, &request).await.map_err(|_| format!("{name} has not confirmed the change yet"))
+    service.node.call(leader, &request).await.map_err(|_| format!("{name} has not confirmed the change yet"))
 }
 
 /// Returns the positions of each group of a region.
-pub(super) async fn of_groups(
-    manager: &Manager,
-    facts: Facts<'_>,
+pub(super) async fn fetch_groups(
+    service: &TopologyService,
+    facts: ClusterFacts<'_>,
     region: RegionId,
     fenced: Option<RegionId>,
-) -> Awaited<BTreeMap<GroupId, Positions>> {
+) -> WaitResult<BTreeMap<GroupId, GroupPositions>> {
     let epoch = facts.topology.running.as_ref().map_or(0, |running| running.id);
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     for group in 0..facts.topology.group_count() {
-        asked.push(of_group(manager, facts, region, Inquire { group: GroupId::new(group), epoch, fenced }));
+        requests.push(fetch_group(service, facts, region, GetPositions { group: GroupId::new(group), epoch, fenced }));
     }
-    let responses = join_all(asked).await;
+    let responses = join_all(requests).await;
     let mut groups = BTreeMap::new();
     let mut waiting = Vec::new();
     for (group, response) in (0..).map(GroupId::new).zip(responses) {
@@ -103,18 +103,18 @@ pub(super) async fn of_groups(
             Err(reason) => waiting.push(reason),
         }
     }
-    require(waiting).map(|()| groups)
+    wait_if_any(waiting).map(|()| groups)
 }
 
 /// Returns the versions of all partitions of a region.
-pub(super) async fn of_region(
-    manager: &Manager,
-    facts: Facts<'_>,
+pub(super) async fn fetch_region(
+    service: &TopologyService,
+    facts: ClusterFacts<'_>,
     region: RegionId,
     fenced: Option<RegionId>,
-) -> Awaited<Vectors> {
-    let groups = of_groups(manager, facts, region, fenced).await?;
-    let vectors = furthest(groups.values().map(|group| &group.vectors));
+) -> WaitResult<PartitionVectors> {
+    let groups = fetch_groups(service, facts, region, fenced).await?;
+    let vectors = join_vectors(groups.values().map(|group| &group.vectors));
     if vectors.len() < usize::from(facts.topology.cluster.partitions) {
         return Err(vec![format!("region {} moves a partition", facts.topology.region_name(region))]);
     }
@@ -122,54 +122,55 @@ pub(super) async fn of_region(
 }
 
 /// Returns the versions of several regions.
-pub(super) async fn of_regions(
-    manager: &Manager,
-    facts: Facts<'_>,
+pub(super) async fn fetch_regions(
+    service: &TopologyService,
+    facts: ClusterFacts<'_>,
     regions: &[RegionId],
     fenced: Option<RegionId>,
-) -> Awaited<Cuts> {
-    let mut asked = Vec::new();
+) -> WaitResult<Cuts> {
+    let mut requests = Vec::new();
     for region in regions {
-        asked.push(of_region(manager, facts, *region, fenced));
+        requests.push(fetch_region(service, facts, *region, fenced));
     }
-    let responses = join_all(asked).await;
-    let mut all = Cuts::new();
+    let responses = join_all(requests).await;
+    let mut by_region = Cuts::new();
     let mut waiting = Vec::new();
     for (region, response) in regions.iter().zip(responses) {
         match response {
-            Ok(vectors) => drop(all.insert(*region, vectors)),
+            Ok(vectors) => drop(by_region.insert(*region, vectors)),
             Err(reasons) => waiting.extend(reasons),
         }
     }
-    require(waiting).map(|()| all)
+    wait_if_any(waiting).map(|()| by_region)
 }
 
 /// Returns the pointwise maximum of these vectors.
-pub(super) fn furthest<'a>(all: impl Iterator<Item = &'a Vectors>) -> Vectors {
-    let mut joined = Vectors::new();
-    for (partition, vector) in all.flatten() {
+pub(super) fn join_vectors<'a>(vectors: impl Iterator<Item = &'a PartitionVectors>) -> PartitionVectors {
+    let mut joined = PartitionVectors::new();
+    for (partition, vector) in vectors.flatten() {
         joined.entry(*partition).or_default().join(vector);
     }
     joined
 }
 
 /// Returns the last change of an origin in a partition.
-pub(super) fn last_of(vectors: &Vectors, partition: PartitionId, origin: Origin) -> u64 {
+pub(super) fn last_sequence(vectors: &PartitionVectors, partition: PartitionId, origin: Origin) -> u64 {
     vectors.get(&partition).map_or(0, |vector| vector.get(origin))
 }
 
 /// Returns the number of changes of `goal` that `actual` lacks.
-pub(super) fn behind(has: &Vectors, goal: &Vectors) -> u64 {
-    let lacks = |(partition, vector): (&PartitionId, &VersionVector)| -> u64 {
-        vector.iter().map(|(origin, last)| last.saturating_sub(last_of(has, *partition, origin))).sum()
+pub(super) fn count_missing(actual: &PartitionVectors, goal: &PartitionVectors) -> u64 {
+    let missing_in = |(partition, vector): (&PartitionId, &VersionVector)| -> u64 {
+        vector.iter().map(|(origin, last)| last.saturating_sub(last_sequence(actual, *partition, origin))).sum()
     };
-    goal.iter().map(lacks).sum()
+    goal.iter().map(missing_in).sum()
 }
 
 /// Returns only the changes that one region has made, without partitions that have none.
-pub(super) fn made_by(vectors: &Vectors, region: RegionId) -> Vectors {
-    let own =
-        |vector: &VersionVector| -> VersionVector { vector.iter().filter(|(of, _)| of.region == region).collect() };
-    let all = vectors.iter().map(|(partition, vector)| (*partition, own(vector)));
-    all.filter(|(_, vector)| !vector.is_empty()).collect()
+pub(super) fn originating_in(vectors: &PartitionVectors, region: RegionId) -> PartitionVectors {
+    let filter_origin = |vector: &VersionVector| -> VersionVector {
+        vector.iter().filter(|(origin, _)| origin.region == region).collect()
+    };
+    let filtered = vectors.iter().map(|(partition, vector)| (*partition, filter_origin(vector)));
+    filtered.filter(|(_, vector)| !vector.is_empty()).collect()
 }

@@ -3,14 +3,17 @@
 //! Invariant: the nodes of a serving region are told to destroy their keys only after it has no tenant, and the other
 //! regions have all its changes.
 
-use super::cut::lagging;
+use super::cut::lag_waits;
 use super::positions;
-use super::roster::{self, name_of, names, other_fenced, others, residents, strike_region};
-use crate::manager::Manager;
-use crate::nodes::{set_state, strike_off};
-use crate::only_copies::Inquiry;
-use crate::place::refill_control;
-use crate::plan::{Awaited, Facts, Plan, Refusal, Step, group_waits, require};
+use super::roster::{
+    self, join_tenant_names, member_region_name, other_fenced_regions, other_serving_regions, remove_region,
+    resident_tenants,
+};
+use crate::nodes::{remove_from_topology, set_state};
+use crate::only_copies::OnlyCopyCheck;
+use crate::placement::refill_control_voters;
+use crate::plan::{ChangePlan, ChangeStep, ClusterFacts, PlanError, WaitResult, group_waits, wait_if_any};
+use crate::service::TopologyService;
 use futures::future::join_all;
 use machine::control::topology::TopologyUpdate;
 use model::topology::{ChangeKind, NodeState, RegionState, RunningChange};
@@ -24,7 +27,7 @@ use transport::Peer;
 
 /// The number of times that one round checks the other regions against the same goal. The region's own tasks go on
 /// writing, so a new goal each time might never be met.
-const CHECKS: usize = 10;
+const CHECKS_PER_ROUND: usize = 10;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Asks a node of a leaving region to store the reads and counts that only it has, while its groups have a quorum.
@@ -39,11 +42,11 @@ impl Call for Flush {
 }
 
 pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, flush);
+    calls.register(node, handle_flush);
 }
 
 /// Refuses until this node knows that its region leaves, and so refuses writes.
-async fn flush(node: Arc<Node>, _: Peer, _: Flush) -> Option<()> {
+async fn handle_flush(node: Arc<Node>, _: Peer, _: Flush) -> Option<()> {
     let is_leaving = node.topology().regions.get(&node.region.id) == Some(&RegionState::Leaving);
     if is_leaving {
         crate::leave::flush(&node).await;
@@ -55,31 +58,32 @@ fn is_joining(topology: &Topology, region: RegionId) -> bool {
     matches!(topology.regions.get(&region), Some(RegionState::Joining { .. }))
 }
 
-fn require_no_tenant(facts: Facts<'_>, region: RegionId) -> Result<(), Refusal> {
+fn require_no_tenant(facts: ClusterFacts<'_>, region: RegionId) -> Result<(), PlanError> {
     let name = facts.topology.region_name(region);
-    let mut tenants = residents(facts.control, region);
-    let Some(all) = names(&tenants) else { return Ok(()) };
-    let mut refusal = format!("these tenants have region {name}: {all}; move them with `holdfast tenants move`");
+    let mut tenants = resident_tenants(facts.control, region);
+    let Some(tenant_names) = join_tenant_names(&tenants) else { return Ok(()) };
+    let mut message =
+        format!("these tenants have region {name}: {tenant_names}; move them with `holdfast tenants move`");
     let held: Vec<_> =
-        tenants.iter().copied().filter(|one| facts.control.retention.holds.contains_key(&one.id)).collect();
-    if let Some(held) = names(&held) {
-        refusal += &format!("; a legal hold forbids that for {held}, until `holdfast retention release`");
+        tenants.iter().copied().filter(|tenant| facts.control.retention.holds.contains_key(&tenant.id)).collect();
+    if let Some(held) = join_tenant_names(&held) {
+        message += &format!("; a legal hold forbids that for {held}, until `holdfast retention release`");
     }
-    tenants.retain(|one| facts.control.is_deleted(one.id));
-    if let Some(deleted) = names(&tenants) {
-        refusal += &format!("; deleted are {deleted}: wait until they are erased, or `holdfast tenants restore` them");
+    tenants.retain(|tenant| facts.control.is_deleted(tenant.id));
+    if let Some(deleted) = join_tenant_names(&tenants) {
+        message += &format!("; deleted are {deleted}: wait until they are erased, or `holdfast tenants restore` them");
     }
-    Err(refusal)
+    Err(message)
 }
 
-pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> {
+pub(super) fn plan(facts: ClusterFacts<'_>, region: RegionId) -> Result<ChangePlan, PlanError> {
     let topology = facts.topology;
-    let name = name_of(facts.topology, region)?;
-    let mut plan = Plan::new(format!("remove region {name}"), topology.next());
+    let name = member_region_name(facts.topology, region)?;
+    let mut plan = ChangePlan::new(format!("remove region {name}"), topology.next());
     if !topology.is_replication_source(region) {
         return Err(format!("region {name} is fenced: unfence it first, or forget it"));
     }
-    if others(topology, region).is_empty() {
+    if other_serving_regions(topology, region).is_empty() {
         return Err(format!("{name} is the last region that serves"));
     }
     require_no_tenant(facts, region)?;
@@ -88,12 +92,12 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
             plan.warnings.push(format!("{} does not respond, and cannot destroy its key", topology.node_name(node)));
         }
     } else {
-        if let Some(fenced) = other_fenced(topology, region).first() {
+        if let Some(fenced) = other_fenced_regions(topology, region).first() {
             return Err(format!("region {} is fenced: unfence or forget it first", topology.region_name(*fenced)));
         }
         roster::require_all_nodes(facts, region)?;
         plan.update.topology.regions.insert(region, RegionState::Leaving);
-        refill_control(&mut plan.update.topology, facts.survey, None);
+        refill_control_voters(&mut plan.update.topology, facts.survey, None);
         plan.steps.push(format!("{name} refuses writes, and the other regions take its last changes"));
         plan.steps
             .push(format!("{name} delivers its events and notifications, and makes a last backup if it has backups"));
@@ -107,87 +111,99 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
 }
 
 /// Returns the nodes that have not reported their keys, once all of the region were told to destroy them.
-fn unreported(topology: &Topology, region: RegionId) -> Option<Vec<NodeId>> {
+fn unreported_nodes(topology: &Topology, region: RegionId) -> Option<Vec<NodeId>> {
     let mut nodes = topology.nodes_in(region);
-    let are_told = nodes.iter().all(|node| topology.node_state(*node) == Some(NodeState::Leaving));
+    let are_leaving = nodes.iter().all(|node| topology.node_state(*node) == Some(NodeState::Leaving));
     nodes.retain(|node| topology.members.get(node).is_some_and(|member| member.destruction.is_none()));
-    are_told.then_some(nodes)
+    are_leaving.then_some(nodes)
 }
 
-pub(super) async fn step(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Awaited<Step> {
+pub(super) async fn step(
+    service: &TopologyService,
+    facts: ClusterFacts<'_>,
+    region: RegionId,
+) -> WaitResult<ChangeStep> {
     let topology = facts.topology;
-    if let Some(nodes) = unreported(topology, region) {
-        require(nodes.iter().map(|node| format!("{} destroys its key", topology.node_name(*node))).collect())?;
-        return Ok(Step::finish(strike_region(facts, region, None)));
+    if let Some(nodes) = unreported_nodes(topology, region) {
+        wait_if_any(nodes.iter().map(|node| format!("{} destroys its key", topology.node_name(*node))).collect())?;
+        return Ok(ChangeStep::finish(remove_region(facts, region, None)));
     }
     if !is_joining(topology, region) {
         // A tenant may have been created between the plan and its commit.
-        require_no_tenant(facts, region).map_err(|refusal| vec![refusal])?;
-        for own in [facts.control.probe_tenant, facts.control.drill_tenant] {
-            if let Some(tenant) = own
-                && let Some(step) = crate::tenants::leave_step(manager, facts, tenant, region).await
+        require_no_tenant(facts, region).map_err(|message| vec![message])?;
+        for built_in in [facts.control.probe_tenant, facts.control.drill_tenant] {
+            if let Some(tenant) = built_in
+                && let Some(step) = crate::tenants::leave_step(service, facts, tenant, region).await
             {
                 return Ok(step);
             }
         }
-        require(group_waits(facts, region, GroupId::CONTROL))?;
-        hand_over(manager, facts, region).await?;
-        let answer = Inquiry::for_step(&manager.node, facts).of_change(&ChangeKind::RemoveRegion(region)).await;
-        require(manager.waits(topology, answer))?;
+        wait_if_any(group_waits(facts, region, GroupId::CONTROL))?;
+        hand_over(service, facts, region).await?;
+        let findings =
+            OnlyCopyCheck::for_step(&service.node, facts).check_change(&ChangeKind::RemoveRegion(region)).await;
+        wait_if_any(service.record_findings(topology, findings))?;
     }
     let mut next = topology.next();
     for node in topology.nodes_in(region) {
         // A node of a new region may never have been started.
         match is_joining(topology, region) && !facts.survey.is_reachable(node) {
-            true => strike_off(&mut next, node, facts.now_ms),
+            true => remove_from_topology(&mut next, node, facts.now_ms),
             false => set_state(&mut next, node, NodeState::Leaving),
         }
     }
     if next.nodes_in(region).is_empty() {
-        return Ok(Step::finish(strike_region(facts, region, None)));
+        return Ok(ChangeStep::finish(remove_region(facts, region, None)));
     }
-    Ok(Step::next_stage(next, format!("region {} has nothing that the others lack", topology.region_name(region))))
+    Ok(ChangeStep::next_stage(
+        next,
+        format!("region {} has nothing that the others lack", topology.region_name(region)),
+    ))
 }
 
-async fn flush_all(node: &Node, topology: &Topology, region: RegionId) -> Awaited<()> {
+async fn flush_all(node: &Node, topology: &Topology, region: RegionId) -> WaitResult<()> {
     let nodes = topology.nodes_in(region);
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     for id in &nodes {
-        asked.push(node.call(*id, &Flush));
+        requests.push(node.call(*id, &Flush));
     }
-    let responses = join_all(asked).await;
+    let responses = join_all(requests).await;
     let unflushed = nodes.iter().zip(responses).filter(|(_, response)| response.is_err());
-    require(unflushed.map(|(id, _)| format!("{} stores its last reads", topology.node_name(*id))).collect())
+    wait_if_any(unflushed.map(|(id, _)| format!("{} stores its last reads", topology.node_name(*id))).collect())
 }
 
 /// Succeeds once the other regions have all that a region had after its nodes had stopped taking writes.
-async fn hand_over(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Awaited<()> {
+async fn hand_over(service: &TopologyService, facts: ClusterFacts<'_>, region: RegionId) -> WaitResult<()> {
     let topology = facts.topology;
-    flush_all(&manager.node, topology, region).await?;
-    let goal = positions::of_region(manager, facts, region, None).await?;
-    let heirs = others(topology, region);
+    flush_all(&service.node, topology, region).await?;
+    let goal = positions::fetch_region(service, facts, region, None).await?;
+    let survivors = other_serving_regions(topology, region);
     let mut waiting = Vec::new();
-    for _ in 0..CHECKS {
-        let has = positions::of_regions(manager, facts, &heirs, None).await?;
-        waiting = lagging(topology, region, &has, |_| goal.clone());
+    for _ in 0..CHECKS_PER_ROUND {
+        let actual = positions::fetch_regions(service, facts, &survivors, None).await?;
+        waiting = lag_waits(topology, region, &actual, |_| goal.clone());
         if waiting.is_empty() {
             break;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
-    require(waiting)
+    wait_if_any(waiting)
 }
 
-pub(super) fn cancel(facts: Facts<'_>, running: &RunningChange, region: RegionId) -> Result<TopologyUpdate, Refusal> {
-    if let Some(nodes) = unreported(facts.topology, region) {
+pub(super) fn cancel(
+    facts: ClusterFacts<'_>,
+    running: &RunningChange,
+    region: RegionId,
+) -> Result<TopologyUpdate, PlanError> {
+    if let Some(nodes) = unreported_nodes(facts.topology, region) {
         if nodes.is_empty() || nodes.iter().any(|node| facts.survey.is_reachable(*node)) {
             return Err(format!("the nodes of {} were told to destroy their keys", facts.topology.region_name(region)));
         }
         // A node that has died would block all further changes. Its record then says that its disk may be readable.
-        return Ok(strike_region(facts, region, None));
+        return Ok(remove_region(facts, region, None));
     }
     let mut next = facts.topology.next();
-    crate::tenants::abandon(&mut next);
+    crate::tenants::abandon_moves(&mut next);
     if !is_joining(&next, region) {
         next.regions.remove(&region);
         next.layout.control.clone_from(&running.previous_layout.control);

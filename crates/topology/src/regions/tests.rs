@@ -1,10 +1,10 @@
 //! The plans of regions, and the losses that a cut shows.
 
-use super::cut::{Cut, Seen, Tail};
-use super::positions::Vectors;
+use super::cut::{HeaderSummary, RegionCut, TailRequest};
+use super::positions::PartitionVectors;
 use super::{cancel, losses, plan, roster};
-use crate::plan::{Facts, Plan, Refusal, review};
-use crate::survey::{Report, Survey};
+use crate::plan::{ChangePlan, ClusterFacts, PlanError, review_plan};
+use crate::survey::{Survey, SurveyReport};
 use machine::control::ControlState;
 use model::address::Address;
 use model::cluster::{Node, Region};
@@ -18,12 +18,12 @@ const AP: RegionId = RegionId::new(3);
 const PARTITION: PartitionId = PartitionId::new(0);
 
 /// Regions of one node each, which has its region's number. Tenants are numbered from 1.
-struct Setting {
+struct RegionsFixture {
     control: ControlState,
     survey: Survey,
 }
 
-impl Setting {
+impl RegionsFixture {
     fn new(regions: &[&str], tenants: &[(&str, &[RegionId])]) -> Self {
         let mut cluster = Topology::default().cluster;
         let mut control = ControlState::default();
@@ -36,7 +36,7 @@ impl Setting {
             let metrics = address(3);
             let nodes = vec![Node { id, name: format!("{name}-1"), zone: "protected".into(), link, api, metrics }];
             cluster.regions.push(Region { id: RegionId::new(number), name: (*name).into(), incarnation: 0, nodes });
-            survey.0.insert(id, Report::default());
+            survey.0.insert(id, SurveyReport::default());
         }
         for (number, (name, regions)) in (1..).zip(tenants) {
             let id = TenantId::new(number);
@@ -49,20 +49,20 @@ impl Setting {
         Self { control, survey }
     }
 
-    fn facts(&self) -> Facts<'_> {
-        Facts { control: &self.control, topology: &self.control.topology, survey: &self.survey, now_ms: 1_000 }
+    fn facts(&self) -> ClusterFacts<'_> {
+        ClusterFacts { control: &self.control, topology: &self.control.topology, survey: &self.survey, now_ms: 1_000 }
     }
 
-    fn topology(&mut self) -> &mut Topology {
+    fn topology_mut(&mut self) -> &mut Topology {
         Arc::make_mut(&mut self.control.topology)
     }
 
-    fn plan(&self, change: ChangeKind) -> Result<Plan, Refusal> {
+    fn plan(&self, change: ChangeKind) -> Result<ChangePlan, PlanError> {
         let mut plan = plan(self.facts(), &change)?;
-        review(self.facts(), &mut plan).map(|()| plan)
+        review_plan(self.facts(), &mut plan).map(|()| plan)
     }
 
-    fn refusal(&self, change: ChangeKind) -> Refusal {
+    fn plan_error(&self, change: ChangeKind) -> PlanError {
         self.plan(change).err().unwrap()
     }
 
@@ -71,18 +71,19 @@ impl Setting {
     }
 }
 
-fn cut_of_eu(last: u64) -> Vectors {
+fn cut_of_eu(last: u64) -> PartitionVectors {
     [(PARTITION, [(Origin::new(EU, 0), last)].into_iter().collect())].into()
 }
 
 #[test]
-fn a_fence_keeps_a_region_and_the_majority_of_control() {
-    assert!(Setting::new(&["eu"], &[]).refusal(ChangeKind::FenceRegion(EU)).contains("last region"));
-    let mut two = Setting::new(&["eu", "us"], &[]);
+fn fence_needs_another_region_and_control_majority() {
+    assert!(RegionsFixture::new(&["eu"], &[]).plan_error(ChangeKind::FenceRegion(EU)).contains("last region"));
+    let mut two = RegionsFixture::new(&["eu", "us"], &[]);
     two.stop_eu();
-    assert!(two.refusal(ChangeKind::FenceRegion(EU)).contains("no majority"));
+    assert!(two.plan_error(ChangeKind::FenceRegion(EU)).contains("no majority"));
 
-    let mut three = Setting::new(&["eu", "us", "ap"], &[("solo", &[EU]), ("pair", &[EU, US]), ("far", &[US, EU])]);
+    let mut three =
+        RegionsFixture::new(&["eu", "us", "ap"], &[("solo", &[EU]), ("pair", &[EU, US]), ("far", &[US, EU])]);
     three.stop_eu();
     let plan = three.plan(ChangeKind::FenceRegion(EU)).unwrap();
     assert_eq!(plan.update.topology.layout.control, [NodeId::new(2), NodeId::new(3)]);
@@ -91,75 +92,81 @@ fn a_fence_keeps_a_region_and_the_majority_of_control() {
 }
 
 #[test]
-fn only_a_silent_region_with_a_cut_is_forgotten_and_no_only_copy_by_accident() {
-    let mut it = Setting::new(&["eu", "us", "ap"], &[("solo", &[EU]), ("pair", &[EU, US])]);
+fn forget_needs_cut_stopped_region_and_accepted_loss() {
+    let mut fixture = RegionsFixture::new(&["eu", "us", "ap"], &[("solo", &[EU]), ("pair", &[EU, US])]);
     let forget = |accepts_loss| ChangeKind::ForgetRegion { region: EU, accepts_loss };
-    assert!(it.refusal(forget(true)).contains("fence it first"));
+    assert!(fixture.plan_error(forget(true)).contains("fence it first"));
     let cuts = Cuts::from([(US, cut_of_eu(1)), (AP, cut_of_eu(1))]);
-    it.topology().regions.insert(EU, RegionState::Fenced { at_ms: 5, cuts: cuts.clone() });
-    assert!(it.refusal(forget(true)).contains("eu-1 responds"));
-    it.stop_eu();
-    assert!(it.refusal(forget(false)).contains("solo"));
-    assert_eq!(it.plan(forget(true)).unwrap().title, "forget region eu, losing solo");
+    fixture.topology_mut().regions.insert(EU, RegionState::Fenced { at_ms: 5, cuts: cuts.clone() });
+    assert!(fixture.plan_error(forget(true)).contains("eu-1 responds"));
+    fixture.stop_eu();
+    assert!(fixture.plan_error(forget(false)).contains("solo"));
+    assert_eq!(fixture.plan(forget(true)).unwrap().title, "forget region eu, losing solo");
 
-    let update = roster::strike_region(it.facts(), EU, Some(cuts));
+    let update = roster::remove_region(fixture.facts(), EU, Some(cuts));
     assert_eq!(update.tenants.into_values().collect::<Vec<_>>(), [vec![], vec![US]]);
     assert_eq!(update.topology.residences[&TenantId::new(2)].epoch, update.topology.epoch);
     assert_eq!(update.topology.former_nodes[&NodeId::new(1)].region, "eu");
     assert!(update.topology.layout.replicas.keys().all(|(region, _)| *region != EU));
 
     // A region that was fenced meanwhile may have content that the others pass over.
-    *it.topology() = update.topology;
-    it.topology().regions.insert(AP, RegionState::Fenced { at_ms: 5, cuts: Cuts::new() });
-    assert!(it.refusal(ChangeKind::UnfenceRegion(AP)).contains("forget ap too"));
+    *fixture.topology_mut() = update.topology;
+    fixture.topology_mut().regions.insert(AP, RegionState::Fenced { at_ms: 5, cuts: Cuts::new() });
+    assert!(fixture.plan_error(ChangeKind::UnfenceRegion(AP)).contains("forget ap too"));
 }
 
 #[test]
-fn a_cut_shows_the_changes_whose_content_no_region_has() {
-    let mut it = Setting::new(&["eu", "us", "ap"], &[("west", &[EU, US]), ("east", &[EU, AP]), ("solo", &[EU])]);
-    let tail = Tail { partition: PARTITION, origin: Origin::new(EU, 0), after: 1, last: 5 };
-    let seen = |(sequence, tenant): (u64, u64)| Seen { sequence, tenant: TenantId::new(tenant), at_ms: 100 * sequence };
-    let tails = vec![(tail, [(2, 2), (3, 1), (4, 3), (5, 1)].map(seen).to_vec())];
-    let mut cut = Cut { cuts: [(US, cut_of_eu(1)), (AP, cut_of_eu(5))].into(), tails };
-    assert_eq!(cut.reachable(it.facts(), US), cut_of_eu(5));
+fn cut_reports_changes_without_surviving_content() {
+    let mut fixture =
+        RegionsFixture::new(&["eu", "us", "ap"], &[("west", &[EU, US]), ("east", &[EU, AP]), ("solo", &[EU])]);
+    let tail = TailRequest { partition: PARTITION, origin: Origin::new(EU, 0), after: 1, last: 5 };
+    let header = |(sequence, tenant): (u64, u64)| HeaderSummary {
+        sequence,
+        tenant: TenantId::new(tenant),
+        at_ms: 100 * sequence,
+    };
+    let tails = vec![(tail, [(2, 2), (3, 1), (4, 3), (5, 1)].map(header).to_vec())];
+    let mut cut = RegionCut { cuts: [(US, cut_of_eu(1)), (AP, cut_of_eu(5))].into(), tails };
+    assert_eq!(cut.attainable_vectors(fixture.facts(), US), cut_of_eu(5));
     cut.cuts.insert(US, cut_of_eu(2));
-    assert!(cut.reachable(it.facts(), US).is_empty());
+    assert!(cut.attainable_vectors(fixture.facts(), US).is_empty());
 
     assert!(!cut.lacks_headers());
-    cut.tails.push((Tail { partition: PartitionId::new(1), ..tail }, Vec::new()));
+    cut.tails.push((TailRequest { partition: PartitionId::new(1), ..tail }, Vec::new()));
     assert!(cut.lacks_headers());
-    let much_later = Facts { now_ms: u64::MAX, ..it.facts() };
+    let much_later = ClusterFacts { now_ms: u64::MAX, ..fixture.facts() };
     assert_eq!(cut.losses(much_later, EU, 700).last_replicated_ms, None, "the purged change may be the last one");
 
-    let known = cut.losses(it.facts(), EU, 700);
-    it.topology().losses.insert(EU, known);
-    it.topology().regions.insert(EU, RegionState::Fenced { at_ms: 700, cuts: cut.cuts });
-    let listed = losses::list(&it.control).regions.remove(0);
-    let missing: Vec<_> = listed.missing.iter().map(|of| (&*of.tenant, of.changes, of.first_ms, of.last_ms)).collect();
+    let recorded = cut.losses(fixture.facts(), EU, 700);
+    fixture.topology_mut().losses.insert(EU, recorded);
+    fixture.topology_mut().regions.insert(EU, RegionState::Fenced { at_ms: 700, cuts: cut.cuts });
+    let listed = losses::build_loss_list(&fixture.control).regions.remove(0);
+    let missing: Vec<_> =
+        listed.missing.iter().map(|loss| (&*loss.tenant, loss.changes, loss.first_ms, loss.last_ms)).collect();
     assert_eq!(missing, [("west", 2, 300, 500)]);
     assert_eq!((listed.last_change_ms, listed.cut[0].sequence), (Some(500), 5));
     assert_eq!(listed.only_there, ["solo"]);
 }
 
 #[test]
-fn a_removal_needs_an_empty_region_and_is_cancelled_until_keys_are_destroyed() {
-    let mut it = Setting::new(&["eu", "us"], &[("pair", &[US, EU])]);
-    assert!(it.refusal(ChangeKind::RemoveRegion(EU)).contains("pair"));
-    it.control.drill_tenant = Some(TenantId::new(1));
-    assert!(it.plan(ChangeKind::RemoveRegion(EU)).is_ok());
-    it.control.probe_tenant = it.control.drill_tenant.take();
+fn removal_needs_empty_region_and_is_cancellable_early() {
+    let mut fixture = RegionsFixture::new(&["eu", "us"], &[("pair", &[US, EU])]);
+    assert!(fixture.plan_error(ChangeKind::RemoveRegion(EU)).contains("pair"));
+    fixture.control.drill_tenant = Some(TenantId::new(1));
+    assert!(fixture.plan(ChangeKind::RemoveRegion(EU)).is_ok());
+    fixture.control.probe_tenant = fixture.control.drill_tenant.take();
     let change = ChangeKind::RemoveRegion(EU);
-    let before = it.control.topology.layout.clone();
-    let Plan { title, update, .. } = it.plan(change.clone()).unwrap();
+    let before = fixture.control.topology.layout.clone();
+    let ChangePlan { title, update, .. } = fixture.plan(change.clone()).unwrap();
     let running =
         RunningChange { id: 2, change, title, author: "ann".into(), started_ms: 0, stage: 0, previous_layout: before };
-    *it.topology() = update.topology;
-    assert_eq!(it.control.topology.layout.control, [NodeId::new(2)]);
+    *fixture.topology_mut() = update.topology;
+    assert_eq!(fixture.control.topology.layout.control, [NodeId::new(2)]);
 
-    let undone = cancel(it.facts(), &running).unwrap().topology;
-    assert!(undone.is_serving(EU) && undone.layout == running.previous_layout);
-    crate::nodes::set_state(it.topology(), NodeId::new(1), NodeState::Leaving);
-    assert!(cancel(it.facts(), &running).is_err());
-    it.stop_eu();
-    assert!(cancel(it.facts(), &running).unwrap().topology.former_regions.contains_key(&EU));
+    let cancelled = cancel(fixture.facts(), &running).unwrap().topology;
+    assert!(cancelled.is_serving(EU) && cancelled.layout == running.previous_layout);
+    crate::nodes::set_state(fixture.topology_mut(), NodeId::new(1), NodeState::Leaving);
+    assert!(cancel(fixture.facts(), &running).is_err());
+    fixture.stop_eu();
+    assert!(cancel(fixture.facts(), &running).unwrap().topology.former_regions.contains_key(&EU));
 }

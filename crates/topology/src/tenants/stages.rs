@@ -3,11 +3,11 @@
 //! Invariant: the new list of regions is committed only after all old regions have raised the barrier, and the target
 //! regions have applied every change before it. An old region erases the tenant only after that commit.
 
-use super::check::{names, obstacle, without};
-use crate::manager::{FillSample, Manager};
-use crate::only_copies::Inquiry;
-use crate::plan::{Awaited, Facts, Step, require, size};
+use super::check::{difference, move_blocker, region_names};
+use crate::only_copies::OnlyCopyCheck;
+use crate::plan::{ChangeStep, ClusterFacts, WaitResult, format_size, wait_if_any};
 use crate::recordings;
+use crate::service::{FillSample, TopologyService};
 use futures::future::join_all;
 use machine::control::erasure::ErasureScope;
 use machine::control::topology::TopologyUpdate;
@@ -20,208 +20,232 @@ use store::residence::{CoordinatorStep, InspectTenant, ResidenceReport, Residenc
 /// The time after which a barrier that has not led to the commit is lifted, so that writes go on.
 const BARRIER_MS_MAX: u64 = 10_000;
 /// The interval at which a tenant's growth is compared with its copy, and the longest delay of its writes.
-const SAMPLE_MS: u64 = 10_000;
+const SAMPLE_INTERVAL_MS: u64 = 10_000;
 const DELAY_MS_MAX: u64 = 800;
 
 /// Returns the next step that moves a tenant to `target_regions`, or `None` if there is nothing left to do.
-pub(super) async fn next(manager: &Manager, facts: Facts<'_>, tenant: TenantId, to: &[RegionId]) -> Option<Step> {
+pub(super) async fn next_step(
+    service: &TopologyService,
+    facts: ClusterFacts<'_>,
+    tenant: TenantId,
+    target_regions: &[RegionId],
+) -> Option<ChangeStep> {
     let owner = facts.control.tenants.get(&tenant)?;
     let residence = facts.topology.residences.get(&tenant).cloned().unwrap_or_default();
-    let mover = Mover { manager, facts, owner, residence: &residence };
+    let mover = TenantMover { service, facts, owner, residence: &residence };
     let step = match &residence.moving {
         Some(moving) => match moving.barrier {
             None => mover.await_copies(moving).await,
-            Some(barrier) => mover.hand_over(moving, barrier).await.or_else(|waiting| mover.lift(barrier, waiting)),
+            Some(barrier) => {
+                mover.hand_over(moving, barrier).await.or_else(|waiting| mover.lift_barrier(barrier, waiting))
+            }
         },
         None => {
-            let is_moved = owner.allowed_regions == to;
+            let is_moved = owner.allowed_regions == target_regions;
             // A region that returns erases its old copy first. A fenced one erases when it is back.
-            let is_awaited = |id: &RegionId| facts.topology.is_replication_source(*id) && (is_moved || to.contains(id));
+            let is_awaited =
+                |id: &RegionId| facts.topology.is_replication_source(*id) && (is_moved || target_regions.contains(id));
             let leaving: Vec<RegionId> = residence.leaving.iter().copied().filter(is_awaited).collect();
             match (leaving.is_empty(), is_moved) {
                 (false, _) => mover.await_erasure(&leaving).await,
-                (true, false) => mover.begin(to),
-                (true, true) => Err(mover.await_service().await.err()?),
+                (true, false) => mover.start(target_regions),
+                (true, true) => Err(mover.await_serving().await.err()?),
             }
         }
     };
-    Some(step.unwrap_or_else(Step::Wait))
+    Some(step.unwrap_or_else(ChangeStep::Wait))
 }
 
-struct Mover<'a> {
-    manager: &'a Manager,
-    facts: Facts<'a>,
+struct TenantMover<'a> {
+    service: &'a TopologyService,
+    facts: ClusterFacts<'a>,
     owner: &'a Tenant,
     residence: &'a Residence,
 }
 
-impl Mover<'_> {
-    fn begin(&self, to: &[RegionId]) -> Awaited<Step> {
+impl TenantMover<'_> {
+    fn start(&self, target_regions: &[RegionId]) -> WaitResult<ChangeStep> {
         if self.owner.allowed_regions.is_empty() {
-            return Ok(self.commit(to, &VersionVector::new()));
+            return Ok(self.commit(target_regions, &VersionVector::new()));
         }
-        require(obstacle(self.facts, self.owner, to).into_iter().collect())?;
-        let mut update = self.edit(|residence, id| {
-            residence.filling = without(to, &self.owner.allowed_regions).into_iter().collect();
-            residence.moving = Some(TenantMove { id, to: to.to_vec(), barrier: None });
+        wait_if_any(move_blocker(self.facts, self.owner, target_regions).into_iter().collect())?;
+        let mut update = self.edit_residence(|residence, id| {
+            residence.filling = difference(target_regions, &self.owner.allowed_regions).into_iter().collect();
+            residence.moving = Some(TenantMove { id, to: target_regions.to_vec(), barrier: None });
         });
         update.topology.extension.throttled_tenant = None;
-        Ok(self.advance(update, &format!("moves to {}", names(self.facts.topology, to))))
+        Ok(self.advance(update, &format!("moves to {}", region_names(self.facts.topology, target_regions))))
     }
 
     /// Decides on the barrier once it is likely to be short: the copies are complete, and no region lags.
-    async fn await_copies(&self, moving: &TenantMove) -> Awaited<Step> {
+    async fn await_copies(&self, moving: &TenantMove) -> WaitResult<ChangeStep> {
         let old = &self.owner.allowed_regions;
-        let nothing = VersionVector::new();
-        let reports = self.ask(&[old.clone(), without(&moving.to, old)].concat(), &nothing, None).await?;
-        if let Some(step) = self.slow_down(moving, &reports).await {
+        let no_changes = VersionVector::new();
+        let reports =
+            self.fetch_reports(&[old.clone(), difference(&moving.to, old)].concat(), &no_changes, None).await?;
+        if let Some(step) = self.throttle_writes(moving, &reports).await {
             return Ok(step);
         }
         let mut waiting = Vec::new();
         let mut written = VersionVector::new();
         for (region, report) in &reports {
-            waiting.extend(self.lack(*region, report));
+            waiting.extend(self.incomplete_reason(*region, report));
             if old.contains(region) {
                 written.join(&report.applied);
             }
         }
-        waiting.extend(obstacle(self.facts, self.owner, &moving.to));
+        waiting.extend(move_blocker(self.facts, self.owner, &moving.to));
         waiting.extend(self.unfenced_erasures());
-        require(waiting)?;
+        wait_if_any(waiting)?;
         self.await_changes(&moving.to, &written, None).await?;
         self.await_comparison(moving).await?;
-        self.await_proof(&moving.to, &written).await?;
-        self.await_backups(&[without(old, &moving.to), without(&moving.to, old)].concat()).await?;
+        self.await_other_copies(&moving.to, &written).await?;
+        self.await_backups(&[difference(old, &moving.to), difference(&moving.to, old)].concat()).await?;
         let at_ms = self.facts.now_ms;
-        let update = self.edit(|residence, epoch| {
+        let update = self.edit_residence(|residence, epoch| {
             residence.moving = Some(TenantMove { barrier: Some(Barrier { epoch, at_ms }), ..moving.clone() });
         });
         Ok(self.advance(update, "is complete in its new regions"))
     }
 
     /// Lengthens the delay of the tenant's writes if it grows at more than half the rate of its copy.
-    async fn slow_down(&self, moving: &TenantMove, reports: &[(RegionId, ResidenceReport)]) -> Option<Step> {
+    async fn throttle_writes(
+        &self,
+        moving: &TenantMove,
+        reports: &[(RegionId, ResidenceReport)],
+    ) -> Option<ChangeStep> {
         let copied = |report: &ResidenceReport| {
             if let ResidenceState::Filling { copied_bytes } = report.state { Some(copied_bytes) } else { None }
         };
         let copied_bytes = reports.iter().filter_map(|(_, report)| copied(report)).min()?;
         let at_ms = self.facts.now_ms;
-        let last = self.manager.fill.lock().filter(|last| last.move_id == moving.id);
-        if last.is_some_and(|last| at_ms.abs_diff(last.at_ms) < SAMPLE_MS) {
+        let last = self.service.fill_sample.lock().filter(|last| last.move_id == moving.id);
+        if last.is_some_and(|last| at_ms.abs_diff(last.at_ms) < SAMPLE_INTERVAL_MS) {
             return None;
         }
-        let size_bytes =
-            self.inspect(*self.owner.allowed_regions.first()?, &store::residence::GetTenantSize(self.owner.id)).await?;
-        *self.manager.fill.lock() = Some(FillSample { move_id: moving.id, at_ms, size_bytes, copied_bytes });
+        let size_bytes = self
+            .call_leader(*self.owner.allowed_regions.first()?, &store::residence::GetTenantSize(self.owner.id))
+            .await?;
+        *self.service.fill_sample.lock() = Some(FillSample { move_id: moving.id, at_ms, size_bytes, copied_bytes });
         // A copy that makes no progress at all is not slowed by writes.
-        let gained = copied_bytes.checked_sub(last?.copied_bytes).filter(|bytes| *bytes > 0)?;
-        let before_ms = self.facts.topology.write_delay_ms(self.owner.id).unwrap_or(1);
-        (2 * size_bytes.saturating_sub(last?.size_bytes) > gained && before_ms < DELAY_MS_MAX).then(|| {
-            let mut next = self.facts.topology.next();
-            let delay_ms = DELAY_MS_MAX.min(3 * before_ms);
-            next.extension.throttled_tenant = Some((self.owner.id, delay_ms));
-            self.advance(next.into(), &format!("outgrows its copy: each write waits {delay_ms} ms"))
-        })
+        let gained_bytes = copied_bytes.checked_sub(last?.copied_bytes).filter(|bytes| *bytes > 0)?;
+        let previous_delay_ms = self.facts.topology.write_delay_ms(self.owner.id).unwrap_or(1);
+        (2 * size_bytes.saturating_sub(last?.size_bytes) > gained_bytes && previous_delay_ms < DELAY_MS_MAX).then(
+            || {
+                let mut next = self.facts.topology.next();
+                let delay_ms = DELAY_MS_MAX.min(3 * previous_delay_ms);
+                next.extension.throttled_tenant = Some((self.owner.id, delay_ms));
+                self.advance(next.into(), &format!("outgrows its copy: each write waits {delay_ms} ms"))
+            },
+        )
     }
 
     /// Raises the barrier, waits until the new regions have everything before it, and commits the new list.
-    async fn hand_over(&self, moving: &TenantMove, barrier: Barrier) -> Awaited<Step> {
+    async fn hand_over(&self, moving: &TenantMove, barrier: Barrier) -> WaitResult<ChangeStep> {
         let old = &self.owner.allowed_regions;
-        let to = &moving.to;
-        let nothing = VersionVector::new();
-        let leaving = without(old, to);
-        let new = without(to, old);
-        let staying = without(old, &leaving);
-        let bar = |leaves: bool| Some((barrier.epoch, CoordinatorStep::RaiseBarrier { is_leaving: leaves }));
-        let (closed, barred) =
-            futures::join!(self.ask(&leaving, &nothing, bar(true)), self.ask(&staying, &nothing, bar(false)));
+        let target_regions = &moving.to;
+        let no_changes = VersionVector::new();
+        let leaving = difference(old, target_regions);
+        let new = difference(target_regions, old);
+        let staying = difference(old, &leaving);
+        let barrier_order = |leaves: bool| Some((barrier.epoch, CoordinatorStep::RaiseBarrier { is_leaving: leaves }));
+        let (leaving_reports, staying_reports) = futures::join!(
+            self.fetch_reports(&leaving, &no_changes, barrier_order(true)),
+            self.fetch_reports(&staying, &no_changes, barrier_order(false))
+        );
         let mut cut = VersionVector::new();
-        for (region, report) in closed?.into_iter().chain(barred?) {
-            require(self.lack(region, &report).into_iter().collect())?;
+        for (region, report) in leaving_reports?.into_iter().chain(staying_reports?) {
+            wait_if_any(self.incomplete_reason(region, &report).into_iter().collect())?;
             if report.barrier.0 != barrier.epoch {
-                return Err(vec![format!("region {} has not raised the barrier", self.name(region))]);
+                return Err(vec![format!("region {} has not raised the barrier", self.region_name(region))]);
             }
             cut.join(&report.barrier.1);
         }
         if !leaving.is_empty() {
-            self.await_changes(to, &cut, None).await?;
+            self.await_changes(target_regions, &cut, None).await?;
         }
-        self.await_proof(to, &cut).await?;
+        self.await_other_copies(target_regions, &cut).await?;
         // A snapshot can restart a copy until it is confirmed. If no region stays, there would be no source after the
         // commit, so the copies are confirmed before it. That is safe then, because no region takes writes.
         let confirm = staying.is_empty().then_some((barrier.epoch, CoordinatorStep::Confirm));
-        for (region, report) in self.await_changes(to, &cut, confirm).await? {
-            require(self.lack(region, &report).into_iter().collect())?;
+        for (region, report) in self.await_changes(target_regions, &cut, confirm).await? {
+            wait_if_any(self.incomplete_reason(region, &report).into_iter().collect())?;
             let is_confirmed = report.state == ResidenceState::Serving && report.epoch == barrier.epoch;
             if new.contains(&region) && !is_confirmed && (confirm.is_some() || report.state != ResidenceState::Filled) {
-                return Err(vec![format!("region {} has not confirmed its copy", self.name(region))]);
+                return Err(vec![format!("region {} has not confirmed its copy", self.region_name(region))]);
             }
         }
-        Ok(self.commit(to, &cut))
+        Ok(self.commit(target_regions, &cut))
     }
 
     /// Lifts a barrier that has lasted too long. The move then waits as before it.
-    fn lift(&self, barrier: Barrier, waiting: Vec<String>) -> Awaited<Step> {
+    fn lift_barrier(&self, barrier: Barrier, waiting: Vec<String>) -> WaitResult<ChangeStep> {
         if self.facts.now_ms.abs_diff(barrier.at_ms) < BARRIER_MS_MAX {
             return Err(waiting);
         }
-        let update = self.edit(|residence, epoch| {
+        let update = self.edit_residence(|residence, epoch| {
             residence.epoch = epoch;
             residence.moving.iter_mut().for_each(|moving| moving.barrier = None);
         });
         Ok(self.advance(update, &format!("stays in its regions for now: {}", waiting.join("; "))))
     }
 
-    fn commit(&self, to: &[RegionId], cut: &VersionVector) -> Step {
-        let mut update = self.edit(|residence, epoch| {
-            let left = without(&self.owner.allowed_regions, to);
-            residence.leaving.extend(&left);
-            residence.former.extend(left);
+    fn commit(&self, target_regions: &[RegionId], cut: &VersionVector) -> ChangeStep {
+        let mut update = self.edit_residence(|residence, epoch| {
+            let departed = difference(&self.owner.allowed_regions, target_regions);
+            residence.leaving.extend(&departed);
+            residence.former.extend(departed);
             residence.added.append(&mut residence.filling);
-            residence.added.retain(|region| to.contains(region));
+            residence.added.retain(|region| target_regions.contains(region));
             residence.cut.join(cut);
             residence.epoch = epoch;
             residence.moving = None;
         });
-        update.tenants.insert(self.owner.id, to.to_vec());
-        self.advance(update, &format!("is in {}", names(self.facts.topology, to)))
+        update.tenants.insert(self.owner.id, target_regions.to_vec());
+        self.advance(update, &format!("is in {}", region_names(self.facts.topology, target_regions)))
     }
 
-    async fn await_erasure(&self, leaving: &[RegionId]) -> Awaited<Step> {
+    async fn await_erasure(&self, leaving: &[RegionId]) -> WaitResult<ChangeStep> {
         let added = self.residence.added.iter().filter(|region| self.facts.topology.is_replication_source(**region));
         let regions: Vec<RegionId> = added.chain(leaving).copied().collect();
         let mut waiting = self.await_backups(&regions).await.err().unwrap_or_default();
-        for (region, report) in self.ask(leaving, &VersionVector::new(), None).await? {
+        for (region, report) in self.fetch_reports(leaving, &VersionVector::new(), None).await? {
             if report.state != ResidenceState::Left || report.epoch < self.residence.epoch {
-                waiting.push(format!("region {} erases the tenant", self.name(region)));
+                waiting.push(format!("region {} erases the tenant", self.region_name(region)));
             }
-            waiting.extend(recordings::erasure_waits(&self.manager.node, self.facts, self.owner.id, region).await);
+            waiting.extend(recordings::erasure_waits(&self.service.node, self.facts, self.owner.id, region).await);
         }
-        require(waiting)?;
-        let update = self.edit(|residence, _| residence.leaving.retain(|region| !leaving.contains(region)));
-        Ok(self.advance(update, &format!("is erased in {}", names(self.facts.topology, leaving))))
+        wait_if_any(waiting)?;
+        let update = self.edit_residence(|residence, _| residence.leaving.retain(|region| !leaving.contains(region)));
+        Ok(self.advance(update, &format!("is erased in {}", region_names(self.facts.topology, leaving))))
     }
 
     /// Waits until the regions that have copied the tenant serve it, and the backups know that.
-    async fn await_service(&self) -> Awaited<()> {
+    async fn await_serving(&self) -> WaitResult<()> {
         let added = self.residence.added.iter().copied();
         let added: Vec<RegionId> = added.filter(|region| self.facts.topology.is_replication_source(*region)).collect();
-        let reports = self.ask(&added, &VersionVector::new(), None).await?;
+        let reports = self.fetch_reports(&added, &VersionVector::new(), None).await?;
         let absent = reports
             .iter()
             .filter(|(_, report)| !matches!(report.state, ResidenceState::Serving | ResidenceState::Unmoved));
-        require(
-            absent.map(|(region, _)| format!("region {} does not serve the tenant yet", self.name(*region))).collect(),
+        wait_if_any(
+            absent
+                .map(|(region, _)| format!("region {} does not serve the tenant yet", self.region_name(*region)))
+                .collect(),
         )?;
-        let mut regions = self.manager.node.serving_regions();
+        let mut regions = self.service.node.serving_regions();
         regions.retain(|region| self.facts.topology.has_hosted(self.owner, *region));
         self.await_backups(&regions).await
     }
 
     /// Waits for backups of the regions that come or leave. It runs before and after the hand-over, so that increments
     /// lead across it.
-    async fn await_backups(&self, regions: &[RegionId]) -> Awaited<()> {
-        require(Inquiry::for_step(&self.manager.node, self.facts).close_gaps(self.owner.id, regions.to_vec()).await)
+    async fn await_backups(&self, regions: &[RegionId]) -> WaitResult<()> {
+        wait_if_any(
+            OnlyCopyCheck::for_step(&self.service.node, self.facts)
+                .request_move_backups(self.owner.id, regions.to_vec())
+                .await,
+        )
     }
 
     /// Waits until the `target_regions` have these changes, and returns their reports. All other regions need the
@@ -229,56 +253,62 @@ impl Mover<'_> {
     /// continue without them.
     async fn await_changes(
         &self,
-        to: &[RegionId],
+        target_regions: &[RegionId],
         changes: &VersionVector,
         order: Option<(u64, CoordinatorStep)>,
-    ) -> Awaited<Vec<(RegionId, ResidenceReport)>> {
+    ) -> WaitResult<Vec<(RegionId, ResidenceReport)>> {
         let topology = self.facts.topology;
-        let leaving = without(&self.owner.allowed_regions, to);
+        let leaving = difference(&self.owner.allowed_regions, target_regions);
         let headers: VersionVector = changes.iter().filter(|(origin, _)| leaving.contains(&origin.region)).collect();
         let pulls = |id: &RegionId| {
             topology.is_replication_source(*id)
                 && !matches!(topology.regions.get(id), Some(RegionState::Joining { .. }))
         };
-        let all: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).filter(pulls).collect();
-        let others = if headers.is_empty() { Vec::new() } else { without(&all, to) };
-        let (members, others) = futures::join!(self.ask(to, changes, order), self.ask(&others, &headers, None));
+        let pulling: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).filter(pulls).collect();
+        let others = if headers.is_empty() { Vec::new() } else { difference(&pulling, target_regions) };
+        let (members, others) = futures::join!(
+            self.fetch_reports(target_regions, changes, order),
+            self.fetch_reports(&others, &headers, None)
+        );
         let members = members?;
         let mut waiting = Vec::new();
         for (reports, wanted) in [(&members, changes), (&others?, &headers)] {
             let behind = reports.iter().filter(|(_, report)| !report.applied.covers(wanted));
-            waiting
-                .extend(behind.map(|(region, _)| format!("region {} catches up with the changes", self.name(*region))));
+            waiting.extend(
+                behind.map(|(region, _)| format!("region {} catches up with the changes", self.region_name(*region))),
+            );
         }
-        require(waiting).map(|()| members)
+        wait_if_any(waiting).map(|()| members)
     }
 
     /// Waits until the coming regions have compared their copies with one that is to be erased.
-    async fn await_comparison(&self, moving: &TenantMove) -> Awaited<()> {
-        let Some(from) = without(&self.owner.allowed_regions, &moving.to).pop() else { return Ok(()) };
+    async fn await_comparison(&self, moving: &TenantMove) -> WaitResult<()> {
+        let Some(from) = difference(&self.owner.allowed_regions, &moving.to).pop() else { return Ok(()) };
         let request = CompareCopyRequest { tenant: self.owner.id, from, move_id: moving.id };
-        let asked: Vec<_> = moving.to.iter().map(|region| self.inspect(*region, &request)).collect();
-        let reasons = moving.to.iter().zip(join_all(asked).await).filter_map(|(region, response)| {
+        let requests: Vec<_> = moving.to.iter().map(|region| self.call_leader(*region, &request)).collect();
+        let reasons = moving.to.iter().zip(join_all(requests).await).filter_map(|(region, response)| {
             let state = response.map_or_else(|| Some("does not respond, or needs an upgrade".into()), Result::err)?;
-            Some(format!("region {} {state}", self.name(*region)))
+            Some(format!("region {} {state}", self.region_name(*region)))
         });
-        require(reasons.collect())
+        wait_if_any(reasons.collect())
     }
 
     /// Waits until the `target_regions` have the recordings of these changes, and a backup if the old regions had one.
-    async fn await_proof(&self, to: &[RegionId], changes: &VersionVector) -> Awaited<()> {
-        let answer = Inquiry::for_step(&self.manager.node, self.facts).of_tenant(self.owner, to, changes).await;
-        require(self.manager.waits(self.facts.topology, answer))
+    async fn await_other_copies(&self, target_regions: &[RegionId], changes: &VersionVector) -> WaitResult<()> {
+        let findings = OnlyCopyCheck::for_step(&self.service.node, self.facts)
+            .check_tenant(self.owner, target_regions, changes)
+            .await;
+        wait_if_any(self.service.record_findings(self.facts.topology, findings))
     }
 
     /// Returns the reason why an old or a new region does not have all of the tenant.
-    fn lack(&self, region: RegionId, report: &ResidenceReport) -> Option<String> {
-        let name = self.name(region);
+    fn incomplete_reason(&self, region: RegionId, report: &ResidenceReport) -> Option<String> {
+        let name = self.region_name(region);
         let is_old = self.owner.allows_region(region);
 
         match report.state {
             ResidenceState::Filling { copied_bytes } => {
-                Some(format!("region {name} has copied {}", size(copied_bytes)))
+                Some(format!("region {name} has copied {}", format_size(copied_bytes)))
             }
             _ if self.facts.control.incomplete_tables(self.owner, &[region]).next().is_some() => {
                 Some(format!("region {name} has not got the tenant back since it lost its disks"))
@@ -303,29 +333,29 @@ impl Mover<'_> {
     }
 
     /// Returns the reports of all these regions.
-    async fn ask(
+    async fn fetch_reports(
         &self,
         regions: &[RegionId],
         wanted: &VersionVector,
         order: Option<(u64, CoordinatorStep)>,
-    ) -> Awaited<Vec<(RegionId, ResidenceReport)>> {
+    ) -> WaitResult<Vec<(RegionId, ResidenceReport)>> {
         let request = InspectTenant { tenant: self.owner.id, wait_for: wanted.clone(), step: order };
-        let asked: Vec<_> = regions.iter().map(|region| self.inspect(*region, &request)).collect();
-        let responses = join_all(asked).await;
+        let requests: Vec<_> = regions.iter().map(|region| self.call_leader(*region, &request)).collect();
+        let responses = join_all(requests).await;
         let mut reports = Vec::new();
         let mut waiting = Vec::new();
         for (region, response) in regions.iter().zip(responses) {
             match response {
                 Some(report) => reports.push((*region, report)),
-                None => waiting.push(format!("region {} does not respond", self.name(*region))),
+                None => waiting.push(format!("region {} does not respond", self.region_name(*region))),
             }
         }
-        require(waiting).map(|()| reports)
+        wait_if_any(waiting).map(|()| reports)
     }
 
     /// Asks the leader of the tenant's group, which has just responded to the survey, so that no dead node costs time.
-    async fn inspect<C: Call>(&self, region: RegionId, request: &C) -> Option<C::Response> {
-        let node = &self.manager.node;
+    async fn call_leader<C: Call>(&self, region: RegionId, request: &C) -> Option<C::Response> {
+        let node = &self.service.node;
         let topology = self.facts.topology;
         let group = topology.partition_group(node.tenant_partition(self.owner.id));
         let leader = self.facts.survey.leader(topology, region, group)?.0;
@@ -333,17 +363,17 @@ impl Mover<'_> {
     }
 
     /// Returns the next topology with a changed residence. The edit gets its epoch.
-    fn edit(&self, edit: impl FnOnce(&mut Residence, u64)) -> TopologyUpdate {
+    fn edit_residence(&self, edit: impl FnOnce(&mut Residence, u64)) -> TopologyUpdate {
         let mut next = self.facts.topology.next();
         edit(next.residences.entry(self.owner.id).or_default(), next.epoch);
         next.into()
     }
 
-    fn advance(&self, update: TopologyUpdate, predicate: &str) -> Step {
-        Step::Advance(Box::new(update), format!("tenant {} {predicate}", self.owner.name))
+    fn advance(&self, update: TopologyUpdate, text: &str) -> ChangeStep {
+        ChangeStep::Advance(Box::new(update), format!("tenant {} {text}", self.owner.name))
     }
 
-    fn name(&self, region: RegionId) -> String {
+    fn region_name(&self, region: RegionId) -> String {
         self.facts.topology.region_name(region)
     }
 }

@@ -3,9 +3,9 @@
 //! A rotation adds an authority, waits until all nodes trust it, lets it issue the certificates of links, later those of
 //! the API, waits until all are replaced, and retires the others. Each step follows from the topology and the reports.
 
-use super::report::{self, Reports};
-use super::submit::{RESOURCE, submit};
-use crate::manager::Manager;
+use super::report::{self, CertificateReports};
+use super::submit::{RESOURCE, submit_secret_change};
+use crate::service::TopologyService;
 use crate::types::NewAuthority;
 use api::types::Requester;
 use api::{ApiResult, Problem};
@@ -23,8 +23,8 @@ const ONLINE_MAX: usize = 8;
 const API_AFTER_HOURS_MAX: u32 = 365 * 24;
 
 /// Returns the authority that issues these certificates now, if this node has its key.
-pub fn issuer(trust: &Trust, control: &ControlState, of: CertificateUse) -> Option<CertificateAuthority> {
-    let root = trust.online.iter().find(|root| root.key == trust.issuer(of))?;
+pub fn issuer(trust: &Trust, control: &ControlState, usage: CertificateUse) -> Option<CertificateAuthority> {
+    let root = trust.online.iter().find(|root| root.key == trust.issuer(usage))?;
     CertificateAuthority::load(&root.certificate, &control.secrets.authorities.get(&root.key)?.0).ok()
 }
 
@@ -34,14 +34,18 @@ pub fn cross_certificate<'a>(trust: &Trust, control: &'a ControlState) -> Option
 }
 
 /// Returns the short name of an authority.
-pub(super) fn id(key: &Fingerprint) -> String {
+pub(super) fn short_id(key: &Fingerprint) -> String {
     hex::encode(&key[..6])
 }
 
 /// Creates an authority, lists it in the topology, and returns its keys. The first one issues at once.
-fn add(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiResult<(Fingerprint, RedactedString)> {
-    let world = &manager.node.world;
-    let created = match manager.first_authority.get().filter(|_| next.trust.online.is_empty()) {
+fn add_authority(
+    service: &TopologyService,
+    next: &mut Topology,
+    held: ActiveCertificates,
+) -> ApiResult<(Fingerprint, RedactedString)> {
+    let world = &service.node.world;
+    let created = match service.first_authority.get().filter(|_| next.trust.online.is_empty()) {
         Some(first) => CertificateAuthority::load(&first.certificate_pem, &first.key_pem),
         None => CertificateAuthority::create_online(&next.cluster.name, world.clock.wall_ms(), &*world.entropy),
     };
@@ -60,64 +64,85 @@ fn add(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiR
 }
 
 /// Stores the key of the first authority, before the adoption commits the topology that lists it.
-pub(super) async fn add_at_adoption(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiResult<()> {
-    let (key, private) = add(manager, next, held)?;
-    let draft = manager.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &id(&key));
-    submit(manager, SecretChange::AddAuthority { key, private, update: None }, Vec::new(), draft).await
+pub(super) async fn add_at_adoption(
+    service: &TopologyService,
+    next: &mut Topology,
+    held: ActiveCertificates,
+) -> ApiResult<()> {
+    let (key, private) = add_authority(service, next, held)?;
+    let draft = service.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &short_id(&key));
+    submit_secret_change(service, SecretChange::AddAuthority { key, private, update: None }, Vec::new(), draft).await
 }
 
-impl Manager {
+impl TopologyService {
     /// Creates an online authority if an adopted cluster has none, as after a restore.
     pub(crate) async fn ensure_authority(&self) -> ApiResult<()> {
         let topology = self.node.topology();
         if !topology.is_adopted() || !topology.trust.online.is_empty() {
             return Ok(());
         }
-        let Some(held) = report::held(self) else { return Ok(()) };
+        let Some(held) = report::local_certificates(self) else { return Ok(()) };
         let mut next = topology.next();
-        let (key, private) = add(self, &mut next, held)?;
-        let draft = self.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &id(&key));
-        submit(self, SecretChange::AddAuthority { key, private, update: Some(next.into()) }, Vec::new(), draft).await
+        let (key, private) = add_authority(self, &mut next, held)?;
+        let draft = self.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &short_id(&key));
+        submit_secret_change(
+            self,
+            SecretChange::AddAuthority { key, private, update: Some(next.into()) },
+            Vec::new(),
+            draft,
+        )
+        .await
     }
 }
 
 /// Starts a rotation. It supersedes a running one, whose authority may have been stolen meanwhile.
-pub(super) async fn rotate(manager: &Manager, who: &Requester, request: &NewAuthority) -> ApiResult<()> {
-    let node = &manager.node;
+pub(super) async fn rotate(service: &TopologyService, requester: &Requester, request: &NewAuthority) -> ApiResult<()> {
+    let node = &service.node;
     let hours = request.api_after_hours;
     if hours > API_AFTER_HOURS_MAX {
         return Err(Problem::invalid("api_after_hours", format!("at most {API_AFTER_HOURS_MAX}")));
     }
-    let held = report::held(manager).ok_or_else(|| Problem::conflict("this node has no certificates"))?;
-    manager.adopt(who).await?;
-    manager.ensure_authority().await?;
+    let held = report::local_certificates(service).ok_or_else(|| Problem::conflict("this node has no certificates"))?;
+    service.adopt(requester).await?;
+    service.ensure_authority().await?;
     node.confirmed_now_ms().await.ok_or_else(starting_problem)?;
     let mut next = node.topology().next();
     if next.trust.online.len() >= ONLINE_MAX {
         return Err(Problem::conflict("too many rotations are unfinished: see what the last one waits for"));
     }
-    let (key, private) = add(manager, &mut next, held)?;
+    let (key, private) = add_authority(service, &mut next, held)?;
     let drops_offline = request.drop_offline || next.trust.rotation.is_some_and(|running| running.drops_offline);
     let api_from_ms = node.world.clock.wall_ms() + u64::from(hours) * HOUR_MS;
     next.trust.rotation = Some(AuthorityRotation { api_from_ms, drops_offline });
-    let also = if drops_offline { ", and drop the offline one" } else { "" };
-    let effect = format!("replace the online authority, for clients after {hours} h{also}");
-    let values = serde_json::json!({"change": effect, "authority": id(&key)});
-    let draft =
-        with_resource_and_values(node.caller_draft(who, audit::Action::AuthorityRotate), RESOURCE.into(), &values);
-    submit(manager, SecretChange::AddAuthority { key, private, update: Some(next.into()) }, vec![effect], draft).await
+    let suffix = if drops_offline { ", and drop the offline one" } else { "" };
+    let effect = format!("replace the online authority, for clients after {hours} h{suffix}");
+    let values = serde_json::json!({"change": effect, "authority": short_id(&key)});
+    let draft = with_resource_and_values(
+        node.caller_draft(requester, audit::Action::AuthorityRotate),
+        RESOURCE.into(),
+        &values,
+    );
+    submit_secret_change(
+        service,
+        SecretChange::AddAuthority { key, private, update: Some(next.into()) },
+        vec![effect],
+        draft,
+    )
+    .await
 }
 
 /// Returns the things that a rotation waits for before its next step.
-pub(super) fn waiting(topology: &Topology, reports: &Reports, now_ms: u64) -> Vec<String> {
+pub(super) fn rotation_waits(topology: &Topology, reports: &CertificateReports, now_ms: u64) -> Vec<String> {
     let trust = &topology.trust;
     if waits_for_clients(trust, now_ms) {
         return vec!["the time that clients get to trust the new authority".into()];
     }
-    let lack = |id: &model::NodeId| {
-        let why = match reports.get(id) {
+    let wait_reason = |id: &model::NodeId| {
+        let reason = match reports.get(id) {
             None => "does not respond: start, remove or revoke it",
-            Some(report) if report.newest != trust.online.last().map(|root| root.key) => "lacks the new authority",
+            Some(report) if report.newest_authority != trust.online.last().map(|root| root.key) => {
+                "lacks the new authority"
+            }
             Some(_) if !trust.uses_newest_issuer(CertificateUse::Api) => return None,
             Some(report)
                 if trust.is_superseded(CertificateUse::Link, report.held.link.signed_by)
@@ -127,9 +152,9 @@ pub(super) fn waiting(topology: &Topology, reports: &Reports, now_ms: u64) -> Ve
             }
             Some(_) => return None,
         };
-        Some(format!("{} {why}", topology.node_name(*id)))
+        Some(format!("{} {reason}", topology.node_name(*id)))
     };
-    topology.members.keys().filter(|id| !trust.revoked.contains(*id)).filter_map(lack).collect()
+    topology.members.keys().filter(|id| !trust.revoked.contains(*id)).filter_map(wait_reason).collect()
 }
 
 fn waits_for_clients(trust: &Trust, now_ms: u64) -> bool {
@@ -138,7 +163,7 @@ fn waits_for_clients(trust: &Trust, now_ms: u64) -> bool {
 }
 
 /// Takes the next step of a rotation, and returns its description.
-fn step(trust: &mut Trust) -> Option<&'static str> {
+fn step_rotation(trust: &mut Trust) -> Option<&'static str> {
     let rotation = trust.rotation?;
     let newest = trust.online.last()?.key;
     if trust.link_issuer != newest {
@@ -159,31 +184,32 @@ fn step(trust: &mut Trust) -> Option<&'static str> {
 }
 
 /// Commits the next step of a rotation, if it waits for nothing.
-pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
-    let topology = manager.node.topology();
-    let now_ms = manager.node.world.clock.wall_ms();
+pub(super) async fn advance(service: &TopologyService) -> ApiResult<()> {
+    let topology = service.node.topology();
+    let now_ms = service.node.world.clock.wall_ms();
     if topology.trust.rotation.is_none() || waits_for_clients(&topology.trust, now_ms) {
         return Ok(());
     }
-    let reports = report::collect(&manager.node, &topology).await;
+    let reports = report::collect(&service.node, &topology).await;
     let mut next = topology.next();
-    let Some(text) = step(&mut next.trust).filter(|_| waiting(&topology, &reports, now_ms).is_empty()) else {
+    let Some(text) = step_rotation(&mut next.trust).filter(|_| rotation_waits(&topology, &reports, now_ms).is_empty())
+    else {
         return Ok(());
     };
-    manager.commit(next.into(), manager.system_draft(audit::Action::AuthorityRotate, RESOURCE.into(), text)).await
+    service.commit(next.into(), service.system_draft(audit::Action::AuthorityRotate, RESOURCE.into(), text)).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trust::report::Report;
+    use crate::trust::report::CertificateReport;
     use model::NodeId;
     use model::topology::{ActiveCertificate, CertificateIssuer, Member};
 
     #[test]
-    fn a_rotation_waits_for_every_node_that_is_not_revoked_and_for_the_clients() {
+    fn rotation_waits_for_unrevoked_nodes_and_clients() {
         let [offline, old, new] = [1, 2, 3].map(|byte| RootCertificate { key: [byte; 32], certificate: String::new() });
-        let one = NodeId::new(1);
+        let active = NodeId::new(1);
         let revoked = NodeId::new(2);
         let trust = Trust {
             offline: vec![offline.clone()],
@@ -194,21 +220,22 @@ mod tests {
             revoked: [revoked].into(),
             ..Trust::default()
         };
-        let members = [one, revoked].map(|id| (id, Member::default())).into();
+        let members = [active, revoked].map(|id| (id, Member::default())).into();
         let mut topology = Topology { members, trust, ..Topology::default() };
-        assert_eq!(waiting(&topology, &Reports::new(), 0).len(), 1);
-        let mut steps = |newest: &RootCertificate, link, api, now_ms| {
+        assert_eq!(rotation_waits(&topology, &CertificateReports::new(), 0).len(), 1);
+        let mut try_step = |newest: &RootCertificate, link, api, now_ms| {
             let held = |signed_by| ActiveCertificate { key: [0; 32], signed_by, expires_ms: 0 };
             let held = ActiveCertificates { link: held(link), api: held(api), roots: Vec::new() };
-            let reports: Reports = [(one, Report { held, newest: Some(newest.key) })].into();
-            waiting(&topology, &reports, now_ms).is_empty() && step(&mut topology.trust).is_some()
+            let reports: CertificateReports =
+                [(active, CertificateReport { held, newest_authority: Some(newest.key) })].into();
+            rotation_waits(&topology, &reports, now_ms).is_empty() && step_rotation(&mut topology.trust).is_some()
         };
         let by_old = CertificateIssuer::Online(old.key);
         let by_new = CertificateIssuer::Online(new.key);
-        assert!(!steps(&old, by_old, by_old, 0) && steps(&new, by_old, by_old, 0), "links");
-        assert!(!steps(&new, by_new, by_old, 9) && steps(&new, by_new, by_old, 10), "the API");
-        assert!(!steps(&new, by_new, by_old, 10) && !steps(&new, CertificateIssuer::Offline, by_new, 10));
-        assert!(steps(&new, by_new, CertificateIssuer::Foreign, 10), "the operator's own certificate stays");
+        assert!(!try_step(&old, by_old, by_old, 0) && try_step(&new, by_old, by_old, 0), "links");
+        assert!(!try_step(&new, by_new, by_old, 9) && try_step(&new, by_new, by_old, 10), "the API");
+        assert!(!try_step(&new, by_new, by_old, 10) && !try_step(&new, CertificateIssuer::Offline, by_new, 10));
+        assert!(try_step(&new, by_new, CertificateIssuer::Foreign, 10), "the operator's own certificate stays");
         let Trust { online, retired, rotation, .. } = topology.trust;
         assert_eq!((online, retired, rotation), (vec![new], vec![old, offline], None));
     }

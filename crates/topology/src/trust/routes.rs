@@ -1,9 +1,9 @@
 //! Routes for certificates and keys.
 
 use super::submit::RESOURCE;
-use super::view::view;
+use super::view::trust_view;
 use super::{authority, nodes, signatures, signing};
-use crate::manager::Manager;
+use crate::service::TopologyService;
 use crate::types::{
     NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, NewSignatures, SigningRequests, TrustView,
 };
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
+pub(crate) fn router() -> OpenApiRouter<Arc<TopologyService>> {
     OpenApiRouter::new()
         .routes(routes!(get_trust))
         .routes(routes!(revoke_node))
@@ -32,10 +32,10 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
 
 /// Get the state of certificates and keys
 #[utoipa::path(get, path = "/v1/trust", tag = "cluster", responses((status = 200, body = TrustView)))]
-async fn get_trust(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-    topic.node.audit_view(&who, RESOURCE).await?;
-    json(StatusCode::OK, &view(&topic).await)
+async fn get_trust(service: State<TopologyService>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    service.node.authorize(&requester, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+    service.node.audit_view(&requester, RESOURCE).await?;
+    json(StatusCode::OK, &trust_view(&service).await)
 }
 
 /// Revoke the key of a node
@@ -44,15 +44,15 @@ async fn get_trust(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResu
 #[utoipa::path(post, path = "/v1/trust/revocations", tag = "cluster", request_body = NewRevocation,
     responses((status = 200, body = TrustView)))]
 async fn revoke_node(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewRevocation>,
 ) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-    let done = nodes::revoke(&topic, &who, &request.value).await;
-    topic.node.audit_if_rejected(&who, audit::Action::NodeRevoke, RESOURCE.into(), done).await?;
-    json(StatusCode::OK, &view(&topic).await)
+    service.node.authorize(&requester, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    let result = nodes::revoke(&service, &requester, &request.value).await;
+    service.node.audit_if_rejected(&requester, audit::Action::NodeRevoke, RESOURCE.into(), result).await?;
+    json(StatusCode::OK, &trust_view(&service).await)
 }
 
 /// Rotate the online authority
@@ -61,15 +61,15 @@ async fn revoke_node(
 #[utoipa::path(post, path = "/v1/trust/authorities", tag = "cluster", request_body = NewAuthority,
     responses((status = 202, body = TrustView)))]
 async fn rotate_authority(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewAuthority>,
 ) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-    let done = authority::rotate(&topic, &who, &request.value).await;
-    topic.node.audit_if_rejected(&who, audit::Action::AuthorityRotate, RESOURCE.into(), done).await?;
-    json(StatusCode::ACCEPTED, &view(&topic).await)
+    service.node.authorize(&requester, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    let result = authority::rotate(&service, &requester, &request.value).await;
+    service.node.audit_if_rejected(&requester, audit::Action::AuthorityRotate, RESOURCE.into(), result).await?;
+    json(StatusCode::ACCEPTED, &trust_view(&service).await)
 }
 
 /// Get what the offline authority has to sign
@@ -77,9 +77,13 @@ async fn rotate_authority(
 /// `holdfast cluster sign` signs it, so that clients need no other authority.
 #[utoipa::path(get, path = "/v1/trust/signing-requests", tag = "cluster",
     responses((status = 200, body = SigningRequests)))]
-async fn get_signing_requests(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-    json(StatusCode::OK, &signatures::requests(&topic.node).await?)
+async fn get_signing_requests(
+    service: State<TopologyService>,
+    requester: Requester,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    service.node.authorize(&requester, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    json(StatusCode::OK, &signatures::signing_requests(&service.node).await?)
 }
 
 /// Store certificates of the offline authority
@@ -88,16 +92,16 @@ async fn get_signing_requests(topic: State<Manager>, who: Requester, _: NoQuery)
 #[utoipa::path(post, path = "/v1/trust/signatures", tag = "cluster", request_body = NewSignatures,
     responses((status = 200, body = TrustView)))]
 async fn store_signatures(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewSignatures>,
 ) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-    let draft = topic.node.caller_draft(&who, audit::Action::CertificateRenew);
-    let done = signatures::store(&topic, &request.value.certificates, draft).await;
-    topic.node.audit_if_rejected(&who, audit::Action::CertificateRenew, RESOURCE.into(), done).await?;
-    json(StatusCode::OK, &view(&topic).await)
+    service.node.authorize(&requester, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    let draft = service.node.caller_draft(&requester, audit::Action::CertificateRenew);
+    let result = signatures::store(&service, &request.value.certificates, draft).await;
+    service.node.audit_if_rejected(&requester, audit::Action::CertificateRenew, RESOURCE.into(), result).await?;
+    json(StatusCode::OK, &trust_view(&service).await)
 }
 
 /// Rotate the session key
@@ -106,15 +110,15 @@ async fn store_signatures(
 #[utoipa::path(post, path = "/v1/trust/session-keys", tag = "cluster", request_body = NewSessionKey,
     responses((status = 202, body = TrustView)))]
 async fn rotate_session_key(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewSessionKey>,
 ) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-    let done = signing::rotate_session_key(&topic, &who, &request.value).await;
-    topic.node.audit_if_rejected(&who, audit::Action::SessionKeyRotate, RESOURCE.into(), done).await?;
-    json(StatusCode::ACCEPTED, &view(&topic).await)
+    service.node.authorize(&requester, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    let result = signing::rotate_session_key(&service, &requester, &request.value).await;
+    service.node.audit_if_rejected(&requester, audit::Action::SessionKeyRotate, RESOURCE.into(), result).await?;
+    json(StatusCode::ACCEPTED, &trust_view(&service).await)
 }
 
 /// Rotate the audit key of a region
@@ -123,13 +127,13 @@ async fn rotate_session_key(
 #[utoipa::path(post, path = "/v1/trust/audit-keys", tag = "cluster", request_body = NewAuditKey,
     responses((status = 200, body = TrustView)))]
 async fn rotate_audit_key(
-    topic: State<Manager>,
-    who: Requester,
+    service: State<TopologyService>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewAuditKey>,
 ) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-    let done = signing::rotate_audit_key(&topic, &who, &request.value).await;
-    topic.node.audit_if_rejected(&who, audit::Action::AuditKeyRotate, RESOURCE.into(), done).await?;
-    json(StatusCode::OK, &view(&topic).await)
+    service.node.authorize(&requester, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    let result = signing::rotate_audit_key(&service, &requester, &request.value).await;
+    service.node.audit_if_rejected(&requester, audit::Action::AuditKeyRotate, RESOURCE.into(), result).await?;
+    json(StatusCode::OK, &trust_view(&service).await)
 }

@@ -19,7 +19,7 @@ use replica::Node;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::sync::Arc;
-use topology::Manager;
+use topology::TopologyService;
 use transport::certificate::{CertificateInfo, is_issued_by};
 use transport::{IssuedCertificate, QuicLink};
 
@@ -33,7 +33,7 @@ const LAST_RESORT_MS: u64 = DAY_MS;
 const USES: [CertificateUse; 2] = [CertificateUse::Link, CertificateUse::Api];
 
 pub(super) struct Renewal {
-    manager: Arc<Manager>,
+    manager: Arc<TopologyService>,
     link: Arc<QuicLink>,
     api: Arc<ApiCertificate>,
     files: Files,
@@ -71,7 +71,7 @@ pub(super) fn draft(node: &Node, action: audit::Action, purpose: &str) -> AuditD
 
 impl Renewal {
     pub(super) fn new(
-        manager: Arc<Manager>,
+        manager: Arc<TopologyService>,
         link: Arc<QuicLink>,
         api: Arc<ApiCertificate>,
         files: Files,
@@ -136,7 +136,7 @@ impl Renewal {
         let link = held(CertificateUse::Link)?;
         let api = held(CertificateUse::Api)?;
         let held = ActiveCertificates { link, api, roots: self.roots.clone() };
-        topology::trust::hold(&self.manager, held, self.api_in_use.certificate_pem.clone());
+        topology::trust::set_certificates(&self.manager, held, self.api_in_use.certificate_pem.clone());
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
-use topology::Manager;
+use topology::TopologyService;
 use transport::QuicLink;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ const CHECK_INTERVAL_MS: u64 = 60_000;
 const WARN_INTERVAL_MS: u64 = 12 * HOUR_MS;
 
 pub(crate) struct Certificates {
-    manager: Arc<Manager>,
+    manager: Arc<TopologyService>,
     api: Arc<ApiCertificate>,
     files: Files,
     /// The pipeline in use, once the node has its data. Until then it may be unable to renew, so it warns of nothing.

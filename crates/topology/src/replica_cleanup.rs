@@ -18,22 +18,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Asks a group's leader to confirm that the group has all wanted voters, and that the sender is no member.
 #[derive(Serialize, Deserialize)]
-struct Excludes(GroupId);
+struct ConfirmExcluded(GroupId);
 
-impl Call for Excludes {
+impl Call for ConfirmExcluded {
     const NAME: &'static str = "topology.excludes";
     type Response = bool;
 }
 
 pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, |node, peer: Peer, Excludes(id)| async move {
+    calls.register(node, |node, peer: Peer, ConfirmExcluded(id)| async move {
         let group = &node.data_groups.get(&id).filter(|data| data.group.is_leader())?.group;
         // This proves that no other leader had replaced this one when the request arrived.
         group.read_index().await?;
         let members = group.members();
         let topology = node.topology();
-        let has_all = topology.voters(node.region.id, id).iter().all(|voter| members.voters.contains(voter));
-        Some(group.is_leader() && members.is_settled && has_all && !members.contains(peer.node))
+        let has_wanted_voters = topology.voters(node.region.id, id).iter().all(|voter| members.voters.contains(voter));
+        Some(group.is_leader() && members.is_settled && has_wanted_voters && !members.contains(peer.node))
     });
 }
 
@@ -50,23 +50,24 @@ fn is_unwanted(node: &Node, data: &DataGroup) -> bool {
 pub(crate) async fn run(node: &Node) {
     let mut changes = node.known_topology.subscribe();
     // A leader with an outdated topology may add this node after the last change.
-    let idle = 20 * POLL_INTERVAL;
+    let idle_interval = 20 * POLL_INTERVAL;
     loop {
-        let mut is_left = false;
+        let mut has_unwanted = false;
         for data in node.data_groups.values() {
-            is_left |= is_unwanted(node, data) && !release(node, data).await;
+            has_unwanted |= is_unwanted(node, data) && !delete_if_excluded(node, data).await;
         }
-        let pause = if is_left { POLL_INTERVAL } else { node.world.until_next_tick(idle) };
-        let _ = tokio::time::timeout(pause, changes.changed()).await;
+        let interval = if has_unwanted { POLL_INTERVAL } else { node.world.until_next_tick(idle_interval) };
+        let _ = tokio::time::timeout(interval, changes.changed()).await;
     }
 }
 
 /// Returns whether the replica was deleted.
-async fn release(node: &Node, data: &DataGroup) -> bool {
+async fn delete_if_excluded(node: &Node, data: &DataGroup) -> bool {
     let group = &data.group;
     let id = data.group.id();
     let is_excluded = || async move {
-        data.machine.has_defect(defects::DELETED_EARLY) || node.call_other_holder(id, &Excludes(id)).await == Ok(true)
+        data.machine.has_defect(defects::DELETED_EARLY)
+            || node.call_other_holder(id, &ConfirmExcluded(id)).await == Ok(true)
     };
     if !is_excluded().await || node.confirmed_now_ms().await.is_none() || !is_unwanted(node, data) {
         return false;

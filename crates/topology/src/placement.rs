@@ -2,7 +2,7 @@
 //!
 //! Invariant: an active voter keeps its vote, and a new vote goes only to an active node of the same region.
 
-use crate::room::Room;
+use crate::disk_budget::DiskBudget;
 use crate::survey::Survey;
 use model::topology::{NodeState, REPLICATION_FACTOR};
 use model::{GroupId, NodeId, RegionId, Topology};
@@ -17,14 +17,14 @@ pub(crate) fn active_nodes(topology: &Topology, region: RegionId) -> Vec<NodeId>
 }
 
 /// Returns how many of `others` are in the rack of a node. A node without a rack shares it with none.
-pub(crate) fn rack_mates(topology: &Topology, node: NodeId, others: &[NodeId]) -> usize {
+pub(crate) fn count_in_same_rack(topology: &Topology, node: NodeId, others: &[NodeId]) -> usize {
     let rack = |node: &NodeId| topology.members.get(node).and_then(|member| member.rack.as_ref());
     others.iter().filter(|other| **other != node && rack(other).is_some() && rack(other) == rack(&node)).count()
 }
 
 /// Replaces the voters that are not active, and adds voters up to [`REPLICATION_FACTOR`], in the data groups of a region and in the
 /// control group. A draining node keeps a vote that no other can take, unless it is `evicted`.
-pub(crate) fn refill(next: &mut Topology, survey: &Survey, region: RegionId, evicted: Option<NodeId>) {
+pub(crate) fn refill_voters(next: &mut Topology, survey: &Survey, region: RegionId, evicted: Option<NodeId>) {
     let groups: Vec<GroupId> = next.group_ids().collect();
     let weights: Vec<u64> =
         groups.iter().map(|group| survey.group_bytes(next, region, *group) + GROUP_BYTES_MIN).collect();
@@ -34,25 +34,25 @@ pub(crate) fn refill(next: &mut Topology, survey: &Survey, region: RegionId, evi
     }
     for (group, weight) in groups.into_iter().zip(weights) {
         let old = next.voters(region, group).to_vec();
-        let new = fill(next, survey, region, (&old, evicted), (&loads, weight));
+        let new = choose_voters(next, survey, region, (&old, evicted), (&loads, weight));
         new.iter().filter(|node| !old.contains(node)).for_each(|node| *loads.entry(*node).or_default() += weight);
         next.layout.replicas.insert((region, group), new);
     }
-    refill_control(next, survey, evicted);
+    refill_control_voters(next, survey, evicted);
 }
 
-/// Like [`refill`], for the control group alone. Only regions that serve have voters in it.
-pub(crate) fn refill_control(next: &mut Topology, survey: &Survey, evicted: Option<NodeId>) {
+/// Like [`refill_voters`], for the control group alone. Only regions that serve have voters in it.
+pub(crate) fn refill_control_voters(next: &mut Topology, survey: &Survey, evicted: Option<NodeId>) {
     let serving = next.cluster.regions.iter().map(|region| region.id).filter(|region| next.is_serving(*region));
-    let of_region = |region| {
+    let region_voters = |region| {
         let old: Vec<NodeId> =
             next.layout.control.iter().copied().filter(|node| next.node_region(*node) == Some(region)).collect();
-        fill(next, survey, region, (&old, evicted), (&BTreeMap::new(), 0))
+        choose_voters(next, survey, region, (&old, evicted), (&BTreeMap::new(), 0))
     };
-    next.layout.control = serving.flat_map(of_region).collect();
+    next.layout.control = serving.flat_map(region_voters).collect();
 }
 
-fn fill(
+fn choose_voters(
     topology: &Topology,
     survey: &Survey,
     region: RegionId,
@@ -60,24 +60,24 @@ fn fill(
     (loads, size_bytes): (&BTreeMap<NodeId, u64>, u64),
 ) -> Vec<NodeId> {
     let active = active_nodes(topology, region);
-    let disks = Room::of(topology, survey);
+    let budget = DiskBudget::from_survey(topology, survey);
     let mut voters: Vec<NodeId> = old.iter().copied().filter(|node| active.contains(node)).collect();
     while voters.len() < REPLICATION_FACTOR {
-        let free = active.iter().copied().filter(|node| !voters.contains(node));
+        let candidates = active.iter().copied().filter(|node| !voters.contains(node));
         let cost = |node: &NodeId| {
             (
                 !survey.is_reachable(*node),
-                !disks.fits(*node, size_bytes),
-                rack_mates(topology, *node, &voters),
+                !budget.fits(*node, size_bytes),
+                count_in_same_rack(topology, *node, &voters),
                 loads.get(node).copied(),
                 *node,
             )
         };
-        let Some(best) = free.min_by_key(cost) else { break };
+        let Some(best) = candidates.min_by_key(cost) else { break };
         voters.push(best);
     }
     let stays = |node: &NodeId| topology.node_state(*node) == Some(NodeState::Draining) && Some(*node) != evicted;
-    let room = REPLICATION_FACTOR.saturating_sub(voters.len());
-    voters.extend(old.iter().copied().filter(stays).take(room));
+    let vacancies = REPLICATION_FACTOR.saturating_sub(voters.len());
+    voters.extend(old.iter().copied().filter(stays).take(vacancies));
     voters
 }

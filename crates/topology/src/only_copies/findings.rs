@@ -8,25 +8,25 @@ use model::topology::ChangeKind;
 
 /// Precedes each accepted loss in the title of a change. The title is what the topology stores, what a second person
 /// approves, and what the audit log has.
-const ACCEPTING: &str = "; accepting the loss of ";
-pub(crate) const ADVICE: &str = "to go on without them, repeat the command with --accept-loss";
+const ACCEPTED_LOSS_SEPARATOR: &str = "; accepting the loss of ";
+pub(crate) const ACCEPT_LOSS_ADVICE: &str = "to go on without them, repeat the command with --accept-loss";
 
 #[derive(Default)]
-pub(crate) struct Answer {
+pub(crate) struct OnlyCopyFindings {
     /// The data that has no other copy. An operator can accept its loss.
     pub copies: Vec<OnlyCopy>,
     /// The copies and checks that are under way.
     pub pending: Vec<String>,
 }
 
-impl Answer {
+impl OnlyCopyFindings {
     /// Adds an only copy that the change waits for. An acceptance counts only as long as its name stays the same.
-    pub(super) fn awaits(&mut self, name: String, detail: String) {
+    pub(super) fn add_awaited(&mut self, name: String, detail: String) {
         self.add(OnlyCopy { name, detail, awaited: true });
     }
 
     /// Adds an only copy that waiting cannot save.
-    pub(super) fn loses(&mut self, name: String, detail: String) {
+    pub(super) fn add_lost(&mut self, name: String, detail: String) {
         self.add(OnlyCopy { name, detail, awaited: false });
     }
 
@@ -37,10 +37,10 @@ impl Answer {
     }
 
     /// Returns the reasons why the running change must not delete anything yet.
-    pub fn waits(&self, topology: &Topology) -> Vec<String> {
+    pub fn wait_reasons(&self, topology: &Topology) -> Vec<String> {
         let title = topology.running.as_ref().map_or("", |running| &running.title);
-        let open = self.copies.iter().filter(|copy| !is_accepted(title, &copy.name));
-        let mut waits: Vec<String> = open.map(|copy| format!("no other copy of {copy}")).collect();
+        let unaccepted = self.copies.iter().filter(|copy| !is_loss_accepted(title, &copy.name));
+        let mut waits: Vec<String> = unaccepted.map(|copy| format!("no other copy of {copy}")).collect();
         waits.extend((!waits.is_empty()).then(|| match topology.running.as_ref().map(|running| &running.change) {
             // A replacement has no command that could be repeated.
             Some(ChangeKind::RemoveNode { node, .. }) => {
@@ -49,18 +49,18 @@ impl Answer {
                     topology.node_name(*node)
                 )
             }
-            _ => ADVICE.to_owned(),
+            _ => ACCEPT_LOSS_ADVICE.to_owned(),
         }));
         [self.pending.clone(), waits].concat()
     }
 }
 
-pub(crate) fn is_accepted(title: &str, name: &str) -> bool {
-    title.split(ACCEPTING).skip(1).any(|accepted| accepted == name)
+pub(crate) fn is_loss_accepted(title: &str, name: &str) -> bool {
+    title.split(ACCEPTED_LOSS_SEPARATOR).skip(1).any(|accepted| accepted == name)
 }
 
-pub(crate) fn accept(title: &mut String, name: &str) {
-    *title += &format!("{ACCEPTING}{name}");
+pub(crate) fn append_accepted_loss(title: &mut String, name: &str) {
+    *title += &format!("{ACCEPTED_LOSS_SEPARATOR}{name}");
 }
 
 #[cfg(test)]
@@ -68,13 +68,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_acceptance_covers_no_other_and_no_larger_loss() {
+    fn acceptance_covers_only_exact_loss() {
         let mut title = "remove node eu-1".to_owned();
-        accept(&mut title, "12 files of tenant acme-2");
-        accept(&mut title, "the dead letters of eu-1");
-        assert!(is_accepted(&title, "12 files of tenant acme-2") && is_accepted(&title, "the dead letters of eu-1"));
+        append_accepted_loss(&mut title, "12 files of tenant acme-2");
+        append_accepted_loss(&mut title, "the dead letters of eu-1");
+        assert!(
+            is_loss_accepted(&title, "12 files of tenant acme-2")
+                && is_loss_accepted(&title, "the dead letters of eu-1")
+        );
         for other in ["2 files of tenant acme-2", "13 files of tenant acme-2", "12 files of tenant acme"] {
-            assert!(!is_accepted(&title, other), "{other}");
+            assert!(!is_loss_accepted(&title, other), "{other}");
         }
     }
 }

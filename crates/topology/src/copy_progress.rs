@@ -32,33 +32,33 @@ pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
     calls.register(node, |node, _: Peer, _: ListCopies| async move {
         let is_leaving =
             node.topology().residences.values().any(|residence| residence.leaving.contains(&node.region.id));
-        let sent = |data: &replica::DataGroup| {
+        let progress_bytes = |data: &replica::DataGroup| {
             let erased = (is_leaving && data.group.is_leader()).then(|| data.machine.erased_bytes());
             data.group.snapshot_progress_bytes().max(data.machine.exported_bytes()).or(erased)
         };
-        Some(node.data_groups.iter().filter_map(|(group, data)| Some((*group, sent(data)?))).collect())
+        Some(node.data_groups.iter().filter_map(|(group, data)| Some((*group, progress_bytes(data)?))).collect())
     });
 }
 
 /// The progress of all copies during one wait of the coordinator.
 #[derive(Default)]
-pub(crate) struct Copied {
+pub(crate) struct CopyProgress {
     waiting: Vec<String>,
-    polled: Option<Instant>,
+    interval_start: Option<Instant>,
     /// The highest count so far, by sender and group.
     furthest_bytes: BTreeMap<(NodeId, GroupId), u64>,
 }
 
-impl Copied {
+impl CopyProgress {
     /// Updates the counts if that is due, and returns their sum. It starts over when the reasons to wait change.
     pub async fn poll(&mut self, node: &Node, waiting: &[String]) -> u64 {
         if self.waiting != waiting || waiting.is_empty() {
             *self = Self { waiting: waiting.to_vec(), ..Self::default() };
         }
-        if self.polled.get_or_insert_with(Instant::now).elapsed() >= POLL_INTERVAL {
-            self.polled = None;
+        if self.interval_start.get_or_insert_with(Instant::now).elapsed() >= POLL_INTERVAL {
+            self.interval_start = None;
             let members: Vec<NodeId> = node.topology().members.keys().copied().collect();
-            let calls: Vec<_> = members.iter().map(|to| node.call(*to, &ListCopies)).collect();
+            let calls: Vec<_> = members.iter().map(|member| node.call(*member, &ListCopies)).collect();
             for (copies, sender) in join_all(calls).await.into_iter().zip(members) {
                 for (group, size_bytes) in copies.unwrap_or_default() {
                     let furthest_bytes = self.furthest_bytes.entry((sender, group)).or_default();

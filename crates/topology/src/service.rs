@@ -3,7 +3,7 @@
 //! Invariant: an update is committed only on top of the topology that it was derived from; otherwise the caller gets a
 //! conflict or retries.
 
-use crate::only_copies::Answer;
+use crate::only_copies::OnlyCopyFindings;
 use crate::types::OnlyCopy;
 use api::{ApiResult, Problem};
 use machine::control::topology::TopologyUpdate;
@@ -22,9 +22,9 @@ use tokio::time::Instant;
 pub(crate) const RESOURCE: &str = "topology";
 
 /// The number of attempts to commit an edit that conflicts with concurrent ones.
-const ATTEMPTS: usize = 8;
+const COMMIT_ATTEMPTS_MAX: usize = 8;
 
-pub struct Manager {
+pub struct TopologyService {
     pub node: Arc<Node>,
     pub links: Arc<ReplicationLinks>,
     /// The text of this node's `[archive]`, for the nodes that it admits.
@@ -32,21 +32,21 @@ pub struct Manager {
     /// The first online authority, if `holdfast init` has created it and this node sets the cluster up.
     pub first_authority: OnceLock<transport::IssuedCertificate>,
     /// The title and progress of the running change, while this node leads the control group.
-    pub(crate) progress: Mutex<(Option<String>, Progress)>,
+    pub(crate) progress: Mutex<(Option<String>, ChangeProgress)>,
     /// The id of the running change, and the data without another copy that last blocked it.
     pub(crate) only_copies: Mutex<(u64, Vec<OnlyCopy>)>,
     /// The time since which each node has missed all surveys of this node.
-    pub(crate) silent_since: Mutex<BTreeMap<NodeId, Instant>>,
+    pub(crate) unreachable_since: Mutex<BTreeMap<NodeId, Instant>>,
     /// The reasons why healing does not act, while this node leads the control group.
     pub(crate) unhealed: Mutex<Vec<String>>,
-    pub(crate) fill: Mutex<Option<FillSample>>,
+    pub(crate) fill_sample: Mutex<Option<FillSample>>,
     /// The certificates in use, and the text of the API's; none in the simulator.
     pub(crate) certificates: Mutex<Option<(model::topology::ActiveCertificates, String)>>,
 }
 
 /// The things that the coordinator waits for.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct ChangeProgress {
     pub waiting: Vec<String>,
     pub is_stalled: bool,
 }
@@ -60,7 +60,7 @@ pub(crate) struct FillSample {
     pub copied_bytes: u64,
 }
 
-impl Manager {
+impl TopologyService {
     pub fn new(node: Arc<Node>, links: Arc<ReplicationLinks>) -> Self {
         Self {
             node,
@@ -69,17 +69,17 @@ impl Manager {
             first_authority: OnceLock::new(),
             progress: Mutex::default(),
             only_copies: Mutex::default(),
-            silent_since: Mutex::default(),
+            unreachable_since: Mutex::default(),
             unhealed: Mutex::default(),
-            fill: Mutex::default(),
+            fill_sample: Mutex::default(),
             certificates: Mutex::default(),
         }
     }
 
     /// Stores the only copies for an operator who wants to accept their loss, and returns the reasons to wait.
-    pub(crate) fn waits(&self, topology: &Topology, answer: Answer) -> Vec<String> {
-        let waits = answer.waits(topology);
-        *self.only_copies.lock() = (topology.running.as_ref().map_or(0, |running| running.id), answer.copies);
+    pub(crate) fn record_findings(&self, topology: &Topology, findings: OnlyCopyFindings) -> Vec<String> {
+        let waits = findings.wait_reasons(topology);
+        *self.only_copies.lock() = (topology.running.as_ref().map_or(0, |running| running.id), findings.copies);
         waits
     }
 
@@ -97,9 +97,9 @@ impl Manager {
         }
     }
 
-    /// Like [`Manager::try_commit`], for a request whose sender decides whether to repeat it.
+    /// Like [`TopologyService::try_commit`], for a request whose sender decides whether to repeat it.
     pub(crate) async fn commit(&self, update: TopologyUpdate, draft: AuditDraft) -> ApiResult<()> {
-        if self.try_commit(update, draft).await? { Ok(()) } else { Err(outdated()) }
+        if self.try_commit(update, draft).await? { Ok(()) } else { Err(outdated_problem()) }
     }
 
     /// Commits a small edit that may happen beside a running change, and repeats it if another one comes first.
@@ -109,14 +109,14 @@ impl Manager {
         draft: AuditDraft,
         edit: impl Fn(&mut Topology) -> ApiResult<()> + Send + Sync,
     ) -> ApiResult<()> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..COMMIT_ATTEMPTS_MAX {
             let mut next = self.node.topology().next();
             edit(&mut next)?;
             if self.try_commit(TopologyUpdate { effects: effects.clone(), ..next.into() }, draft.clone()).await? {
                 return Ok(());
             }
         }
-        Err(outdated())
+        Err(outdated_problem())
     }
 
     /// Returns the draft of an entry about something that the cluster does by itself.
@@ -126,7 +126,7 @@ impl Manager {
     }
 }
 
-pub(crate) fn outdated() -> Problem {
+pub(crate) fn outdated_problem() -> Problem {
     Problem::conflict("the topology has changed in the meantime: look at the plan again")
 }
 
@@ -134,10 +134,11 @@ pub(crate) fn outdated() -> Problem {
 fn hazards(before: &Topology, next: &Topology) -> Vec<String> {
     let is_fenced =
         next.regions.keys().any(|region| before.is_replication_source(*region) && !next.is_replication_source(*region));
-    let mut gone = next.former_regions.iter().filter(|(id, _)| !before.former_regions.contains_key(*id));
-    let is_forgotten = gone.any(|(_, region)| region.cuts.is_some());
-    let mut removed = next.former_nodes.iter().filter(|(id, _)| !before.former_nodes.contains_key(*id));
-    let is_readable = removed.any(|(_, node)| !node.destruction.as_ref().is_some_and(KeyDestruction::is_effective));
-    let all = [(is_fenced, "region_fenced"), (is_forgotten, "region_forgotten"), (is_readable, "disk_readable")];
-    all.into_iter().filter(|(holds, _)| *holds).map(|(_, name)| name.to_owned()).collect()
+    let mut removed_regions = next.former_regions.iter().filter(|(id, _)| !before.former_regions.contains_key(*id));
+    let is_forgotten = removed_regions.any(|(_, region)| region.cuts.is_some());
+    let mut removed_nodes = next.former_nodes.iter().filter(|(id, _)| !before.former_nodes.contains_key(*id));
+    let is_readable =
+        removed_nodes.any(|(_, node)| !node.destruction.as_ref().is_some_and(KeyDestruction::is_effective));
+    let conditions = [(is_fenced, "region_fenced"), (is_forgotten, "region_forgotten"), (is_readable, "disk_readable")];
+    conditions.into_iter().filter(|(applies, _)| *applies).map(|(_, name)| name.to_owned()).collect()
 }
