@@ -15,8 +15,9 @@ use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_client::encode;
 use iam::types::{
-    AccessAct, AccessDecision, AccessList, AccessPeople, AccessPerson, AccessPersonChanges, AccessRole, AccessStep,
-    AccessView, AccessWish, Attestation, AttestedDocument, ProgramChanges, ProgramList, ProgramView,
+    AccessDecision, AccessDecisionRequest, AccessGrantList, AccessGrantView, AccessPeople, AccessPerson,
+    AccessPersonChanges, AccessRole, AccessStep, Attestation, AttestedDocument, NewAccessRequest,
+    ServiceAccountChanges, ServiceAccountList, ServiceAccountView,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -62,7 +63,7 @@ pub enum Command {
         #[arg(long)]
         waiting: bool,
         /// List all of the tenant. Owners of groups and other approvers get those that they decide on.
-        #[arg(long, conflicts_with = "waiting")]
+        #[arg(long, conflicts_with = "pending_notifications")]
         all: bool,
     },
     /// Show a request with its history.
@@ -171,18 +172,18 @@ pub struct Decision {
 impl Request {
     async fn change(self, client: &Client, id: u64) -> Result<Response> {
         let path = format!("{REQUESTS}/{id}");
-        let AccessView { login, until_ms, .. } = client.read(&path).await?;
+        let AccessGrantView { login, until_ms, .. } = client.read(&path).await?;
         let is_same = self.service_account.as_ref().is_none_or(|name| *name == login);
         anyhow::ensure!(is_same, "request {id} is for {login}: make a new one for another account");
         let keeps_end = self.span_ms.is_none();
         let wish = self.body(false, false);
-        client.put(&path, &if keeps_end { AccessWish { until_ms, ..wish } } else { wish }).await
+        client.put(&path, &if keeps_end { NewAccessRequest { until_ms, ..wish } } else { wish }).await
     }
 
-    fn body(self, emergency: bool, draft: bool) -> AccessWish {
+    fn body(self, emergency: bool, draft: bool) -> NewAccessRequest {
         let Self { group, purpose, reason, span_ms, service_account } = self;
         let now_ms = now_ms();
-        AccessWish {
+        NewAccessRequest {
             group,
             purpose,
             why: reason,
@@ -200,9 +201,9 @@ impl Decision {
         let path = format!("{REQUESTS}/{}", self.id);
         let hash = match self.hash {
             Some(hash) => hash,
-            None => client.read::<AccessView>(&path).await?.hash,
+            None => client.read::<AccessGrantView>(&path).await?.hash,
         };
-        client.post(&path, &AccessAct { act, hash: Some(hash), why: self.reason }).await
+        client.post(&path, &AccessDecisionRequest { act, hash: Some(hash), why: self.reason }).await
     }
 }
 
@@ -248,7 +249,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
 /// Shows a request or a grant, and sends a decision that is bound to the hash of the version shown.
 pub async fn sign(client: &Client, id: u64, act: AccessDecision, confirmation: &Confirmation) -> Result<Response> {
-    let access: AccessView = client.read(&format!("{REQUESTS}/{id}")).await?;
+    let access: AccessGrantView = client.read(&format!("{REQUESTS}/{id}")).await?;
     let decision = Decision { id, reason: None, hash: Some(access.hash.clone()) };
     eprintln!("{}", describe(access));
     confirmation.require(&format!("Sign: {} it?", show::text(&act)))?;
@@ -265,7 +266,8 @@ async fn list_reviews(remote: &Remote, client: &Client) -> Result<()> {
     // A user who was never reviewed is due too: `None` sorts before any time.
     let is_due = |one: &AccessPerson| one.reviewed_ms <= Some(quarter_ago_ms) && !one.direct_roles.is_empty();
     let direct = users(&select(&all, "people", is_due, &mut due)?);
-    let is_due = |one: &ProgramView| one.review_due_ms.is_some_and(|due_ms| due_ms <= now_ms() || one.needs_new_secret);
+    let is_due =
+        |one: &ServiceAccountView| one.review_due_ms.is_some_and(|due_ms| due_ms <= now_ms() || one.needs_new_secret);
     let all = client.get(service_accounts::PATH).await?;
     let services = service_accounts::list(&select(&all, "programs", is_due, &mut due)?);
     remote.print(&due, |_: Value| format!("{grants}\n\nDirect roles:\n{direct}\n\nService accounts:\n{services}"))
@@ -291,9 +293,9 @@ async fn review(remote: &Remote, client: &Client, subject: &str, keep: bool) -> 
         let act = if keep { AccessDecision::Keep } else { AccessDecision::Revoke };
         return remote.print(&Decision { id, reason: None, hash: None }.send(client, act).await?, describe);
     }
-    let services: ProgramList = client.read(service_accounts::PATH).await?;
+    let services: ServiceAccountList = client.read(service_accounts::PATH).await?;
     if services.programs.iter().any(|one| one.name == subject) {
-        let changes = ProgramChanges { reviewed: keep, disabled: (!keep).then_some(true), ..Default::default() };
+        let changes = ServiceAccountChanges { reviewed: keep, disabled: (!keep).then_some(true), ..Default::default() };
         return service_accounts::change(remote, client, subject, &changes).await;
     }
     let changes = AccessPersonChanges { keep_direct_roles: Some(keep), ..Default::default() };
@@ -304,8 +306,8 @@ async fn change_user(remote: &Remote, client: &Client, login: &str, changes: Acc
     remote.print(&client.patch(&format!("{USERS}/{}", encode(login)), &changes).await?, |one| users(&[one]))
 }
 
-fn requests(found: AccessList) -> String {
-    let row = |one: &AccessView| {
+fn requests(found: AccessGrantList) -> String {
+    let row = |one: &AccessGrantView| {
         let advice = when(one.unused, "unused: revoke it");
         cells![one.id, one.login, one.group, one.purpose, one.stage, time(one.until_ms), time(one.used_ms), advice]
     };
@@ -323,8 +325,8 @@ fn users(users: &[AccessPerson]) -> String {
     show::table(["login", "person", "superior", "attestations", "direct roles", "reviewed"], users.iter().map(row))
 }
 
-fn describe(access: AccessView) -> String {
-    let AccessView { id, person, login, group, purpose, why, stage, hash, .. } = &access;
+fn describe(access: AccessGrantView) -> String {
+    let AccessGrantView { id, person, login, group, purpose, why, stage, hash, .. } = &access;
     let role = |one: &AccessRole| match &one.tables {
         None => one.role.clone(),
         Some(tables) => format!("{}({})", one.role, tables.join(" ")),
@@ -349,10 +351,11 @@ mod tests {
 
     #[test]
     fn warnings_are_shown_with_a_request_and_below_a_list() {
-        let access: AccessView = crate::sample::of(json!({"id": 12, "warnings": ["nobody can take the next step"]}));
+        let access: AccessGrantView =
+            crate::sample::of(json!({"id": 12, "warnings": ["nobody can take the next step"]}));
         assert!(describe(access.clone()).contains("\n  warning nobody can take the next step\n"));
-        let listed = requests(AccessList { accesses: vec![access] });
+        let listed = requests(AccessGrantList { accesses: vec![access] });
         assert!(listed.split_once("Warnings:").unwrap().1.contains("nobody can take the next step"), "{listed}");
-        assert!(!requests(AccessList { accesses: Vec::new() }).contains("Warnings"));
+        assert!(!requests(AccessGrantList { accesses: Vec::new() }).contains("Warnings"));
     }
 }

@@ -3,7 +3,7 @@
 //! Each folder is a topic. Read first:
 //!
 //! - [`accounts::Accounts`]: users, service accounts, logins and second factors;
-//! - [`access::Workflow`]: access policies, requests, approvals and reviews;
+//! - [`access::AccessWorkflow`]: access policies, requests, approvals and reviews;
 //! - [`audit::Auditor`]: reading and verifying the audit log.
 
 pub mod access;

@@ -14,48 +14,51 @@ use std::collections::{BTreeMap, BTreeSet};
 /// wider if a name is used again.
 pub(crate) fn parse_grants(node: &Node, tenant: TenantId, grants: &[GrantView]) -> ApiResult<Vec<Grant>> {
     let control = node.control();
-    let tables = control.tenants.get(&tenant);
-    let mut result = Vec::with_capacity(grants.len());
+    let stored_tenant = control.tenants.get(&tenant);
+    let mut parsed = Vec::with_capacity(grants.len());
     for (index, grant) in grants.iter().enumerate() {
-        let at = format!("grants[{index}]");
-        let known = || Role::ALL.iter().map(|role| role.name()).collect::<Vec<_>>().join(", ");
-        let role = Role::parse(&grant.role)
-            .ok_or_else(|| Problem::invalid(format!("{at}.role"), format!("no such role; there are {}", known())))?;
-        let Some(narrowed) = &grant.tables else {
-            result.push(Grant::unrestricted(role));
+        let path = format!("grants[{index}]");
+        let role_names = || Role::ALL.iter().map(|role| role.name()).collect::<Vec<_>>().join(", ");
+        let role = Role::parse(&grant.role).ok_or_else(|| {
+            Problem::invalid(format!("{path}.role"), format!("no such role; there are {}", role_names()))
+        })?;
+        let Some(table_names) = &grant.tables else {
+            parsed.push(Grant::unrestricted(role));
             continue;
         };
         if !role.can_be_limited_to_tables() {
             let message = format!("the role {role} cannot be limited to tables; agent, reader and auditor can");
-            return Err(Problem::invalid(format!("{at}.tables"), message));
+            return Err(Problem::invalid(format!("{path}.tables"), message));
         }
-        let mut named: BTreeMap<TableId, Option<BTreeSet<FieldId>>> = BTreeMap::new();
-        for (name, fields) in narrowed {
-            let table = tables.and_then(|tenant| tenant.table_or_bucket(name));
+        let mut table_ids: BTreeMap<TableId, Option<BTreeSet<FieldId>>> = BTreeMap::new();
+        for (name, fields) in table_names {
+            let table = stored_tenant.and_then(|tenant| tenant.table_or_bucket(name));
             let table = table
-                .ok_or_else(|| Problem::invalid(format!("{at}.tables.{name}"), format!("no such table: {name}")))?;
+                .ok_or_else(|| Problem::invalid(format!("{path}.tables.{name}"), format!("no such table: {name}")))?;
             if table.is_bucket() && fields.is_some() {
                 let message = format!("{name} is a bucket, which is granted whole: name no fields");
-                return Err(Problem::invalid(format!("{at}.tables.{name}"), message));
+                return Err(Problem::invalid(format!("{path}.tables.{name}"), message));
             }
             let field = |field: &String| {
                 let missing =
-                    || Problem::invalid(format!("{at}.tables.{name}"), format!("no such field: {name}:{field}"));
+                    || Problem::invalid(format!("{path}.tables.{name}"), format!("no such field: {name}:{field}"));
                 table.field(field).map(|field| field.id).ok_or_else(missing)
             };
             let ids = fields.as_ref().map(|names| names.iter().map(field).collect::<ApiResult<_>>()).transpose()?;
-            named.insert(table.id, ids);
+            table_ids.insert(table.id, ids);
         }
-        result.push(Grant { role, tables: Some(named), actions: None });
+        parsed.push(Grant { role, tables: Some(table_ids), actions: None });
     }
-    Ok(result)
+    Ok(parsed)
 }
 
 pub(crate) fn user_view(node: &Node, account: &Account) -> UserView {
     let control = node.control();
     let tenant = control.tenants.get(&account.tenant);
-    let grant =
-        |grant: &Grant| GrantView { role: grant.role.name().into(), tables: names(&control, account.tenant, grant) };
+    let grant = |grant: &Grant| GrantView {
+        role: grant.role.name().into(),
+        tables: table_and_field_names(&control, account.tenant, grant),
+    };
     // `account` may have the roles of its groups, or not be stored yet.
     let stored = control.users.get(&account.id).map_or(account, |stored| &**stored);
     let roles = control.roles(stored, node.world.clock.wall_ms());
@@ -97,7 +100,7 @@ pub(crate) fn held_roles(node: &Node, user: UserId) -> Vec<HeldRole> {
     let view = |role: AssignedRole<'_>| HeldRole {
         role: role.name.to_owned(),
         tables: table_list(&control, account.tenant, &role.grant),
-        access: role.access_grant.map(|access| access.id),
+        access: role.access_grant.map(|access_grant| access_grant.id),
         withheld: role.withheld.map(|reason| reason.to_string()),
     };
     control.roles(account, node.world.clock.wall_ms()).into_iter().map(view).collect()
@@ -109,16 +112,20 @@ pub(crate) fn table_list(control: &ControlState, tenant: TenantId, grant: &Grant
         None => table,
         Some(fields) => format!("{table}:{}", fields.join(",")),
     };
-    Some(names(control, tenant, grant)?.into_iter().map(entry).collect())
+    Some(table_and_field_names(control, tenant, grant)?.into_iter().map(entry).collect())
 }
 
 /// Returns the current names of a grant's tables and fields, without those that are gone.
-fn names(control: &ControlState, tenant: TenantId, grant: &Grant) -> Option<BTreeMap<String, Option<Vec<String>>>> {
+fn table_and_field_names(
+    control: &ControlState,
+    tenant: TenantId,
+    grant: &Grant,
+) -> Option<BTreeMap<String, Option<Vec<String>>>> {
     let tables = control.tenants.get(&tenant).map_or(&[][..], |tenant| &tenant.tables);
-    let named = grant.tables.as_ref()?.iter().filter_map(|(id, fields)| {
+    let entries = grant.tables.as_ref()?.iter().filter_map(|(id, fields)| {
         let table = tables.iter().find(|table| table.id == *id)?;
         let name = |id: &FieldId| Some(table.field_by_id(*id)?.name.clone());
         Some((table.name.clone(), fields.as_ref().map(|fields| fields.iter().filter_map(name).collect())))
     });
-    Some(named.collect())
+    Some(entries.collect())
 }

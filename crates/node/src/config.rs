@@ -6,7 +6,7 @@ use backup::TierConfig;
 use backup::schedule::destination::BackupConfig;
 use detection::sigma::RuleError;
 use encryption::RootKeySource;
-use iam::accounts::logins::Sessions;
+use iam::accounts::login_methods::SessionsConfig;
 use model::address::Address;
 use model::cluster::{Cluster, Node};
 use pipeline::exposure::{is_local, is_local_url};
@@ -72,7 +72,7 @@ pub struct Config {
     pub metrics: Metrics,
     /// Sessions and logins.
     #[serde(default)]
-    pub sessions: Sessions,
+    pub sessions: SessionsConfig,
     /// Access to the API from web pages and through proxies.
     #[serde(default)]
     pub api: Api,
@@ -494,7 +494,7 @@ impl Config {
         for path in self.metrics.token.iter_mut().chain(&mut self.telemetry.otlp_authorization) {
             *path = folder.join(&*path);
         }
-        self.sessions.oidc.values_mut().for_each(|provider| provider.resolve(folder));
+        self.sessions.oidc.values_mut().for_each(|provider| provider.resolve_paths(folder));
         let detection = &mut self.detection;
         let DetectionConfig { rules, addresses, file, pipeline, .. } = detection;
         let leaked = self.sessions.leaked_passwords.as_mut();

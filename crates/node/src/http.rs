@@ -163,7 +163,7 @@ impl api::Gateway for Gateway {
     }
 
     async fn start_plan_step(&self, caller: &Caller, proposal: u64, step: String) -> ApiResult<()> {
-        iam::access::plans::begin_step(&self.node, &self.node.authenticate(caller.clone()).await?, proposal, step).await
+        iam::access::plans::start_step(&self.node, &self.node.authenticate(caller.clone()).await?, proposal, step).await
     }
 
     async fn session_tenant(&self, caller: &Caller) -> Option<String> {

@@ -17,7 +17,7 @@ use controls::reports::Reports;
 use controls::sites::Sites;
 use controls::status::Assessor;
 use controls::subjects::Subjects;
-use iam::access::Workflow;
+use iam::access::AccessWorkflow;
 use iam::accounts::Accounts;
 use iam::audit::Auditor;
 use pipeline::sink::Sink;
@@ -78,7 +78,7 @@ pub struct Topics {
     pub bucket_feed: Arc<BucketFeed>,
     pub retention: Arc<Retention>,
     pub accounts: Arc<Accounts>,
-    pub workflow: Arc<Workflow>,
+    pub workflow: Arc<AccessWorkflow>,
     pub auditor: Arc<Auditor>,
     pub ingestion: Arc<Ingestion>,
     pub search: Arc<Search>,
@@ -125,7 +125,7 @@ impl Topics {
         store::retention::lagging::register(&mut calls, &self.node);
         self.recordings.register(&mut calls);
         self.search.register(&mut calls);
-        self.accounts.register(&mut calls);
+        self.accounts.register_calls(&mut calls);
         crate::proof::register(&mut calls, &self.recordings);
         self.backups.register(&mut calls);
         crate::relay::register(&mut calls, &self.node, &self.relays);
@@ -152,7 +152,7 @@ impl Topics {
         let node = || Arc::clone(node);
         let links = Arc::new(ReplicationLinks::default());
         let auditor = Arc::new(Auditor::new(node()));
-        let workflow = Arc::new(Workflow::new(node(), Arc::clone(&auditor)));
+        let workflow = Arc::new(AccessWorkflow::new(node(), Arc::clone(&auditor)));
         let recordings = Arc::new(Recordings::new(node(), blobs, settings.has_root_key));
         let search = Arc::new(Search::new(Arc::clone(&recordings), rules.clone(), addresses));
         let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));

@@ -7,7 +7,9 @@ use crate::terminal::show::{self, cells, list, plain, time};
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use holdfast_client::{Kind, Method, Request, encode};
-use iam::types::{ChangePassword, ChangeSecondFactor, HeldRole, Me, PasskeyList, PasswordChanged, RecoveryCodes};
+use iam::types::{
+    ChangePassword, ChangeSecondFactor, HeldRole, Me, PasskeyList, PasswordChangeResponse, RecoveryCodes,
+};
 use identity::totp::TotpSecret;
 use replica::world::SystemEntropy;
 
@@ -142,9 +144,9 @@ pub(super) async fn set_password(
         change.totp = Some(prompt::line(UNUSED_CODE)?);
     };
     // Nodes of earlier releases never send a body.
-    let changed: PasswordChanged = if answer.body.is_empty() {
+    let changed: PasswordChangeResponse = if answer.body.is_empty() {
         let warnings = Vec::from_iter(answer.header("holdfast-warning").map(str::to_owned));
-        PasswordChanged { warnings, session: None }
+        PasswordChangeResponse { warnings, session: None }
     } else {
         answer.json()?
     };

@@ -5,7 +5,7 @@ use crate::connection::{Client, Remote};
 use crate::terminal::show::{self, cells, parse_time, plain, time, when};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
-use iam::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
+use iam::types::{NewSecret, NewServiceAccount, ServiceAccountChanges, ServiceAccountList, ServiceAccountView};
 
 pub const PATH: &str = "/v1/programs";
 
@@ -91,26 +91,26 @@ pub struct Name {
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let client = remote.connect().await?;
-    let none = ProgramChanges::default();
+    let none = ServiceAccountChanges::default();
     let (name, changes) = match command {
         Command::List => {
-            return remote.print(&client.get(PATH).await?, |found: ProgramList| list(&found.programs));
+            return remote.print(&client.get(PATH).await?, |found: ServiceAccountList| list(&found.programs));
         }
         Command::Create { name, tenant, role, mut table, owner, expires, network } => {
             let tenant = grants::take_tenant(tenant, &mut table)?;
             let tenant = grants::tenant(&client, tenant).await?;
             let grants = grants::parse(role, &table)?;
-            let new = NewProgram { name, tenant, owner, grants, expires_ms: expires, networks: network };
+            let new = NewServiceAccount { name, tenant, owner, grants, expires_ms: expires, networks: network };
             return remote.print(&client.post(PATH, &new).await?, secret);
         }
         Command::Rotate { name, revoke } => {
             let path = format!("{}/secret{}", path(&name), when(revoke, "?revoke=true"));
             return remote.print(&client.trigger(&path).await?, secret);
         }
-        Command::Extend(Name { name }) => (name, ProgramChanges { extend: true, ..none }),
+        Command::Extend(Name { name }) => (name, ServiceAccountChanges { extend: true, ..none }),
         Command::Change { name, expires, owner, role, mut table, network } => {
             if !table.is_empty() {
-                let ProgramList { programs } = client.read(PATH).await?;
+                let ServiceAccountList { programs } = client.read(PATH).await?;
                 grants::take_tenant(
                     programs.into_iter().find(|one| one.name == name).and_then(|one| one.tenant),
                     &mut table,
@@ -118,16 +118,21 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
             }
             let grants = Some(grants::parse(role, &table)?).filter(|grants| !grants.is_empty());
             let networks = (!network.is_empty()).then_some(network);
-            (name, ProgramChanges { expires_ms: expires, owner, grants, networks, ..none })
+            (name, ServiceAccountChanges { expires_ms: expires, owner, grants, networks, ..none })
         }
-        Command::Disable(Name { name }) => (name, ProgramChanges { disabled: Some(true), ..none }),
-        Command::Enable(Name { name }) => (name, ProgramChanges { disabled: Some(false), ..none }),
+        Command::Disable(Name { name }) => (name, ServiceAccountChanges { disabled: Some(true), ..none }),
+        Command::Enable(Name { name }) => (name, ServiceAccountChanges { disabled: Some(false), ..none }),
     };
     change(remote, &client, &name, &changes).await
 }
 
 /// Changes a service account, and prints it.
-pub async fn change(remote: &Remote, client: &Client, name: &str, changes: &ProgramChanges) -> anyhow::Result<()> {
+pub async fn change(
+    remote: &Remote,
+    client: &Client,
+    name: &str,
+    changes: &ServiceAccountChanges,
+) -> anyhow::Result<()> {
     remote.print(&client.patch(&path(name), changes).await?, |changed| list(&[changed]))
 }
 
@@ -144,8 +149,8 @@ fn secret(NewSecret { program, secret }: NewSecret) -> String {
     secret
 }
 
-pub fn list(accounts: &[ProgramView]) -> String {
-    let row = |one: &ProgramView| {
+pub fn list(accounts: &[ServiceAccountView]) -> String {
+    let row = |one: &ServiceAccountView| {
         let owner = format!("{}{}", one.owner, when(one.owner_disabled, " (has left)"));
         let state = match (one.disabled, one.owner_disabled, one.needs_new_secret) {
             (true, _, _) => "disabled",
@@ -179,7 +184,7 @@ mod tests {
 
     #[test]
     fn nodes_of_the_second_release_get_no_member_that_they_would_refuse() {
-        assert!(json!(ProgramChanges::default()).get("reviewed").is_none());
-        assert_eq!(json!(ProgramChanges { reviewed: true, ..Default::default() })["reviewed"], true);
+        assert!(json!(ServiceAccountChanges::default()).get("reviewed").is_none());
+        assert_eq!(json!(ServiceAccountChanges { reviewed: true, ..Default::default() })["reviewed"], true);
     }
 }

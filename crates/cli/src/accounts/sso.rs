@@ -3,7 +3,7 @@
 use crate::connection::Client;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, bail};
-use iam::types::{LoggedIn, OidcLogin, OidcOptions, OidcStart};
+use iam::types::{LoginResponse, OidcLogin, OidcOptions, OidcStart};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) async fn login(client: &Client, provider: &str, port: u16, totp: Opti
         bail!("the provider refused the login: {}", plain(why.map_or("it gives no reason", String::as_str)));
     };
     let login = OidcLogin { ticket, code: code.clone(), iss: redirect.get("iss").cloned(), totp };
-    Ok(client.with(&client.post("/v1/sessions/oidc", &login).await?.read::<LoggedIn>()?.token))
+    Ok(client.with(&client.post("/v1/sessions/oidc", &login).await?.read::<LoginResponse>()?.token))
 }
 
 /// Responds to a request of the browser, and returns its query parameters if their `state` is that of this login.

@@ -9,7 +9,7 @@ use crate::terminal::show::{self, cells};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use holdfast_client::{Kind, encode};
-use iam::types::{CreatedUser, NewUser, ProgramList, UserChanges, UserList, UserView};
+use iam::types::{CreatedUser, NewUser, ServiceAccountList, UserChanges, UserList, UserView};
 use model::entropy::Entropy as _;
 use replica::world::SystemEntropy;
 
@@ -123,7 +123,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
 /// Names the service accounts that would lose their owner.
 async fn warn_of_service_accounts(client: &Client, login: &str) {
-    let all = match client.read::<ProgramList>(service_accounts::PATH).await {
+    let all = match client.read::<ServiceAccountList>(service_accounts::PATH).await {
         Ok(list) => list.programs,
         // Only a warning: the account of a person who has left must be closed in any case.
         Err(error) => return eprintln!("warning: the service accounts of {login} could not be checked: {error:#}"),

@@ -2,7 +2,7 @@
 
 use crate::controls::registers::named_hash;
 use anyhow::{Context as _, Result};
-use iam::types::ConceptView;
+use iam::types::AccessPolicyView;
 use recordings::types::{BucketRetention, BucketVersioning};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub(super) struct Description {
     pub buckets: Section<Bucket>,
     /// The periods of a tenant's tables and buckets, or of the platform's logs.
     pub retention: Section<String>,
-    pub access: Option<ConceptView>,
+    pub access: Option<AccessPolicyView>,
     /// The entries by kind and id: `title`, `owner`, `expires` and the fields of the kind.
     pub registers: Section<BTreeMap<String, toml::Table>>,
     pub escalation: Option<toml::Table>,

@@ -4,7 +4,7 @@ use super::deadline::{Deadline, Report, Survey, holds, manages, people_with, quo
 use crate::registers::dates;
 use crate::registers::due::WARNING_MS;
 use crate::types::InboxAct;
-use iam::access::notifications::deciders;
+use iam::access::notifications::next_deciders;
 use identity::access::{AccessGrant, LogKind, REVIEW_INTERVAL_MS, WorkflowStage};
 use identity::service_account::{LIFETIME_MS_MAX, ServiceAccount};
 use identity::strict::{DelegationScope, ProposalStage};
@@ -183,7 +183,7 @@ fn request(survey: &mut Survey<'_>, account: &Account, access: &AccessGrant) {
         _ => ("approve", InboxAct::ApproveRequest),
     };
     let task = format!("{act} or refuse request {id} of {} to {}", account.login, access.request.group);
-    let actors = Vec::from_iter(deciders(survey.control, access, now_ms));
+    let actors = Vec::from_iter(next_deciders(survey.control, access, now_ms));
     let one = survey.deadline("request", task, due_ms).by(&actors, format!("holdfast access {act} {id}"));
     survey.duty(Deadline { warning_ms: u64::MAX, ..one.signed(signed, &id, None) });
 }
@@ -195,7 +195,7 @@ fn review(survey: &mut Survey<'_>, account: &Account, access: &AccessGrant) {
     let is_ahead = |due_ms: &u64| *due_ms < access.request.until_ms && *due_ms <= now_ms.saturating_add(WARNING_MS);
     let Some(due_ms) = access.review_due_ms(now_ms).filter(is_ahead) else { return };
     let is_enabled = |user: &UserId| control.account(*user).is_some_and(|account| !account.disabled);
-    let mut actors = Vec::from_iter(deciders(control, access, now_ms).into_iter().filter(is_enabled));
+    let mut actors = Vec::from_iter(next_deciders(control, access, now_ms).into_iter().filter(is_enabled));
     if actors.is_empty() {
         actors = survey.administrators_but(control.requester(access.user));
     }

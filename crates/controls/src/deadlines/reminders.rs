@@ -153,7 +153,7 @@ pub async fn notify(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
 async fn store(node: &Arc<Node>, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
     let reader = Arc::clone(node);
     let all = node.world.background.spawn_blocking(move || notices(&reader)).await;
-    notifications::store(
+    notifications::store_notifications(
         node,
         sinks,
         all.map_err(|error| internal_problem("the deadlines could not be listed", &error))??,

@@ -6,7 +6,7 @@
 use super::witness::{Countersigned, Request, Response, history, own_key, row};
 use api::ApiResult;
 use audit::{Action, AuditEvent};
-use iam::audit::reader::LogReader;
+use iam::audit::reader::AuditLogReader;
 use machine::control::platform::COUNTERSIGNATURES;
 use model::GroupId;
 use model::cluster::Region;
@@ -113,11 +113,11 @@ fn last_signed(node: &Node, group: GroupId, witness: &Region) -> Option<Counters
 
 /// Returns the time of the oldest entry that needs a countersignature; 0 if the log differs from what was signed.
 async fn waiting_since(node: &Arc<Node>, group: GroupId, last: &Countersigned) -> ApiResult<Option<u64>> {
-    let log = LogReader::open(node, group, Freshness::Applied).await?;
-    if last.is_disputed || !log.begins_with(last.size, &last.root).await? {
+    let log = AuditLogReader::open(node, group, Freshness::Applied).await?;
+    if last.is_disputed || !log.starts_with(last.size, &last.root).await? {
         return Ok(Some(0));
     }
-    let limit = last.size.max(log.first) + SEARCHED_MAX;
+    let limit = last.size.max(log.first_index) + SEARCHED_MAX;
     let own = format!("observations/{OBSERVED}/");
     log.find_map(last.size..limit + 1, |index, leaf| {
         let Ok(entry) = AuditEvent::decode(leaf) else { return Some(0) };
@@ -129,12 +129,16 @@ async fn waiting_since(node: &Arc<Node>, group: GroupId, last: &Countersigned) -
 }
 
 /// Opens a log with all entries that its group has committed by now.
-pub(super) async fn open_current(node: &Arc<Node>, group: GroupId) -> Option<LogReader> {
-    LogReader::open(node, group, Freshness::Committed).await.ok()
+pub(super) async fn open_current(node: &Arc<Node>, group: GroupId) -> Option<AuditLogReader> {
+    AuditLogReader::open(node, group, Freshness::Committed).await.ok()
 }
 
 /// Has a witness countersign a log's current checkpoint. Returns the log at that size, and the note.
-pub(super) async fn obtain(node: &Arc<Node>, group: GroupId, witness: &Region) -> Result<(LogReader, String), Failure> {
+pub(super) async fn obtain(
+    node: &Arc<Node>,
+    group: GroupId,
+    witness: &Region,
+) -> Result<(AuditLogReader, String), Failure> {
     // A node that has not learned of its region's restore yet would present the restored log as a fork.
     node.confirmed_now_ms().await.ok_or(Failure::Unavailable)?;
     let mut earlier = last_signed(node, group, witness).map_or(0, |last| last.size);
@@ -154,14 +158,14 @@ pub(super) async fn obtain(node: &Arc<Node>, group: GroupId, witness: &Region) -
     Err(Failure::Unavailable)
 }
 
-async fn request(node: &Node, group: GroupId, log: &LogReader, earlier: u64) -> ApiResult<Request> {
+async fn request(node: &Node, group: GroupId, log: &AuditLogReader, earlier: u64) -> ApiResult<Request> {
     // A log that has shrunk has no proof. It is presented all the same, so that the witness raises the alert.
-    let proof = if earlier <= log.size { log.consistency(earlier).await? } else { Vec::new() };
+    let proof = if earlier <= log.size { log.consistency_proof(earlier).await? } else { Vec::new() };
     Ok(Request {
         group,
         history: history(node, node.region.id).ok_or_else(starting_problem)?,
         key: own_key(node)?.to_string(),
-        checkpoint: log.signed(&node.audit_signer())?,
+        checkpoint: log.signed_checkpoint(&node.audit_signer())?,
         earlier,
         proof,
     })

@@ -9,7 +9,7 @@ use api::problem::{Problem, UnavailableReason};
 use api::types::Requester;
 use audit::AuditEvent;
 use audit::evidence::{BUNDLE_FORMAT, EvidenceBundle, EvidenceScope, InclusionProof, commitment};
-use iam::audit::reader::LogReader;
+use iam::audit::reader::AuditLogReader;
 use machine::control::ControlState;
 use machine::draft::AuditDraft;
 use model::register::RegisterEntry;
@@ -76,7 +76,7 @@ pub(super) async fn seal(
     let own = who.session.tenant();
     let hash = commitment(&content);
     let group = node.tenant_group_id(own);
-    let size_before = LogReader::open(node, group, Freshness::Applied).await?.size;
+    let size_before = AuditLogReader::open(node, group, Freshness::Applied).await?.size;
     let mut draft = AuditDraft {
         resource: Some("controls/exports/evidence".into()),
         fields: vec![hash.clone()],
@@ -99,8 +99,8 @@ pub(super) async fn seal(
     let (index, leaf) = found.await?.ok_or_else(lags)?;
     let mut proofs = countersigned(node, group, index).await?;
     if proofs.is_empty() {
-        let hashes = log.inclusion(index).await?;
-        proofs.push(InclusionProof { checkpoint: log.signed(&node.audit_signer())?, hashes });
+        let hashes = log.inclusion_proof(index).await?;
+        proofs.push(InclusionProof { checkpoint: log.signed_checkpoint(&node.audit_signer())?, hashes });
     }
     Ok(EvidenceBundle { format: BUNDLE_FORMAT.into(), content, leaf, index, proofs }.encode())
 }
@@ -115,7 +115,7 @@ async fn countersigned(node: &Arc<Node>, group: GroupId, index: u64) -> ApiResul
     let mut proofs = Vec::new();
     for response in futures::future::join_all(requests).await {
         if let Ok(Ok((log, checkpoint))) = response {
-            proofs.push(InclusionProof { checkpoint, hashes: log.inclusion(index).await? });
+            proofs.push(InclusionProof { checkpoint, hashes: log.inclusion_proof(index).await? });
         }
     }
     Ok(proofs)

@@ -6,7 +6,7 @@
 use crate::registers::kinds::ENTRY_REVIEW;
 use api::ApiResult;
 use audit::AuditEvent;
-use iam::audit::reader::{LogReader, at_once};
+use iam::audit::reader::{AuditLogReader, expect_ready};
 use identity::access::REVIEW_INTERVAL_MS;
 use machine::control::ControlState;
 use model::duration::{DAY_MS, MINUTE_MS};
@@ -45,13 +45,13 @@ pub(super) fn missed(node: &Node, tenant: Option<&Tenant>, period_ms: &Range<u64
     let wall_ms = node.world.clock.wall_ms();
     // A period that ends with the request includes the reviews that are overdue now.
     let now_ms = if wall_ms < period_ms.end + MINUTE_MS { period_ms.end - 1 } else { wall_ms };
-    let log = LogReader::control(node);
+    let log = AuditLogReader::open_control(node);
     let mut reminders = Reminders::default();
     let action = format!("\"action\":\"{}\"", audit::Action::AccessOverdue);
     // Reminders just outside the period tell whether a review was overdue at its edges.
-    let from = at_once(log.index_at(period_ms.start.saturating_sub(REMINDERS_APART_MS)))?;
-    let until = at_once(log.index_at(period_ms.end.saturating_add(REMINDERS_APART_MS)))?;
-    at_once(log.find_map(from..until, |_, leaf| {
+    let from = expect_ready(log.index_at(period_ms.start.saturating_sub(REMINDERS_APART_MS)))?;
+    let until = expect_ready(log.index_at(period_ms.end.saturating_add(REMINDERS_APART_MS)))?;
+    expect_ready(log.find_map(from..until, |_, leaf| {
         if std::str::from_utf8(leaf).is_ok_and(|leaf| leaf.contains(&action))
             && let Ok(entry) = AuditEvent::decode(leaf)
         {

@@ -7,7 +7,7 @@ use api::ApiResult;
 use audit::checkpoint::{CosignerKey, Note, cosign};
 use audit::proof::verify_consistency;
 use audit::{Checkpoint, Hash};
-use iam::audit::reader::origin;
+use iam::audit::reader::log_origin;
 use machine::command::WriteCondition;
 use machine::control::platform::COUNTERSIGNATURES;
 use machine::draft::AuditDraft;
@@ -97,7 +97,7 @@ pub async fn answer(node: &Node, from: RegionId, request: Request) -> Option<Res
     if key.is_same_key(&own_key(node).ok()?) {
         return Some(Response::Refused("both regions have the same audit key".into()));
     }
-    let of_log = key.to_log_key(&origin(&node.cluster().name, &region.name, request.group)).ok()?;
+    let of_log = key.to_log_key(&log_origin(&node.cluster().name, &region.name, request.group)).ok()?;
     let checkpoint = Checkpoint::open(&request.checkpoint, &of_log).ok()?;
     decide(node, region, &request, &checkpoint).await.ok()
 }

@@ -3,6 +3,7 @@
 //! Start with `requests`, which has the handlers; `strict` and `proposals` have those of strict mode. `notifications`
 //! and `last_use` are background tasks.
 
+pub mod last_use;
 mod log_review;
 mod log_scan;
 mod log_summary;
@@ -13,21 +14,20 @@ mod proposals;
 mod requests;
 pub mod routes;
 mod strict;
-pub mod uses;
 
 use crate::audit::Auditor;
 use replica::Node;
 use std::sync::Arc;
 
 /// The handlers of requests for access.
-pub struct Workflow {
+pub struct AccessWorkflow {
     node: Arc<Node>,
     auditor: Arc<Auditor>,
-    scans: log_scan::Scans,
+    scan_cache: log_scan::ScanCache,
 }
 
-impl Workflow {
+impl AccessWorkflow {
     pub fn new(node: Arc<Node>, auditor: Arc<Auditor>) -> Self {
-        Self { scans: Default::default(), node, auditor }
+        Self { scan_cache: Default::default(), node, auditor }
     }
 }

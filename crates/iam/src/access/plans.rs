@@ -1,6 +1,6 @@
 //! Routes for plans: proposals that cover several requests.
 
-use super::Workflow;
+use super::AccessWorkflow;
 use crate::types::{ApprovedPlan, NewPlan, PlanStep};
 use api::extract::{Json, NoQuery, Path, State};
 use api::openapi::parameters::ProposalDoc;
@@ -24,9 +24,9 @@ use utoipa_axum::routes;
 
 const STEPS_BYTES_MAX: usize = 256 << 10;
 /// The routes whose effect follows from the request alone. That of a rollback of settings, for example, does not.
-const PLANNED: [&str; 7] = ["tenants", "users", "access/", "registers/", "retention", "bia", "escalation/"];
+const PLANNABLE_ROUTES: [&str; 7] = ["tenants", "users", "access/", "registers/", "retention", "bia", "escalation/"];
 
-pub(super) fn router() -> OpenApiRouter<Arc<Workflow>> {
+pub(super) fn router() -> OpenApiRouter<Arc<AccessWorkflow>> {
     OpenApiRouter::new().routes(routes!(propose_plan)).routes(routes!(end_plan))
 }
 
@@ -36,23 +36,28 @@ pub(super) fn router() -> OpenApiRouter<Arc<Workflow>> {
 /// once, with the header `Holdfast-Proposal`. Each still needs the permission of its route.
 #[utoipa::path(post, path = "/v1/access/plans", tag = "access", request_body = NewPlan,
     responses((status = 200, body = ApprovedPlan)))]
-async fn propose_plan(topic: State<Workflow>, who: Requester, _: NoQuery, plan: Json<NewPlan>) -> ApiResult<Response> {
+async fn propose_plan(
+    topic: State<AccessWorkflow>,
+    requester: Requester,
+    _: NoQuery,
+    plan: Json<NewPlan>,
+) -> ApiResult<Response> {
     let node = &*topic.node;
     let NewPlan { tenant: name, steps, always } = plan.value;
-    node.authorize(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
-    let is_managed = |id: &_| node.capability(&who.session).check_tenant(Action::UserManage, *id).is_ok();
+    node.authorize(&requester, Action::UserManage, requester.session.tenant(), "proposals").await?;
+    let is_managed = |id: &_| node.capability(&requester.session).check_tenant(Action::UserManage, *id).is_ok();
     let tenant =
-        node.control().tenant(&name).map(|one| one.id).filter(is_managed).ok_or(Problem::not_found("tenant"))?;
-    let steps = steps.into_iter().map(step_text).collect::<ApiResult<Vec<String>>>()?;
+        node.control().tenant(&name).map(|stored| stored.id).filter(is_managed).ok_or(Problem::not_found("tenant"))?;
+    let steps = steps.into_iter().map(validate_step).collect::<ApiResult<Vec<String>>>()?;
     if !always && !node.control().has_change_control(tenant) {
-        node.audit_view(&who, "proposals").await?;
+        node.audit_view(&requester, "proposals").await?;
         return json(StatusCode::OK, &ApprovedPlan { proposal: None });
     } else if !(1..=STEPS_BYTES_MAX).contains(&steps.iter().map(String::len).sum()) {
         return Err(Problem::invalid("steps", format!("1 to {STEPS_BYTES_MAX} bytes: split the plan")));
     }
-    let draft = AuditDraft { tenant: Some(name), ..node.caller_draft(&who, audit::Action::ProposalOpen) };
+    let draft = AuditDraft { tenant: Some(name), ..node.caller_draft(&requester, audit::Action::ProposalOpen) };
     let draft = with_resource_and_values(draft, "proposals".into(), &json!({"effects": steps}));
-    match submit(node, &who, PlanChange::Propose(tenant, steps), draft).await? {
+    match submit_plan_change(node, &requester, PlanChange::Propose(tenant, steps), draft).await? {
         ControlOutcome::Proposed(plan) if plan.stage == ProposalStage::Approved => {
             json(StatusCode::OK, &ApprovedPlan { proposal: Some(plan.id) })
         }
@@ -61,10 +66,14 @@ async fn propose_plan(topic: State<Workflow>, who: Requester, _: NoQuery, plan: 
     }
 }
 
-fn step_text(PlanStep { method, path, body }: PlanStep) -> ApiResult<String> {
-    let is_planned = path.strip_prefix("/v1/").is_some_and(|rest| PLANNED.iter().any(|start| rest.starts_with(start)));
-    if !is_planned || path.contains(' ') || !["POST", "PUT", "PATCH", "DELETE"].contains(&method.as_str()) {
-        return Err(Problem::invalid("steps", format!("each is a change below /v1/ of: {}", PLANNED.join(", "))));
+fn validate_step(PlanStep { method, path, body }: PlanStep) -> ApiResult<String> {
+    let is_plannable =
+        path.strip_prefix("/v1/").is_some_and(|rest| PLANNABLE_ROUTES.iter().any(|prefix| rest.starts_with(prefix)));
+    if !is_plannable || path.contains(' ') || !["POST", "PUT", "PATCH", "DELETE"].contains(&method.as_str()) {
+        return Err(Problem::invalid(
+            "steps",
+            format!("each is a change below /v1/ of: {}", PLANNABLE_ROUTES.join(", ")),
+        ));
     }
     Ok(api::plan::step_text(&method, &path, body))
 }
@@ -72,24 +81,44 @@ fn step_text(PlanStep { method, path, body }: PlanStep) -> ApiResult<String> {
 /// Close a plan that you have carried out
 #[utoipa::path(delete, path = "/v1/access/plans/{number}", tag = "access", params(ProposalDoc),
     responses((status = 204, description = "Its proposal is done.")))]
-async fn end_plan(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
-    topic.node.authorize(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
-    topic.proposal(&who, id).await?;
-    submit(&topic.node, &who, PlanChange::Finish(id), topic.node.caller_draft(&who, audit::Action::ProposalDone))
-        .await?;
+async fn end_plan(
+    topic: State<AccessWorkflow>,
+    requester: Requester,
+    Path(id): Path<u64>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    topic.node.authorize(&requester, Action::UserManage, requester.session.tenant(), "proposals").await?;
+    topic.get_proposal(&requester, id).await?;
+    submit_plan_change(
+        &topic.node,
+        &requester,
+        PlanChange::Finish(id),
+        topic.node.caller_draft(&requester, audit::Action::ProposalDone),
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// Lets this request use the approval of a plan.
-pub async fn begin_step(node: &Node, who: &Requester, proposal: u64, step: String) -> ApiResult<()> {
-    node.authorize(who, Action::UserManage, who.session.tenant(), "proposals").await?;
-    submit(node, who, PlanChange::StartStep(proposal, step), node.caller_draft(who, audit::Action::View))
-        .await
-        .map(drop)
+pub async fn start_step(node: &Node, requester: &Requester, proposal: u64, step: String) -> ApiResult<()> {
+    node.authorize(requester, Action::UserManage, requester.session.tenant(), "proposals").await?;
+    submit_plan_change(
+        node,
+        requester,
+        PlanChange::StartStep(proposal, step),
+        node.caller_draft(requester, audit::Action::View),
+    )
+    .await
+    .map(drop)
 }
 
-async fn submit(node: &Node, who: &Requester, change: PlanChange, draft: AuditDraft) -> ApiResult<ControlOutcome> {
-    let command = ControlCommand::Plan { actor: who.session.user(), change, draft };
+async fn submit_plan_change(
+    node: &Node,
+    requester: &Requester,
+    change: PlanChange,
+    draft: AuditDraft,
+) -> ApiResult<ControlOutcome> {
+    let command = ControlCommand::Plan { actor: requester.session.user(), change, draft };
     match node.propose_control(&command).await.map_err(control_submit_problem)? {
         ControlOutcome::Forbidden(reason) => Err(Problem::forbidden(reason)),
         outcome => Ok(outcome),

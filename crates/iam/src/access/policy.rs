@@ -1,9 +1,9 @@
 //! Validates access policies, and converts the names of people, tables and fields in them to ids. The API calls a
 //! policy `concept`, its separation of duties `apart`, and the role that a custom role narrows `like`.
 
-use super::Workflow;
+use super::AccessWorkflow;
 use crate::types::{
-    AccessGroup, AccessRole, ConceptView, CustomRole, Deputy as DeputyView, Grant as GrantView, Term as TermView,
+    AccessGroup, AccessPolicyView, AccessRole, CustomRole, Deputy as DeputyView, Grant as GrantView, Term as TermView,
 };
 use crate::view::{parse_grants, table_list};
 use api::ApiResult;
@@ -21,83 +21,93 @@ const ITEMS_MAX: usize = 200;
 const DAYS_MAX: u16 = 366;
 const EMERGENCY_HOURS_MAX: u8 = 24;
 
-struct Faults(Vec<Violation>);
+struct Violations(Vec<Violation>);
 
-impl Faults {
-    fn add(&mut self, at: impl Into<String>, message: impl Into<String>) {
-        self.0.push(Violation { at: at.into(), message: message.into() });
+impl Violations {
+    fn add(&mut self, path: impl Into<String>, message: impl Into<String>) {
+        self.0.push(Violation { at: path.into(), message: message.into() });
     }
 }
 
-impl Workflow {
+impl AccessWorkflow {
     /// Returns a tenant's access policy. Tables and fields have their current names, so that applying it again after a
     /// rename grants the same as before.
-    pub(super) fn policy_view(&self, tenant: TenantId) -> ConceptView {
+    pub(super) fn policy_view(&self, tenant: TenantId) -> AccessPolicyView {
         let control = self.node.control();
         let policy = control.access.policy(tenant);
-        let mut view: ConceptView = serde_json::from_str(&policy.document).unwrap_or_default();
+        let mut view: AccessPolicyView = serde_json::from_str(&policy.document).unwrap_or_default();
         for (name, group) in &mut view.groups {
             let stored = policy.groups.get(name).map_or(&[][..], |group| &group.roles);
-            for (written, stored) in group.roles.iter_mut().zip(stored) {
+            for (submitted, stored) in group.roles.iter_mut().zip(stored) {
                 // Keep the author's order while the names still mean the same.
-                if self.limited(tenant, stored.grant.role, written).ok().as_ref() != Some(&stored.grant) {
-                    *written = role_view(&control, tenant, stored);
+                if self.parse_table_grant(tenant, stored.grant.role, submitted).ok().as_ref() != Some(&stored.grant) {
+                    *submitted = role_view(&control, tenant, stored);
                 }
             }
         }
-        ConceptView { version: policy.version, ..view }
+        AccessPolicyView { version: policy.version, ..view }
     }
 
     /// Checks an access policy and resolves its names. The error lists all violations.
-    pub(super) fn parse_policy(&self, tenant: TenantId, view: &ConceptView) -> ApiResult<AccessPolicy> {
-        let mut faults = Faults(Vec::new());
+    pub(super) fn parse_policy(&self, tenant: TenantId, view: &AccessPolicyView) -> ApiResult<AccessPolicy> {
+        let mut violations = Violations(Vec::new());
         let counts = [("groups", view.groups.len()), ("roles", view.roles.len()), ("apart", view.apart.len())];
-        for (at, _) in counts.into_iter().filter(|(_, count)| *count > ITEMS_MAX) {
-            faults.add(at, format!("at most {ITEMS_MAX}"));
+        for (path, _) in counts.into_iter().filter(|(_, count)| *count > ITEMS_MAX) {
+            violations.add(path, format!("at most {ITEMS_MAX}"));
         }
-        let present = self.policy_view(tenant).roles;
+        let current_roles = self.policy_view(tenant).roles;
         for (name, role) in &view.roles {
             // A custom role keeps its name when a release adds a built-in one.
-            if Role::parse(name).is_some() && !present.contains_key(name) {
-                faults.add(format!("roles.{name}"), "a role with this name already exists");
+            if Role::parse(name).is_some() && !current_roles.contains_key(name) {
+                violations.add(format!("roles.{name}"), "a role with this name already exists");
             }
-            check_role(&mut faults, name, role);
+            validate_custom_role(&mut violations, name, role);
         }
         let mut groups = BTreeMap::new();
         for (name, group) in &view.groups {
-            if let Some(group) = self.group(&mut faults, tenant, view, (name, group)) {
+            if let Some(group) = self.parse_group(&mut violations, tenant, view, (name, group)) {
                 groups.insert(name.clone(), group);
             }
         }
-        for (index, apart) in view.apart.iter().enumerate() {
-            let unknown = apart.iter().find(|name| Role::parse(name).is_none() && !view.roles.contains_key(*name));
+        for (index, exclusive_roles) in view.apart.iter().enumerate() {
+            let unknown =
+                exclusive_roles.iter().find(|name| Role::parse(name).is_none() && !view.roles.contains_key(*name));
             if let Some(name) = unknown {
-                faults.add(format!("apart[{index}]"), format!("there is no role '{name}'"));
+                violations.add(format!("apart[{index}]"), format!("there is no role '{name}'"));
             }
         }
-        let terms = |faults: &mut Faults, at: &str, terms: &[TermView]| {
+        let terms = |violations: &mut Violations, path: &str, terms: &[TermView]| {
             let resolve = |(index, term): (usize, &TermView)| {
                 let span = (term.from_ms, term.until_ms);
-                self.term(faults, tenant, format!("{at}[{index}].holder"), &term.holder, span)
+                self.parse_term(violations, tenant, format!("{path}[{index}].holder"), &term.holder, span)
             };
             terms.iter().enumerate().filter_map(resolve).collect::<Vec<_>>()
         };
-        let cio = terms(&mut faults, "offices.cio", &view.offices.cio);
-        let cto = terms(&mut faults, "offices.cto", &view.offices.cto);
+        let cio = terms(&mut violations, "offices.cio", &view.offices.cio);
+        let cto = terms(&mut violations, "offices.cto", &view.offices.cto);
         let mut deputies = Vec::new();
-        for (index, DeputyView { of, deputy, from_ms, until_ms }) in view.deputies.iter().enumerate() {
-            let term =
-                self.term(&mut faults, tenant, format!("deputies[{index}].deputy"), deputy, (*from_ms, *until_ms));
-            let of = self.find_person(&mut faults, tenant, format!("deputies[{index}].of"), of);
-            deputies.extend(of.zip(term).map(|(of, term)| Deputy { person: of, term }));
+        for (index, DeputyView { of: person, deputy, from_ms, until_ms }) in view.deputies.iter().enumerate() {
+            let term = self.parse_term(
+                &mut violations,
+                tenant,
+                format!("deputies[{index}].deputy"),
+                deputy,
+                (*from_ms, *until_ms),
+            );
+            let person = self.find_person(&mut violations, tenant, format!("deputies[{index}].of"), person);
+            deputies.extend(person.zip(term).map(|(person, term)| Deputy { person, term }));
         }
-        let before = self.node.control().access.policy(tenant);
+        let previous = self.node.control().access.policy(tenant);
         let policy = AccessPolicy {
-            since_ms: if before.version == 0 { self.node.world.clock.wall_ms() } else { before.since_ms },
+            since_ms: if previous.version == 0 { self.node.world.clock.wall_ms() } else { previous.since_ms },
             version: view.version.saturating_add(1),
             document: serde_json::to_string(view).expect("names and numbers have a JSON form"),
             groups,
-            separation_of_duties: view.apart.iter().map(|apart| apart.iter().cloned().collect()).collect(),
+            separation_of_duties: view
+                .apart
+                .iter()
+                .map(|exclusive_roles| exclusive_roles.iter().cloned().collect())
+                .collect(),
             offices: BTreeMap::from([(Office::Cio, cio), (Office::Cto, cto)]),
             deputies,
             required_attestations: view.needs.iter().cloned().collect(),
@@ -105,42 +115,42 @@ impl Workflow {
         for (name, group) in &policy.groups {
             if policy.conflicting_roles(&group.roles.iter().map(GroupRole::to_named_role).collect::<Vec<_>>()).is_some()
             {
-                faults.add(format!("groups.{name}.roles"), "the group's roles violate separation of duties");
+                violations.add(format!("groups.{name}.roles"), "the group's roles violate separation of duties");
             }
         }
-        if faults.0.is_empty() { Ok(policy) } else { Err(Problem::Invalid { violations: faults.0 }) }
+        if violations.0.is_empty() { Ok(policy) } else { Err(Problem::Invalid { violations: violations.0 }) }
     }
 
-    fn group(
+    fn parse_group(
         &self,
-        faults: &mut Faults,
+        violations: &mut Violations,
         tenant: TenantId,
-        policy: &ConceptView,
+        policy: &AccessPolicyView,
         (name, group): (&str, &AccessGroup),
     ) -> Option<Group> {
-        let at = format!("groups.{name}");
+        let path = format!("groups.{name}");
         if let Err(error) = model::schema::check_name(name) {
-            faults.add(&at, error.to_string());
+            violations.add(&path, error.to_string());
         }
         if !(1..=DAYS_MAX).contains(&group.days_max) {
-            faults.add(format!("{at}.days_max"), format!("1 to {DAYS_MAX}"));
+            violations.add(format!("{path}.days_max"), format!("1 to {DAYS_MAX}"));
         }
         if group.emergency_hours > EMERGENCY_HOURS_MAX {
-            faults.add(format!("{at}.emergency_hours"), format!("at most {EMERGENCY_HOURS_MAX}"));
+            violations.add(format!("{path}.emergency_hours"), format!("at most {EMERGENCY_HOURS_MAX}"));
         }
         // A group without roles gives entry to a site, or the right to sign releases off.
         if group.roles.len() > GRANTS_MAX {
-            faults.add(format!("{at}.roles"), format!("at most {GRANTS_MAX}"));
+            violations.add(format!("{path}.roles"), format!("at most {GRANTS_MAX}"));
         }
         let mut roles = Vec::new();
         for (index, role) in group.roles.iter().enumerate() {
-            match self.group_role(tenant, policy, role) {
+            match self.parse_group_role(tenant, policy, role) {
                 Ok(role) => roles.push(role),
-                Err(message) => faults.add(format!("{at}.roles[{index}]"), message),
+                Err(message) => violations.add(format!("{path}.roles[{index}]"), message),
             }
         }
         Some(Group {
-            owner: self.find_person(faults, tenant, format!("{at}.owner"), &group.owner)?,
+            owner: self.find_person(violations, tenant, format!("{path}.owner"), &group.owner)?,
             roles,
             purposes: group.purposes.iter().cloned().collect(),
             days_max: group.days_max,
@@ -149,27 +159,33 @@ impl Workflow {
         })
     }
 
-    fn group_role(&self, tenant: TenantId, policy: &ConceptView, role: &AccessRole) -> Result<GroupRole, String> {
+    fn parse_group_role(
+        &self,
+        tenant: TenantId,
+        policy: &AccessPolicyView,
+        role: &AccessRole,
+    ) -> Result<GroupRole, String> {
         let custom = policy.roles.get(&role.role);
         let base = Role::parse(custom.map_or(&role.role, |custom| &custom.like));
         let base = base.ok_or_else(|| format!("there is no role '{}'", role.role))?;
         if base == Role::PlatformAdmin && tenant != TenantId::PLATFORM {
             return Err("only the platform has this role".into());
         }
-        let grant = self.limited(tenant, base, role)?;
+        let grant = self.parse_table_grant(tenant, base, role)?;
         let actions = custom.and_then(|custom| custom.actions.as_ref()).map(|actions| {
-            let mut named: BTreeSet<Action> = actions.iter().filter_map(|action| Action::parse(action)).collect();
+            let mut parsed_actions: BTreeSet<Action> =
+                actions.iter().filter_map(|action| Action::parse(action)).collect();
             // Roles that work with records have to know their table.
-            if named.iter().any(|action| action.is_table_action()) {
-                named.insert(Action::TableRead);
+            if parsed_actions.iter().any(|action| action.is_table_action()) {
+                parsed_actions.insert(Action::TableRead);
             }
-            named
+            parsed_actions
         });
         Ok(GroupRole { name: role.role.clone(), grant, actions })
     }
 
     /// Returns the grant of a built-in role for the tables of `role`, each `TABLE` or `TABLE:FIELD,FIELD`.
-    fn limited(&self, tenant: TenantId, base: Role, role: &AccessRole) -> Result<Grant, String> {
+    fn parse_table_grant(&self, tenant: TenantId, base: Role, role: &AccessRole) -> Result<Grant, String> {
         let split = |table: &String| match table.split_once(':') {
             None => (table.clone(), None),
             Some((table, fields)) => {
@@ -180,34 +196,34 @@ impl Workflow {
         match parse_grants(&self.node, tenant, &[GrantView { role: base.name().into(), tables }]) {
             Ok(mut grants) => Ok(grants.remove(0)),
             Err(Problem::Invalid { violations }) => {
-                Err(violations.into_iter().map(|fault| fault.message).collect::<Vec<_>>().join(", "))
+                Err(violations.into_iter().map(|violation| violation.message).collect::<Vec<_>>().join(", "))
             }
             Err(other) => Err(other.to_string()),
         }
     }
 
-    fn term(
+    fn parse_term(
         &self,
-        faults: &mut Faults,
+        violations: &mut Violations,
         tenant: TenantId,
-        at: String,
+        path: String,
         login: &str,
         (from_ms, until_ms): (Option<u64>, Option<u64>),
     ) -> Option<OfficeTerm> {
-        let holder = self.find_person(faults, tenant, at, login)?;
+        let holder = self.find_person(violations, tenant, path, login)?;
         Some(OfficeTerm { holder, from_ms: from_ms.unwrap_or_default(), until_ms })
     }
 
-    fn find_person(&self, faults: &mut Faults, tenant: TenantId, at: String, login: &str) -> Option<UserId> {
+    fn find_person(&self, violations: &mut Violations, tenant: TenantId, path: String, login: &str) -> Option<UserId> {
         let control = self.node.control();
         // Only service accounts have an owner.
-        let found = control.user(login).filter(|account| {
+        let person = control.user(login).filter(|account| {
             account.tenant == tenant && replica::auth::session::service_account_owner(&control, account).is_none()
         });
-        if found.is_none() {
-            faults.add(at, format!("there is no person '{login}' in the tenant"));
+        if person.is_none() {
+            violations.add(path, format!("there is no person '{login}' in the tenant"));
         }
-        found.map(|account| account.id)
+        person.map(|account| account.id)
     }
 }
 
@@ -215,17 +231,20 @@ pub(super) fn role_view(control: &ControlState, tenant: TenantId, role: &GroupRo
     AccessRole { role: role.name.clone(), tables: table_list(control, tenant, &role.grant) }
 }
 
-fn check_role(faults: &mut Faults, name: &str, role: &CustomRole) {
-    let at = format!("roles.{name}");
+fn validate_custom_role(violations: &mut Violations, name: &str, role: &CustomRole) {
+    let path = format!("roles.{name}");
     if let Err(error) = model::schema::check_name(name) {
-        faults.add(&at, error.to_string());
+        violations.add(&path, error.to_string());
     }
     if Role::parse(&role.like).is_none() {
-        faults.add(format!("{at}.like"), format!("there is no role '{}'", role.like));
+        violations.add(format!("{path}.like"), format!("there is no role '{}'", role.like));
     }
     let unknown = role.actions.iter().flatten().find(|action| Action::parse(action).is_none());
     if let Some(action) = unknown {
-        let known: Vec<&str> = Action::ALL.iter().map(|action| action.name()).collect();
-        faults.add(format!("{at}.actions"), format!("there is no action '{action}'; there are {}", known.join(", ")));
+        let valid_actions: Vec<&str> = Action::ALL.iter().map(|action| action.name()).collect();
+        violations.add(
+            format!("{path}.actions"),
+            format!("there is no action '{action}'; there are {}", valid_actions.join(", ")),
+        );
     }
 }

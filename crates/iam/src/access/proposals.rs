@@ -1,7 +1,7 @@
 //! Handlers for proposals. The state machine opens one when strict mode defers a request until a second person
 //! approves.
 
-use super::Workflow;
+use super::AccessWorkflow;
 use crate::types::{ProposalDecision, ProposalList, ProposalView};
 use api::ApiResult;
 use api::problem::Problem;
@@ -15,50 +15,55 @@ use model::UserId;
 use replica::audit_log::record::with_resource_and_values;
 use std::sync::Arc;
 
-impl Workflow {
-    pub async fn proposals(&self, who: &Requester) -> ApiResult<ProposalList> {
-        self.require_person(&who.session)?;
+impl AccessWorkflow {
+    pub async fn list_proposals(&self, requester: &Requester) -> ApiResult<ProposalList> {
+        self.require_person(&requester.session)?;
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
-        let mut closed = 0;
+        let mut closed_count = 0;
         let is_listed = |proposal: &&Arc<Proposal>| {
-            closed += usize::from(!proposal.is_open(now_ms));
-            proposal.is_open(now_ms) || closed <= CLOSED_PROPOSALS_RETAINED
+            closed_count += usize::from(!proposal.is_open(now_ms));
+            proposal.is_open(now_ms) || closed_count <= CLOSED_PROPOSALS_RETAINED
         };
-        let visible = control.proposals.values().rev().filter(self.visible_to(&control, &who.session));
-        let proposals = visible.filter(is_listed).map(|one| view(&control, one, who.session.user(), now_ms)).collect();
-        self.node.audit_view(who, "proposals").await?;
+        let visible = control.proposals.values().rev().filter(self.visibility_filter(&control, &requester.session));
+        let proposals = visible
+            .filter(is_listed)
+            .map(|listed| proposal_view(&control, listed, requester.session.user(), now_ms))
+            .collect();
+        self.node.audit_view(requester, "proposals").await?;
         Ok(ProposalList { proposals })
     }
 
-    pub async fn proposal(&self, who: &Requester, id: u64) -> ApiResult<ProposalView> {
-        let found = self.find_proposal(who, id)?;
-        self.node.audit_view(who, &format!("proposals/{id}")).await?;
-        Ok(found)
+    pub async fn get_proposal(&self, requester: &Requester, id: u64) -> ApiResult<ProposalView> {
+        let proposal = self.find_proposal(requester, id)?;
+        self.node.audit_view(requester, &format!("proposals/{id}")).await?;
+        Ok(proposal)
     }
 
     pub async fn decide_proposal(
         &self,
-        who: &Requester,
+        requester: &Requester,
         id: u64,
         decision: ProposalDecision,
     ) -> ApiResult<ProposalView> {
-        let found = self.find_proposal(who, id)?;
+        let proposal = self.find_proposal(requester, id)?;
         let action = if decision.approve { audit::Action::ProposalApprove } else { audit::Action::ProposalRefuse };
-        let values = serde_json::json!({"author": found.author, "effects": found.effects, "why": decision.why});
-        let draft = AuditDraft { tenant: Some(found.tenant.clone()), ..self.node.caller_draft(who, action) };
+        let values = serde_json::json!({"author": proposal.author, "effects": proposal.effects, "why": decision.why});
+        let draft = AuditDraft { tenant: Some(proposal.tenant.clone()), ..self.node.caller_draft(requester, action) };
         let draft = with_resource_and_values(draft, format!("proposals/{id}"), &values);
-        let by = who.session.user();
+        let decider = requester.session.user();
         let is_approved = decision.approve;
         match self
             .node
-            .submit_control(&ControlCommand::DecideProposal { proposal: id, actor: by, is_approved, draft })
+            .submit_control(&ControlCommand::DecideProposal { proposal: id, actor: decider, is_approved, draft })
             .await?
         {
             ControlOutcome::Done => {
                 let control = self.node.control();
                 let decided = control.proposals.get(&id);
-                Ok(decided.map_or(found, |decided| view(&control, decided, by, self.node.world.clock.wall_ms())))
+                Ok(decided.map_or(proposal, |decided| {
+                    proposal_view(&control, decided, decider, self.node.world.clock.wall_ms())
+                }))
             }
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("proposal")),
@@ -66,24 +71,24 @@ impl Workflow {
     }
 
     /// Returns the number of proposals that a person can approve.
-    pub(crate) fn proposals_waiting_for(&self, session: &Session) -> u64 {
+    pub(crate) fn count_waiting_proposals(&self, session: &Session) -> u64 {
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
         control.proposals.values().filter(|proposal| control.may_approve(proposal, session.user(), now_ms)).count()
             as u64
     }
 
-    fn find_proposal(&self, who: &Requester, id: u64) -> ApiResult<ProposalView> {
-        self.require_person(&who.session)?;
+    fn find_proposal(&self, requester: &Requester, id: u64) -> ApiResult<ProposalView> {
+        self.require_person(&requester.session)?;
         let control = self.node.control();
-        let found = control.proposals.get(&id).filter(self.visible_to(&control, &who.session));
-        let found = found.ok_or(Problem::not_found("proposal"))?;
-        Ok(view(&control, found, who.session.user(), self.node.world.clock.wall_ms()))
+        let proposal = control.proposals.get(&id).filter(self.visibility_filter(&control, &requester.session));
+        let proposal = proposal.ok_or(Problem::not_found("proposal"))?;
+        Ok(proposal_view(&control, proposal, requester.session.user(), self.node.world.clock.wall_ms()))
     }
 
     /// Returns a filter for the proposals that a person wrote or can approve, and for all those of the own tenant if
     /// the person is one of its approvers or auditors.
-    fn visible_to<'a>(
+    fn visibility_filter<'a>(
         &self,
         control: &'a ControlState,
         session: &Session,
@@ -100,7 +105,7 @@ impl Workflow {
     }
 }
 
-fn view(control: &ControlState, proposal: &Proposal, reader: UserId, now_ms: u64) -> ProposalView {
+fn proposal_view(control: &ControlState, proposal: &Proposal, viewer: UserId, now_ms: u64) -> ProposalView {
     let login = |id: UserId| control.users.get(&id).map(|account| account.login.as_str().to_owned());
     let stage = match proposal.stage {
         ProposalStage::Done => "done",
@@ -121,6 +126,6 @@ fn view(control: &ControlState, proposal: &Proposal, reader: UserId, now_ms: u64
         decided_by: proposal.decided_by.and_then(login),
         at_ms: proposal.created_ms,
         expires_ms: proposal.expires_ms(),
-        waits_for_you: control.may_approve(proposal, reader, now_ms),
+        waits_for_you: control.may_approve(proposal, viewer, now_ms),
     }
 }

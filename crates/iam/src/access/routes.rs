@@ -1,10 +1,10 @@
 //! Routes for access: requests, decisions, reviews, the access policy, and strict mode.
 
-use super::Workflow;
+use super::AccessWorkflow;
 use crate::types::{
-    AccessAct, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessView, AccessWish,
-    ConceptView, LogKind, LogReview, ProposalDecision, ProposalList, ProposalView, SignLogReview, StrictChanges,
-    StrictView,
+    AccessDecisionRequest, AccessGrantFilter, AccessGrantList, AccessGrantView, AccessPeople, AccessPerson,
+    AccessPersonChanges, AccessPolicyView, LogKind, LogReview, NewAccessRequest, ProposalDecision, ProposalList,
+    ProposalView, SignLogReview, StrictChanges, StrictView,
 };
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State, TenantPath, UserPath};
@@ -20,11 +20,11 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub fn router() -> OpenApiRouter<Arc<Workflow>> {
+pub fn router() -> OpenApiRouter<Arc<AccessWorkflow>> {
     OpenApiRouter::new()
-        .routes(routes!(access_concept, set_access_concept))
-        .routes(routes!(accesses, request_access))
-        .routes(routes!(access, edit_access, act_on_access))
+        .routes(routes!(get_access_policy, set_access_policy))
+        .routes(routes!(list_grants, request_access))
+        .routes(routes!(get_grant, edit_access, act_on_access))
         .routes(routes!(log_review, sign_log_review))
         .routes(routes!(access_people))
         .routes(routes!(change_access_person))
@@ -52,7 +52,7 @@ pub(crate) struct AccessQuery {
     /// Which accesses to list: one's own by default.
     #[serde(default)]
     #[param(inline)]
-    of: AccessOf,
+    of: AccessGrantFilter,
 }
 
 /// The parameters of the review of a log.
@@ -66,86 +66,95 @@ pub(crate) struct LogQuery {
 }
 
 /// Get the access policy of one's own tenant
-#[utoipa::path(get, path = "/v1/access/concept", tag = "access", responses((status = 200, body = ConceptView)))]
-async fn access_concept(topic: State<Workflow>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.access_policy(&who).await?)
+#[utoipa::path(get, path = "/v1/access/concept", operation_id = "access_concept", tag = "access", responses((status = 200, body = AccessPolicyView)))]
+async fn get_access_policy(topic: State<AccessWorkflow>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.access_policy(&requester).await?)
 }
 
 /// Replace the access policy of one's own tenant
 ///
 /// It has groups, custom roles, roles that exclude each other, and the people who decide. `version` must be that of the
 /// current one, 0 for the first.
-#[utoipa::path(put, path = "/v1/access/concept", tag = "access", request_body = ConceptView,
-    responses((status = 200, body = ConceptView)))]
-async fn set_access_concept(
-    topic: State<Workflow>,
-    who: Requester,
+#[utoipa::path(put, path = "/v1/access/concept", operation_id = "set_access_concept", tag = "access", request_body = AccessPolicyView,
+    responses((status = 200, body = AccessPolicyView)))]
+async fn set_access_policy(
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     _: NoQuery,
-    request: Json<ConceptView>,
+    request: Json<AccessPolicyView>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.set_access_policy(&who, request.value).await?)
+    json(StatusCode::OK, &topic.set_access_policy(&requester, request.value).await?)
 }
 
 /// List accesses, newest first
-#[utoipa::path(get, path = "/v1/access/requests", tag = "access", params(AccessQuery),
-    responses((status = 200, body = AccessList)))]
-async fn accesses(topic: State<Workflow>, who: Requester, Query(query): Query<AccessQuery>) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.accesses(&who, query.of).await?)
+#[utoipa::path(get, path = "/v1/access/requests", operation_id = "accesses", tag = "access", params(AccessQuery),
+    responses((status = 200, body = AccessGrantList)))]
+async fn list_grants(
+    topic: State<AccessWorkflow>,
+    requester: Requester,
+    Query(query): Query<AccessQuery>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_grants(&requester, query.of).await?)
 }
 
 /// Request access
 ///
 /// The superior signs it, the CIO or CTO approves it, and the owner of the group grants it.
-#[utoipa::path(post, path = "/v1/access/requests", tag = "access", request_body = AccessWish,
-    responses((status = 201, body = AccessView)))]
+#[utoipa::path(post, path = "/v1/access/requests", tag = "access", request_body = NewAccessRequest,
+    responses((status = 201, body = AccessGrantView)))]
 async fn request_access(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     _: NoQuery,
-    request: Json<AccessWish>,
+    request: Json<NewAccessRequest>,
 ) -> ApiResult<Response> {
     check_reason_size(Some(&request.value.why))?;
-    json(StatusCode::CREATED, &topic.request_access(&who, request.value).await?)
+    json(StatusCode::CREATED, &topic.request_access(&requester, request.value).await?)
 }
 
 /// Get an access
-#[utoipa::path(get, path = "/v1/access/requests/{number}", tag = "access", params(AccessGrantDoc),
-    responses((status = 200, body = AccessView)))]
-async fn access(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.access(&who, id).await?)
+#[utoipa::path(get, path = "/v1/access/requests/{number}", operation_id = "access", tag = "access", params(AccessGrantDoc),
+    responses((status = 200, body = AccessGrantView)))]
+async fn get_grant(
+    topic: State<AccessWorkflow>,
+    requester: Requester,
+    Path(id): Path<u64>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.get_grant(&requester, id).await?)
 }
 
 /// Amend an access request
 ///
 /// All approvals are void.
-#[utoipa::path(put, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessWish, params(AccessGrantDoc),
-    responses((status = 200, body = AccessView)))]
+#[utoipa::path(put, path = "/v1/access/requests/{number}", tag = "access", request_body = NewAccessRequest, params(AccessGrantDoc),
+    responses((status = 200, body = AccessGrantView)))]
 async fn edit_access(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     Path(id): Path<u64>,
     _: NoQuery,
-    request: Json<AccessWish>,
+    request: Json<NewAccessRequest>,
 ) -> ApiResult<Response> {
     check_reason_size(Some(&request.value.why))?;
-    json(StatusCode::OK, &topic.edit_access(&who, id, request.value).await?)
+    json(StatusCode::OK, &topic.edit_request(&requester, id, request.value).await?)
 }
 
 /// Decide on an access request
 ///
 /// Nobody decides on their own, but everybody can withdraw it or give it back. Sessions of the person end with the
 /// access.
-#[utoipa::path(post, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessAct, params(AccessGrantDoc),
-    responses((status = 200, body = AccessView)))]
+#[utoipa::path(post, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessDecisionRequest, params(AccessGrantDoc),
+    responses((status = 200, body = AccessGrantView)))]
 async fn act_on_access(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     Path(id): Path<u64>,
     _: NoQuery,
-    request: Json<AccessAct>,
+    request: Json<AccessDecisionRequest>,
 ) -> ApiResult<Response> {
     check_reason_size(request.value.why.as_ref())?;
-    json(StatusCode::OK, &topic.act_on_access(&who, id, request.value).await?)
+    json(StatusCode::OK, &topic.act_on_grant(&requester, id, request.value).await?)
 }
 
 /// Get the items of a log review
@@ -155,31 +164,31 @@ async fn act_on_access(
 #[utoipa::path(get, path = "/v1/access/logs/{kind}", tag = "access", params(LogKindDoc, LogQuery),
     responses((status = 200, body = LogReview)))]
 async fn log_review(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     Path(kind): Path<LogKind>,
     Query(query): Query<LogQuery>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.log_review(&who, kind, query.until_ms).await?)
+    json(StatusCode::OK, &topic.log_review(&requester, kind, query.until_ms).await?)
 }
 
 /// Sign the review of a log
 #[utoipa::path(post, path = "/v1/access/logs/{kind}", tag = "access", request_body = SignLogReview, params(LogKindDoc),
     responses((status = 200, body = LogReview)))]
 async fn sign_log_review(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     Path(kind): Path<LogKind>,
     _: NoQuery,
     request: Json<SignLogReview>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.sign_log_review(&who, kind, request.value).await?)
+    json(StatusCode::OK, &topic.sign_log_review(&requester, kind, request.value).await?)
 }
 
 /// List people's records in the access workflow
 #[utoipa::path(get, path = "/v1/access/people", tag = "access", responses((status = 200, body = AccessPeople)))]
-async fn access_people(topic: State<Workflow>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.access_people(&who).await?)
+async fn access_people(topic: State<AccessWorkflow>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_people(&requester).await?)
 }
 
 /// Change a person's record in the access workflow
@@ -188,8 +197,8 @@ async fn access_people(topic: State<Workflow>, who: Requester, _: NoQuery) -> Ap
 #[utoipa::path(patch, path = "/v1/access/people/{login}", tag = "access", request_body = AccessPersonChanges,
     params(UserDoc), responses((status = 200, body = AccessPerson)))]
 async fn change_access_person(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     UserPath(login): UserPath,
     _: NoQuery,
     request: Json<AccessPersonChanges>,
@@ -197,22 +206,27 @@ async fn change_access_person(
     if request.value == AccessPersonChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_access_person(&who, &login, request.value).await?)
+    json(StatusCode::OK, &topic.change_person(&requester, &login, request.value).await?)
 }
 
 /// List proposals, newest first
 ///
 /// In strict mode, a request that needs a second person is refused with `approval-required`, and opens a proposal.
 #[utoipa::path(get, path = "/v1/access/proposals", tag = "access", responses((status = 200, body = ProposalList)))]
-async fn proposals(topic: State<Workflow>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.proposals(&who).await?)
+async fn proposals(topic: State<AccessWorkflow>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_proposals(&requester).await?)
 }
 
 /// Get a proposal
 #[utoipa::path(get, path = "/v1/access/proposals/{number}", tag = "access", params(ProposalDoc),
     responses((status = 200, body = ProposalView)))]
-async fn proposal(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.proposal(&who, id).await?)
+async fn proposal(
+    topic: State<AccessWorkflow>,
+    requester: Requester,
+    Path(id): Path<u64>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.get_proposal(&requester, id).await?)
 }
 
 /// Approve or refuse a proposal
@@ -221,14 +235,14 @@ async fn proposal(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _
 #[utoipa::path(post, path = "/v1/access/proposals/{number}", tag = "access", request_body = ProposalDecision,
     params(ProposalDoc), responses((status = 200, body = ProposalView)))]
 async fn decide_proposal(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     Path(id): Path<u64>,
     _: NoQuery,
     request: Json<ProposalDecision>,
 ) -> ApiResult<Response> {
     check_reason_size(request.value.why.as_ref())?;
-    json(StatusCode::OK, &topic.decide_proposal(&who, id, request.value).await?)
+    json(StatusCode::OK, &topic.decide_proposal(&requester, id, request.value).await?)
 }
 
 /// Get the strict mode of a tenant, and what it refuses or would refuse
@@ -237,23 +251,23 @@ async fn decide_proposal(
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/strict", tag = "access", params(TenantDoc),
     responses((status = 200, body = StrictView)))]
 async fn strict_mode(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.strict_mode(&who, &tenant).await?)
+    json(StatusCode::OK, &topic.strict_mode(&requester, &tenant).await?)
 }
 
 /// Turn strict mode on or off, or delegate a right to the platform
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}/strict", tag = "access", request_body = StrictChanges,
     params(TenantDoc), responses((status = 200, body = StrictView)))]
 async fn change_strict_mode(
-    topic: State<Workflow>,
-    who: Requester,
+    topic: State<AccessWorkflow>,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<StrictChanges>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.change_strict_mode(&who, &tenant, request.value).await?)
+    json(StatusCode::OK, &topic.change_strict_mode(&requester, &tenant, request.value).await?)
 }

@@ -1,6 +1,6 @@
 //! Handlers for strict mode: its switch, delegations to the platform, and the list of what it refuses.
 
-use super::Workflow;
+use super::AccessWorkflow;
 use crate::types::{StrictChanges, StrictRefusal, StrictView};
 use api::ApiResult;
 use api::problem::Problem;
@@ -15,38 +15,42 @@ use replica::audit_log::record::with_resource_and_values;
 use replica::auth::authorize::NONEXISTENT_TENANT;
 use std::sync::Arc;
 
-impl Workflow {
-    pub async fn strict_mode(&self, who: &Requester, tenant: &str) -> ApiResult<StrictView> {
-        let is_auditor =
-            self.node.capability(&who.session).check_tenant(Action::AuditRead, who.session.tenant()).is_ok();
-        let is_own = self.node.tenant_name(who.session.tenant()).is_some_and(|own| own == tenant);
-        let action = if is_auditor && is_own { Action::AuditRead } else { Action::UserManage };
-        let tenant = self.permitted_tenant(who, action, tenant).await?;
-        let draft = self.node.caller_draft(who, audit::Action::View);
-        let draft = AuditDraft { tenant: Some(tenant.name.clone()), resource: Some(resource(&tenant.name)), ..draft };
+impl AccessWorkflow {
+    pub async fn strict_mode(&self, requester: &Requester, tenant: &str) -> ApiResult<StrictView> {
+        let is_auditor = self
+            .node
+            .capability(&requester.session)
+            .check_tenant(Action::AuditRead, requester.session.tenant())
+            .is_ok();
+        let is_own_tenant = self.node.tenant_name(requester.session.tenant()).is_some_and(|name| name == tenant);
+        let action = if is_auditor && is_own_tenant { Action::AuditRead } else { Action::UserManage };
+        let tenant = self.authorize_tenant(requester, action, tenant).await?;
+        let draft = self.node.caller_draft(requester, audit::Action::View);
+        let draft =
+            AuditDraft { tenant: Some(tenant.name.clone()), resource: Some(strict_resource(&tenant.name)), ..draft };
         self.node.write_audit(tenant.id, draft).await?;
         self.strict_view(&tenant)
     }
 
     pub async fn change_strict_mode(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: &str,
         changes: StrictChanges,
     ) -> ApiResult<StrictView> {
-        let tenant = self.permitted_tenant(who, Action::UserManage, tenant).await?;
+        let tenant = self.authorize_tenant(requester, Action::UserManage, tenant).await?;
         let control = self.node.control();
-        let change = parse(changes)?;
+        let change = parse_change(changes)?;
         let is_platform = tenant.id == TenantId::PLATFORM;
         let action = match change {
             StrictChange::Enable => audit::Action::StrictEnable,
             StrictChange::Disable if !control.strict_mode(tenant.id).is_enabled => {
-                let why = if control.is_strict(tenant.id) {
+                let reason = if control.is_strict(tenant.id) {
                     "strict mode is on for the whole cluster"
                 } else {
                     "strict mode is off"
                 };
-                return Err(Problem::conflict(why));
+                return Err(Problem::conflict(reason));
             }
             StrictChange::Disable => audit::Action::StrictDisable,
             StrictChange::Delegate(..) if is_platform || !control.is_strict(tenant.id) => {
@@ -55,29 +59,34 @@ impl Workflow {
             StrictChange::Delegate(..) => audit::Action::StrictDelegate,
         };
         let draft = with_resource_and_values(
-            self.node.caller_draft(who, action),
-            resource(&tenant.name),
+            self.node.caller_draft(requester, action),
+            strict_resource(&tenant.name),
             &serde_json::json!(changes),
         );
         self.node.execute_control(&ControlCommand::Strict { tenant: tenant.id, change, draft }, "tenant").await?;
         self.strict_view(&tenant)
     }
 
-    async fn permitted_tenant(&self, who: &Requester, action: Action, name: &str) -> ApiResult<Arc<Tenant>> {
-        let found = self.node.control().tenant(name).cloned();
+    async fn authorize_tenant(&self, requester: &Requester, action: Action, name: &str) -> ApiResult<Arc<Tenant>> {
+        let stored = self.node.control().tenant(name).cloned();
         self.node
-            .authorize(who, action, found.as_ref().map_or(NONEXISTENT_TENANT, |tenant| tenant.id), &resource(name))
+            .authorize(
+                requester,
+                action,
+                stored.as_ref().map_or(NONEXISTENT_TENANT, |tenant| tenant.id),
+                &strict_resource(name),
+            )
             .await?;
-        found.ok_or(Problem::not_found("tenant"))
+        stored.ok_or(Problem::not_found("tenant"))
     }
 
     fn strict_view(&self, tenant: &Tenant) -> ApiResult<StrictView> {
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
-        let mut refusals = refusals(&control, tenant.id, now_ms);
+        let mut refusals = list_refusals(&control, tenant.id, now_ms);
         if tenant.id == TenantId::PLATFORM {
-            let of_node = |(subject, reason)| StrictRefusal { tenant: tenant.name.clone(), subject, reason };
-            refusals.extend(self.node.exposures()?.into_iter().map(of_node));
+            let node_refusal = |(subject, reason)| StrictRefusal { tenant: tenant.name.clone(), subject, reason };
+            refusals.extend(self.node.exposures()?.into_iter().map(node_refusal));
         }
         let approvers = control.approvers(tenant.id, Some(now_ms)).into_iter().filter_map(|id| control.users.get(&id));
         let mode = control.strict_mode(tenant.id);
@@ -94,11 +103,11 @@ impl Workflow {
     }
 }
 
-fn resource(tenant: &str) -> String {
+fn strict_resource(tenant: &str) -> String {
     format!("tenants/{tenant}/strict")
 }
 
-fn parse(changes: StrictChanges) -> ApiResult<StrictChange> {
+fn parse_change(changes: StrictChanges) -> ApiResult<StrictChange> {
     let delegate = |scope: DelegationScope, hours: u32| match hours <= DELEGATION_HOURS_MAX {
         true => Ok(StrictChange::Delegate(scope, hours)),
         false => {
@@ -115,17 +124,17 @@ fn parse(changes: StrictChanges) -> ApiResult<StrictChange> {
 }
 
 /// Returns what strict mode refuses of the accounts and groups of a tenant, or for the platform of all tenants.
-fn refusals(control: &ControlState, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> {
+fn list_refusals(control: &ControlState, scope: TenantId, now_ms: u64) -> Vec<StrictRefusal> {
     // The probes' accounts are refused on purpose.
     let is_real = |tenant: TenantId| !control.is_deleted(tenant) && control.probe_tenant != Some(tenant);
-    let is_covered = |tenant: TenantId| (of == TenantId::PLATFORM || tenant == of) && is_real(tenant);
+    let is_covered = |tenant: TenantId| (scope == TenantId::PLATFORM || tenant == scope) && is_real(tenant);
     let mut refusals = Vec::new();
     let mut add = |tenant: TenantId, subject: String, reason: String| {
         let tenant = control.tenants.get(&tenant).map(|tenant| tenant.name.clone()).unwrap_or_default();
         refusals.push(StrictRefusal { tenant, subject, reason });
     };
     for account in control.users.values().filter(|account| is_covered(account.tenant) && !account.disabled) {
-        for reason in refusals_of(control, account, now_ms) {
+        for reason in account_refusals(control, account, now_ms) {
             add(account.tenant, account.login.to_string(), reason);
         }
     }
@@ -138,27 +147,28 @@ fn refusals(control: &ControlState, of: TenantId, now_ms: u64) -> Vec<StrictRefu
             );
         }
     }
-    refusals.sort_by(|one, other| one.tenant.cmp(&other.tenant));
+    refusals.sort_by(|left, right| left.tenant.cmp(&right.tenant));
     refusals
 }
 
 /// Returns what an account loses by strict mode.
-fn refusals_of(control: &ControlState, account: &Account, now_ms: u64) -> Vec<String> {
+fn account_refusals(control: &ControlState, account: &Account, now_ms: u64) -> Vec<String> {
     let profile = control.profile(account.id);
     let roles = RightsContext { is_strict: true, ..control.rights_context(account, now_ms) }.roles();
-    let is_of_strict_mode = |reason: &&WithheldReason| {
+    let is_due_to_strict_mode = |reason: &&WithheldReason| {
         matches!(reason, WithheldReason::Unapproved | WithheldReason::OwnerMissingAttestation(_))
     };
-    let withheld = roles.iter().filter_map(|role| Some((role.name, role.withheld.as_ref().filter(is_of_strict_mode)?)));
+    let withheld =
+        roles.iter().filter_map(|role| Some((role.name, role.withheld.as_ref().filter(is_due_to_strict_mode)?)));
     let mut reasons: Vec<String> =
         withheld.map(|(name, reason)| format!("the role {name} is withheld: {reason}")).collect();
-    if let Some(program) = &profile.service_account {
+    if let Some(service_account) = &profile.service_account {
         // A role has only one reason for being withheld. Both are listed here, so that the user can fix all in one
         // pass.
-        let unbound = (!program.is_bound_to_networks()).then_some(WithheldReason::NotBoundToNetworks);
+        let unbound = (!service_account.is_bound_to_networks()).then_some(WithheldReason::NotBoundToNetworks);
         let orphaned = control.rights_context(account, now_ms).owner.is_none().then_some(WithheldReason::MissingOwner);
         reasons.extend(unbound.into_iter().chain(orphaned).map(|reason| format!("its roles are withheld: {reason}")));
-        if program.secrets.first().is_some_and(|secret| control.is_exposed(account.id, secret.session_id())) {
+        if service_account.secrets.first().is_some_and(|secret| control.is_exposed(account.id, secret.session_id())) {
             reasons.push("its secret is refused, because a former owner may know it".into());
         }
         return reasons;
@@ -170,12 +180,12 @@ fn refusals_of(control: &ControlState, account: &Account, now_ms: u64) -> Vec<St
     if control.has_generated_password(account) {
         reasons.push("nothing is allowed before the generated password is changed".into());
     }
-    let reads_others = |role: &AssignedRole<'_>| matches!(role.grant.role, Role::Soc | Role::Auditor);
+    let reads_other_tenants = |role: &AssignedRole<'_>| matches!(role.grant.role, Role::Soc | Role::Auditor);
     let is_operator = account.roles().contains(&Role::PlatformAdmin);
     if account.tenant == TenantId::PLATFORM
         && !is_operator
         && !control.is_strict(account.tenant)
-        && roles.iter().any(reads_others)
+        && roles.iter().any(reads_other_tenants)
     {
         reasons.push("events and audit values of a tenant are shown only while it delegates that".into());
     }

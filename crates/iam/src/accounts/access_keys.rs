@@ -16,9 +16,9 @@ const RESOURCE: &str = "s3-credentials";
 
 /// Asks a node for the URL of its S3 endpoint.
 #[derive(Serialize, Deserialize)]
-struct Endpoint;
+struct S3EndpointRequest;
 
-impl Call for Endpoint {
+impl Call for S3EndpointRequest {
     const NAME: &'static str = "accounts.s3";
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
@@ -26,47 +26,51 @@ impl Call for Endpoint {
 }
 
 impl Accounts {
-    pub fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
-        calls.register(self, |topic, _, _: Endpoint| async move { Some(topic.s3_url.get().cloned()) });
+    pub fn register_calls(self: &Arc<Self>, calls: &mut CallRegistry) {
+        calls.register(self, |topic, _, _: S3EndpointRequest| async move { Some(topic.s3_url.get().cloned()) });
     }
 
-    async fn s3_endpoints(&self, who: &Requester) -> BTreeMap<String, Vec<String>> {
+    async fn s3_endpoints(&self, requester: &Requester) -> BTreeMap<String, Vec<String>> {
         let cluster = self.node.cluster();
-        let tenant = self.node.control().tenants.get(&who.session.tenant()).cloned();
-        let mut asking = Vec::new();
-        let mut all = BTreeMap::<String, Vec<String>>::new();
+        let tenant = self.node.control().tenants.get(&requester.session.tenant()).cloned();
+        let mut requests = Vec::new();
+        let mut urls_by_region = BTreeMap::<String, Vec<String>>::new();
         for (region, member) in
-            cluster.nodes().filter(|(region, _)| tenant.as_ref().is_some_and(|own| own.allows_region(region.id)))
+            cluster.nodes().filter(|(region, _)| tenant.as_ref().is_some_and(|stored| stored.allows_region(region.id)))
         {
-            asking.push(async { Some((region.name.clone(), self.node.call(member.id, &Endpoint).await.ok()??)) });
+            requests.push(async {
+                Some((region.name.clone(), self.node.call(member.id, &S3EndpointRequest).await.ok()??))
+            });
         }
-        for (region, url) in BTreeSet::from_iter(futures::future::join_all(asking).await.into_iter().flatten()) {
-            all.entry(region).or_default().push(url);
+        for (region, url) in BTreeSet::from_iter(futures::future::join_all(requests).await.into_iter().flatten()) {
+            urls_by_region.entry(region).or_default().push(url);
         }
-        all
+        urls_by_region
     }
 
     /// Returns the caller's credentials for S3, which are the same each time.
-    pub async fn s3_credentials(&self, who: &Requester) -> ApiResult<S3Credentials> {
+    pub async fn s3_credentials(&self, requester: &Requester) -> ApiResult<S3Credentials> {
         // Otherwise a ticket or a presigned link would lead to the secret behind it.
-        if who.caller.access_key.is_some() {
-            let why = "credentials for S3 need a bearer token";
-            return Err(self.node.deny(who, RESOURCE.to_owned(), why, Problem::forbidden(why)).await);
+        if requester.caller.access_key.is_some() {
+            let reason = "credentials for S3 need a bearer token";
+            return Err(self.node.deny(requester, RESOURCE.to_owned(), reason, Problem::forbidden(reason)).await);
         }
-        if who.session.account().must_change {
+        if requester.session.account().must_change {
             return Err(Problem::MustChangePassword);
         }
-        let (access_key_id, secret_access_key) = self.node.s3_credentials(&who.session)?;
-        let draft = self.node.caller_draft(who, audit::Action::CredentialsCreate);
-        self.node.write_audit(who.session.tenant(), AuditDraft { resource: Some(RESOURCE.into()), ..draft }).await?;
+        let (access_key_id, secret_access_key) = self.node.s3_credentials(&requester.session)?;
+        let draft = self.node.caller_draft(requester, audit::Action::CredentialsCreate);
+        self.node
+            .write_audit(requester.session.tenant(), AuditDraft { resource: Some(RESOURCE.into()), ..draft })
+            .await?;
         Ok(S3Credentials {
             access_key_id,
             secret_access_key,
-            expires_ms: who.session.expires_ms(),
+            expires_ms: requester.session.expires_ms(),
             // boto3 presigns with SigV2 for names such as `eu-west-1`, and refuses names with an underscore.
             region: self.node.region.name.replace(['-', '_'], ""),
             endpoint: self.s3_url.get().cloned(),
-            endpoints: self.s3_endpoints(who).await,
+            endpoints: self.s3_endpoints(requester).await,
         })
     }
 }

@@ -6,7 +6,7 @@
 //! entry. A lockout considers the rows of all regions.
 
 use super::Accounts;
-use super::hashing::Slot;
+use super::hashing::HashingSlot;
 use api::ApiResult;
 use api::problem::{AuthFailure, Problem, Violation};
 use identity::lockout::{FailureCount, LockedOutError, LockoutPolicy, LoginFailures, counting_address};
@@ -25,50 +25,50 @@ use std::time::Duration;
 
 /// The fields of a row of failures: their total, how many of them are cleared, and the times of the latest one and of
 /// the first one in the current window.
-const FAILED: FieldId = FieldId::new(1);
-const CLEARED: FieldId = FieldId::new(2);
-const LAST_MS: FieldId = FieldId::new(3);
-const SINCE_MS: FieldId = FieldId::new(4);
+const FAILED_FIELD: FieldId = FieldId::new(1);
+const CLEARED_FIELD: FieldId = FieldId::new(2);
+const LAST_MS_FIELD: FieldId = FieldId::new(3);
+const SINCE_MS_FIELD: FieldId = FieldId::new(4);
 /// The hash of the address or unknown login whose failures a shared row has now. In the row of an account, that of the
 /// address from which its failures came. Earlier releases wrote none.
-const OWNER: FieldId = FieldId::new(5);
-/// The [`OWNER`] of an account's failures from several addresses. No hash is negative.
-const SEVERAL: i64 = -1;
+const OWNER_FIELD: FieldId = FieldId::new(5);
+/// The [`OWNER_FIELD`] of an account's failures from several addresses. No hash is negative.
+const MULTIPLE_OWNERS: i64 = -1;
 /// The only field of the table of one-time codes.
-const STEP: FieldId = FieldId::new(1);
+const TOTP_STEP_FIELD: FieldId = FieldId::new(1);
 /// The number of rows in which failures of addresses are counted, and also those of unknown logins. Attackers can
 /// choose both freely. Hashing them to a fixed number of rows limits the storage that they can use. A row counts for
 /// the last of them that failed, so that nobody is locked out for another's failures.
 const SHARED_ROWS: u32 = 1 << 20;
 /// The time after a login in which its session may change passkeys, or a password that must be changed, without
 /// further proof. It is short, so that a stolen token gets no lasting access.
-const RECENT_MS: u64 = 10 * 60 * 1000;
+const RECENT_LOGIN_MS: u64 = 10 * 60 * 1000;
 
 /// An account, login or address whose failures are counted.
 struct LockoutKey {
     key: String,
-    /// The value of [`OWNER`], if the row is shared.
+    /// The value of [`OWNER_FIELD`], if the row is shared.
     owner: Option<i64>,
     policy: LockoutPolicy,
     /// The reason in the audit log for refusing an attempt during a lockout.
-    locked: &'static str,
+    audit_reason: &'static str,
 }
 
 pub(super) struct NewPassword<'a> {
-    pub given: String,
+    pub plaintext: String,
     pub login: &'a str,
     /// The name of the request's member that has the password, for violations.
-    pub at: &'static str,
+    pub member: &'static str,
     /// The current password, if the same person chose it.
     pub current: Option<&'a str>,
     /// The passwords that are not accepted again.
-    pub earlier: Vec<PasswordHash>,
+    pub history: Vec<PasswordHash>,
 }
 
 impl<'a> NewPassword<'a> {
     /// Describes a password that an administrator gives to somebody, who must change it.
-    pub const fn given(given: String, login: &'a str) -> Self {
-        Self { given, login, at: "password", current: None, earlier: Vec::new() }
+    pub const fn from_administrator(plaintext: String, login: &'a str) -> Self {
+        Self { plaintext, login, member: "password", current: None, history: Vec::new() }
     }
 }
 
@@ -86,7 +86,7 @@ impl From<Problem> for LoginProofError {
     }
 }
 
-pub(super) struct Attempt {
+pub(super) struct LoginAttempt {
     account: Option<Arc<Account>>,
     address: IpAddr,
     draft: AuditDraft,
@@ -96,21 +96,21 @@ pub(super) struct Attempt {
 
 impl Accounts {
     /// Creates an attempt to log in from an address. `draft` is the audit draft.
-    pub(super) fn attempt(
+    pub(super) fn new_attempt(
         &self,
         login: &str,
         account: Option<Arc<Account>>,
         address: IpAddr,
         draft: AuditDraft,
-    ) -> ApiResult<Attempt> {
+    ) -> ApiResult<LoginAttempt> {
         let secret = self.row_secret()?;
-        let lockout = |(key, owner), policy, locked| LockoutKey { key, owner, policy, locked };
+        let lockout = |(key, owner), policy, audit_reason| LockoutKey { key, owner, policy, audit_reason };
         let by_login = match &account {
             Some(account) => lockout((account_key(account.id), None), LockoutPolicy::ACCOUNT, "account locked"),
             None => lockout(shared_row(&secret, "login", login), LockoutPolicy::ACCOUNT, "login locked"),
         };
         let by_address = lockout(address_row(&secret, address), LockoutPolicy::ADDRESS, "address locked");
-        Ok(Attempt { account, address, draft, lockouts: [by_login, by_address] })
+        Ok(LoginAttempt { account, address, draft, lockouts: [by_login, by_address] })
     }
 
     /// Returns the secret from which rows are derived, so that nobody can find out who shares a row with whom.
@@ -119,57 +119,57 @@ impl Accounts {
     }
 
     /// Returns whether the password is right. Refuses the attempt during a lockout.
-    pub(super) async fn is_password(&self, attempt: &Attempt, given: String) -> ApiResult<bool> {
+    pub(super) async fn verify_password(&self, attempt: &LoginAttempt, plaintext: String) -> ApiResult<bool> {
         let account = attempt.account.clone();
-        let check = move |cost| password::verify(&given, account.as_ref().map(|account| &account.password), cost);
+        let check = move |cost| password::verify(&plaintext, account.as_ref().map(|account| &account.password), cost);
         self.hashing_slot(attempt).await?.run(check).await
     }
 
     /// Refuses the attempt during a lockout.
-    pub(super) async fn check_lockout(&self, attempt: &Attempt) -> ApiResult<()> {
-        match self.lock_of(attempt)? {
+    pub(super) async fn check_lockout(&self, attempt: &LoginAttempt) -> ApiResult<()> {
+        match self.active_lockout(attempt)? {
             Some(lock) => Err(self.refuse_locked(attempt, lock).await),
             None => Ok(()),
         }
     }
 
     /// Waits for a slot in which to hash a password. Refuses the attempt during a lockout.
-    async fn hashing_slot(&self, attempt: &Attempt) -> ApiResult<Slot> {
+    async fn hashing_slot(&self, attempt: &LoginAttempt) -> ApiResult<HashingSlot> {
         self.check_lockout(attempt).await?;
-        let slot = self.hashing.slot().await?;
+        let slot = self.hashing_pool.acquire().await?;
         // Check again, because other attempts may have failed while this one waited.
-        let Some(lock) = self.lock_of(attempt)? else { return Ok(slot) };
+        let Some(lock) = self.active_lockout(attempt)? else { return Ok(slot) };
         drop(slot);
         Err(self.refuse_locked(attempt, lock).await)
     }
 
-    fn lock_of(&self, attempt: &Attempt) -> ApiResult<Option<(&'static str, LockedOutError)>> {
+    fn active_lockout(&self, attempt: &LoginAttempt) -> ApiResult<Option<(&'static str, LockedOutError)>> {
         let now_ms = self.node.world.clock.wall_ms();
         for lockout in &attempt.lockouts {
-            if let Err(locked) = self.failures(&lockout.key, lockout.owner)?.check(now_ms, &lockout.policy) {
-                return Ok(Some((lockout.locked, locked)));
+            if let Err(locked) = self.load_failures(&lockout.key, lockout.owner)?.check(now_ms, &lockout.policy) {
+                return Ok(Some((lockout.audit_reason, locked)));
             }
         }
         Ok(None)
     }
 
-    async fn refuse_locked(&self, attempt: &Attempt, (why, locked): (&str, LockedOutError)) -> Problem {
-        match self.record_uncounted(attempt, why).await {
+    async fn refuse_locked(&self, attempt: &LoginAttempt, (reason, locked): (&str, LockedOutError)) -> Problem {
+        match self.audit_uncounted(attempt, reason).await {
             Ok(()) => Problem::TooManyRequests { retry_after: Duration::from_millis(locked.retry_after_ms) },
-            Err(unrecorded) => unrecorded,
+            Err(error) => error,
         }
     }
 
     /// Audits an attempt that does not count as a failure. Such attempts can be repeated without limit.
-    async fn record_uncounted(&self, attempt: &Attempt, why: &str) -> ApiResult<()> {
-        let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
+    async fn audit_uncounted(&self, attempt: &LoginAttempt, reason: &str) -> ApiResult<()> {
+        let draft = AuditDraft { refused: Some(reason.into()), ..attempt.draft.clone() };
         let user = attempt.account.as_ref().map(|account| account.id);
         self.node.audit_repeatable_refusal(TenantId::PLATFORM, attempt.address, user, draft).await
     }
 
     /// Counts a failure for the account and for the address. Each count is committed together with its audit log entry.
-    pub(super) async fn refuse(&self, attempt: &Attempt, why: &str, cause: AuthFailure) -> Problem {
-        let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
+    pub(super) async fn fail_attempt(&self, attempt: &LoginAttempt, reason: &str, cause: AuthFailure) -> Problem {
+        let draft = AuditDraft { refused: Some(reason.into()), ..attempt.draft.clone() };
         // Probes fail on purpose, and must not lock their own accounts. No client has their addresses.
         if model::probe::is_probe(attempt.address) {
             let recorded = self.node.propose_and_apply(self.node.home_group_id(), &Command::Audit(draft)).await;
@@ -178,7 +178,7 @@ impl Accounts {
         let [by_login, by_address] = &attempt.lockouts;
         // One failure gets only one entry with its own action: the second entry only records that the address was
         // counted too.
-        let counted = tokio::join!(
+        let results = tokio::join!(
             self.count_failure(by_login, by_address.owner, draft.clone()),
             self.count_failure(
                 by_address,
@@ -186,35 +186,35 @@ impl Accounts {
                 AuditDraft { action: audit::Action::LoginCounted, ..draft }
             )
         );
-        match counted {
+        match results {
             (Ok(()), Ok(())) => Problem::Unauthenticated(cause),
-            (Err(uncounted), _) | (_, Err(uncounted)) => uncounted,
+            (Err(error), _) | (_, Err(error)) => error,
         }
     }
 
     async fn count_failure(&self, lockout: &LockoutKey, address: Option<i64>, draft: AuditDraft) -> ApiResult<()> {
-        let key = row_of(&lockout.key, self.node.region.id);
-        let (known, owner) = self.count(&key)?.unwrap_or_default();
-        let own = if is_of_another(owner, lockout.owner) { known.reset() } else { known };
-        let next = own.after_failure(self.node.world.clock.wall_ms(), &lockout.policy);
+        let key = region_row_key(&lockout.key, self.node.region.id);
+        let (stored, owner) = self.load_count(&key)?.unwrap_or_default();
+        let current = if has_other_owner(owner, lockout.owner) { stored.reset() } else { stored };
+        let next = current.after_failure(self.node.world.clock.wall_ms(), &lockout.policy);
         let changes = [
-            (CLEARED, MergeRule::Max, known.cleared, next.cleared),
-            (SINCE_MS, MergeRule::Lww, known.window_start_ms, next.window_start_ms),
-            (LAST_MS, MergeRule::Max, known.last_ms, next.last_ms),
+            (CLEARED_FIELD, MergeRule::Max, stored.cleared, next.cleared),
+            (SINCE_MS_FIELD, MergeRule::Lww, stored.window_start_ms, next.window_start_ms),
+            (LAST_MS_FIELD, MergeRule::Max, stored.last_ms, next.last_ms),
         ];
         let changed = changes.into_iter().filter(|(_, _, old, new)| old != new);
-        let mut set: Vec<_> =
+        let mut writes: Vec<_> =
             changed.map(|(field, merge, _, new)| (field, merge, Value::Int(new.cast_signed()))).collect();
-        let source = if next.uncleared() == 1 || owner == address { address } else { Some(SEVERAL) };
-        set.extend(
+        let source = if next.uncleared() == 1 || owner == address { address } else { Some(MULTIPLE_OWNERS) };
+        writes.extend(
             lockout
                 .owner
                 .or(source)
                 .filter(|new| owner != Some(*new))
-                .map(|new| (OWNER, MergeRule::Lww, Value::Int(new))),
+                .map(|new| (OWNER_FIELD, MergeRule::Lww, Value::Int(new))),
         );
         self.node
-            .store_record(platform::LOGIN_FAILURES, key, WriteCondition::Always, set, vec![(FAILED, 1)], draft)
+            .store_record(platform::LOGIN_FAILURES, key, WriteCondition::Always, writes, vec![(FAILED_FIELD, 1)], draft)
             .await
     }
 
@@ -229,22 +229,22 @@ impl Accounts {
     pub(super) async fn clear_failures(
         &self,
         account: &Account,
-        from: Option<IpAddr>,
+        only_from: Option<IpAddr>,
         cause: &AuditDraft,
     ) -> ApiResult<()> {
         let key = account_key(account.id);
         let secret = self.row_secret()?;
-        let known = self.failures(&key, from.and_then(|address| address_row(&secret, address).1))?;
-        let uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
+        let failures = self.load_failures(&key, only_from.and_then(|address| address_row(&secret, address).1))?;
+        let uncleared: Vec<_> = failures.counts().filter(|(_, count)| count.uncleared() > 0).collect();
         for (region, count) in uncleared {
-            let set = vec![(CLEARED, MergeRule::Max, Value::Int(count.reset().cleared.cast_signed()))];
+            let writes = vec![(CLEARED_FIELD, MergeRule::Max, Value::Int(count.reset().cleared.cast_signed()))];
             let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
             self.node
                 .store_record(
                     platform::LOGIN_FAILURES,
-                    row_of(&key, region),
+                    region_row_key(&key, region),
                     WriteCondition::Always,
-                    set,
+                    writes,
                     Vec::new(),
                     draft,
                 )
@@ -254,31 +254,33 @@ impl Accounts {
     }
 
     /// Returns the failures of `owner` that are counted under a key in all regions, as far as they are known here.
-    fn failures(&self, key: &str, owner: Option<i64>) -> ApiResult<LoginFailures> {
+    fn load_failures(&self, key: &str, owner: Option<i64>) -> ApiResult<LoginFailures> {
         let mut counts = Vec::new();
         for region in &self.node.cluster().regions {
-            let own = self.count(&row_of(key, region.id))?.filter(|(_, stored)| !is_of_another(*stored, owner));
-            counts.extend(own.map(|(count, _)| (region.id, count)));
+            let row = self
+                .load_count(&region_row_key(key, region.id))?
+                .filter(|(_, stored)| !has_other_owner(*stored, owner));
+            counts.extend(row.map(|(count, _)| (region.id, count)));
         }
         Ok(counts.into_iter().collect())
     }
 
     /// Returns the count in a row, and its owner.
-    fn count(&self, row: &str) -> ApiResult<Option<(FailureCount, Option<i64>)>> {
+    fn load_count(&self, row: &str) -> ApiResult<Option<(FailureCount, Option<i64>)>> {
         let ReadResult { records, .. } =
             self.node.platform_records(platform::LOGIN_FAILURES, &RecordSelection::Key(row.to_owned()))?;
         Ok(records.first().map(|(_, record)| {
-            let [failed, cleared, since_ms, last_ms] =
-                [FAILED, CLEARED, SINCE_MS, LAST_MS].map(|id| number(record, id).unwrap_or(0).max(0).cast_unsigned());
-            (FailureCount { failed, cleared, window_start_ms: since_ms, last_ms }, number(record, OWNER))
+            let [failed, cleared, since_ms, last_ms] = [FAILED_FIELD, CLEARED_FIELD, SINCE_MS_FIELD, LAST_MS_FIELD]
+                .map(|id| int_field(record, id).unwrap_or(0).max(0).cast_unsigned());
+            (FailureCount { failed, cleared, window_start_ms: since_ms, last_ms }, int_field(record, OWNER_FIELD))
         }))
     }
 
     /// Checks the second factor of an account if it has one, and returns whether it has. A wrong code counts as a
     /// failure.
-    pub(super) async fn second_factor(
+    pub(super) async fn verify_second_factor(
         &self,
-        attempt: &Attempt,
+        attempt: &LoginAttempt,
         account: &Account,
         code: Option<&str>,
     ) -> ApiResult<bool> {
@@ -290,48 +292,50 @@ impl Accounts {
         }
         // No code was given, or the account has only passkeys, which have their own login.
         let (Some(secret), Some(code)) = (&account.totp, code) else {
-            self.record_uncounted(attempt, "second factor missing").await?;
-            let needed = if account.totp.is_some() { AuthFailure::MfaRequired } else { AuthFailure::PasskeyRequired };
-            return Err(Problem::Unauthenticated(needed));
+            self.audit_uncounted(attempt, "second factor missing").await?;
+            let required_factor =
+                if account.totp.is_some() { AuthFailure::MfaRequired } else { AuthFailure::PasskeyRequired };
+            return Err(Problem::Unauthenticated(required_factor));
         };
-        match self.use_code(account.id, secret, code, &attempt.draft).await {
+        match self.use_totp_code(account.id, secret, code, &attempt.draft).await {
             Ok(()) => Ok(true),
-            Err(Problem::Unauthenticated(cause)) => Err(self.refuse(attempt, "second factor", cause).await),
-            Err(undecided) => Err(undecided),
+            Err(Problem::Unauthenticated(cause)) => Err(self.fail_attempt(attempt, "second factor", cause).await),
+            Err(error) => Err(error),
         }
     }
 
-    /// Returns whether a session started within [`RECENT_MS`].
-    pub(super) fn is_recent(&self, session: &Session) -> bool {
-        self.node.world.clock.wall_ms() < session.issued_ms().saturating_add(RECENT_MS)
+    /// Returns whether a session started within [`RECENT_LOGIN_MS`].
+    pub(super) fn is_recent_login(&self, session: &Session) -> bool {
+        self.node.world.clock.wall_ms() < session.issued_ms().saturating_add(RECENT_LOGIN_MS)
     }
 
     /// Checks the second factor before a change of credentials. Without one-time codes, that of the login counts.
-    pub(super) async fn second_factor_again(
+    pub(super) async fn reverify_second_factor(
         &self,
-        attempt: &Attempt,
+        attempt: &LoginAttempt,
         session: &Session,
         code: Option<&str>,
     ) -> ApiResult<()> {
         if session.account().totp.is_none() && session.has_second_factor() {
             return Ok(());
         }
-        self.second_factor(attempt, session.account(), code).await.map(drop)
+        self.verify_second_factor(attempt, session.account(), code).await.map(drop)
     }
 
     /// Accepts a recovery code in place of a one-time code, and removes it from the profile.
-    async fn use_recovery_code(&self, attempt: &Attempt, account: &Account, code: &str) -> ApiResult<bool> {
-        let known = self.node.control().profile(account.id);
-        let Some(index) = known.recovery_codes.iter().position(|one| one.matches(code)) else {
+    async fn use_recovery_code(&self, attempt: &LoginAttempt, account: &Account, code: &str) -> ApiResult<bool> {
+        let current_profile = self.node.control().profile(account.id);
+        let Some(index) = current_profile.recovery_codes.iter().position(|stored_code| stored_code.matches(code))
+        else {
             let now_ms = self.node.world.clock.wall_ms();
-            return Err(self.refuse(attempt, "recovery code", AuthFailure::CodeWrong { now_ms }).await);
+            return Err(self.fail_attempt(attempt, "recovery code", AuthFailure::CodeWrong { now_ms }).await);
         };
-        let mut profile = Profile { version: known.version + 1, ..Profile::clone(&known) };
+        let mut profile = Profile { version: current_profile.version + 1, ..Profile::clone(&current_profile) };
         profile.recovery_codes.remove(index);
-        let left = profile.recovery_codes.len();
+        let remaining = profile.recovery_codes.len();
         let draft = AuditDraft {
             resource: Some(format!("users/{}/recovery-codes", account.login)),
-            fields: vec![format!("{left} left")],
+            fields: vec![format!("{remaining} left")],
             ..AuditDraft { action: audit::Action::LoginCode, ..attempt.draft.clone() }
         };
         // Store the account as it is stored: `account` also has the roles of its groups.
@@ -340,19 +344,21 @@ impl Accounts {
         match self.node.propose_control(&ControlCommand::UpsertUser { account, profile, draft }).await {
             Ok(ControlOutcome::User(_)) => Ok(true),
             Ok(_) => Err(Problem::Unauthenticated(AuthFailure::CodeUsed)),
-            Err(failure) => Err(control_submit_problem(failure)),
+            Err(error) => Err(control_submit_problem(error)),
         }
     }
 
     /// Marks a one-time code as used, so that it is accepted only once: in this region immediately, in others after
     /// replication.
-    async fn use_code(&self, user: UserId, secret: &TotpSecret, code: &str, draft: &AuditDraft) -> ApiResult<()> {
+    async fn use_totp_code(&self, user: UserId, secret: &TotpSecret, code: &str, draft: &AuditDraft) -> ApiResult<()> {
         let key = user.get().to_string();
-        let known = self.node.platform_records(platform::TOTP_STEPS, &RecordSelection::Key(key.clone()))?;
-        let record = known.records.first().map(|(_, record)| record);
-        let last = record.and_then(|record| number(record, STEP)).map(|step| TotpStep::new(step.cast_unsigned()));
+        let rows = self.node.platform_records(platform::TOTP_STEPS, &RecordSelection::Key(key.clone()))?;
+        let record = rows.records.first().map(|(_, record)| record);
+        let last_step = record
+            .and_then(|record| int_field(record, TOTP_STEP_FIELD))
+            .map(|step| TotpStep::new(step.cast_unsigned()));
         let now_ms = self.node.world.clock.wall_ms();
-        let step = secret.check(code, now_ms, last).map_err(|error| {
+        let step = secret.check(code, now_ms, last_step).map_err(|error| {
             Problem::Unauthenticated(match error {
                 TotpError::WrongCode => AuthFailure::CodeWrong { now_ms },
                 TotpError::Late { seconds } => AuthFailure::CodeLate { seconds },
@@ -362,40 +368,41 @@ impl Accounts {
         // If two logins use the same code at once, the precondition accepts only the first.
         let condition =
             record.map_or(WriteCondition::Absent, |record| WriteCondition::AtVersion(vec![record.version()]));
-        let set = vec![(STEP, MergeRule::Max, Value::Int(step.get().cast_signed()))];
+        let writes = vec![(TOTP_STEP_FIELD, MergeRule::Max, Value::Int(step.get().cast_signed()))];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
-        match self.node.store_record(platform::TOTP_STEPS, key, condition, set, Vec::new(), draft).await {
+        match self.node.store_record(platform::TOTP_STEPS, key, condition, writes, Vec::new(), draft).await {
             Err(Problem::Conflict { .. }) => Err(Problem::Unauthenticated(AuthFailure::CodeUsed)),
-            done => done,
+            result => result,
         }
     }
 
     /// Checks a new password against the rules and hashes it.
     pub(super) async fn hash_password(&self, new: NewPassword<'_>) -> ApiResult<PasswordHash> {
-        let NewPassword { given, login, at, current, earlier } = new;
-        let mut broken = password::check_policy(&given, login).err().unwrap_or_default();
-        if current == Some(given.as_str()) {
-            broken.push(password::PasswordViolation::Reused);
+        let NewPassword { plaintext, login, member, current, history } = new;
+        let mut broken_rules = password::check_policy(&plaintext, login).err().unwrap_or_default();
+        if current == Some(plaintext.as_str()) {
+            broken_rules.push(password::PasswordViolation::Reused);
         }
-        let refuse = |broken: &[password::PasswordViolation]| {
-            let violations = broken.iter().map(|rule| Violation { at: at.into(), message: rule.to_string() }).collect();
+        let to_problem = |broken_rules: &[password::PasswordViolation]| {
+            let violations =
+                broken_rules.iter().map(|rule| Violation { at: member.into(), message: rule.to_string() }).collect();
             Problem::Invalid { violations }
         };
-        if !broken.is_empty() && !self.node.home_group().machine.has_defect(crate::defects::PASSWORD_UNCHECKED) {
-            return Err(refuse(&broken));
+        if !broken_rules.is_empty() && !self.node.home_group().machine.has_defect(crate::defects::PASSWORD_UNCHECKED) {
+            return Err(to_problem(&broken_rules));
         }
-        let leaked = self.leaked.get().cloned();
+        let leaked = self.leaked_passwords.get().cloned();
         let entropy = Arc::clone(&self.node.world.entropy);
         let work = move |cost| {
-            if leaked.is_some_and(|leaked| leaked.has(&given)) {
+            if leaked.is_some_and(|leaked| leaked.contains(&plaintext)) {
                 return Err(password::PasswordViolation::Leaked);
             }
-            if earlier.iter().any(|hash| password::verify(&given, Some(hash), cost)) {
+            if history.iter().any(|hash| password::verify(&plaintext, Some(hash), cost)) {
                 return Err(password::PasswordViolation::Reused);
             }
-            Ok(PasswordHash::new(&given, cost, &*entropy))
+            Ok(PasswordHash::new(&plaintext, cost, &*entropy))
         };
-        self.hashing.slot().await?.run(work).await?.map_err(|broken| refuse(&[broken]))
+        self.hashing_pool.acquire().await?.run(work).await?.map_err(|broken_rules| to_problem(&[broken_rules]))
     }
 }
 
@@ -403,9 +410,9 @@ fn account_key(user: UserId) -> String {
     format!("account/{}", user.get())
 }
 
-/// Returns the key under which failures of a freely chosen login or address are counted, and its [`OWNER`].
-fn shared_row(secret: &Secret, kind: &str, chosen: &str) -> (String, Option<i64>) {
-    let hash = blake3::keyed_hash(secret.as_bytes(), chosen.as_bytes());
+/// Returns the key under which failures of a freely chosen login or address are counted, and its [`OWNER_FIELD`].
+fn shared_row(secret: &Secret, kind: &str, name: &str) -> (String, Option<i64>) {
+    let hash = blake3::keyed_hash(secret.as_bytes(), name.as_bytes());
     let [a, b, c, d, .., owner_a, owner_b, owner_c, owner_d] = *hash.as_bytes();
     let owner = u32::from_be_bytes([owner_a, owner_b, owner_c, owner_d]);
     (format!("{kind}/{:05x}", u32::from_be_bytes([a, b, c, d]) % SHARED_ROWS), Some(owner.into()))
@@ -415,16 +422,16 @@ fn address_row(secret: &Secret, address: IpAddr) -> (String, Option<i64>) {
     shared_row(secret, "address", &counting_address(address).to_string())
 }
 
-fn is_of_another(stored: Option<i64>, owner: Option<i64>) -> bool {
+fn has_other_owner(stored: Option<i64>, owner: Option<i64>) -> bool {
     stored.zip(owner).is_some_and(|(stored, owner)| stored != owner)
 }
 
 /// Returns the key of a region's own row.
-fn row_of(key: &str, region: RegionId) -> String {
+fn region_row_key(key: &str, region: RegionId) -> String {
     format!("{key}/{}", region.get())
 }
 
-pub(super) fn number(record: &Record, field: FieldId) -> Option<i64> {
+pub(super) fn int_field(record: &Record, field: FieldId) -> Option<i64> {
     match record.fields.get(&field).map(FieldState::value) {
         Some(Value::Int(number)) => Some(number),
         _ => None,

@@ -14,7 +14,7 @@ const WAITING_PER_SLOT: usize = 32;
 /// The time after which to retry if too many requests wait: about the time that the queue takes.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-pub struct Hashing {
+pub struct HashingPool {
     cost: HashCost,
     slots: Arc<Semaphore>,
     /// A permit for each slot and for each request that may wait.
@@ -22,12 +22,12 @@ pub struct Hashing {
 }
 
 /// A slot, occupied until its work is done.
-pub(super) struct Slot {
+pub(super) struct HashingSlot {
     cost: HashCost,
-    held: [OwnedSemaphorePermit; 2],
+    permits: [OwnedSemaphorePermit; 2],
 }
 
-impl Hashing {
+impl HashingPool {
     /// Uses at most half of the processors, because elections and health checks need the others.
     pub fn new(cost: HashCost) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -40,23 +40,23 @@ impl Hashing {
     }
 
     /// Waits for a slot, or refuses if too many requests wait.
-    pub(super) async fn slot(&self) -> ApiResult<Slot> {
-        let full = |_| Problem::TooManyRequests { retry_after: RETRY_AFTER };
-        let admission = Arc::clone(&self.admissions).try_acquire_owned().map_err(full)?;
+    pub(super) async fn acquire(&self) -> ApiResult<HashingSlot> {
+        let queue_full = |_| Problem::TooManyRequests { retry_after: RETRY_AFTER };
+        let admission = Arc::clone(&self.admissions).try_acquire_owned().map_err(queue_full)?;
         let slot = Arc::clone(&self.slots).acquire_owned().await;
         let slot = slot.map_err(|error| internal_problem("semaphore closed", &error))?;
-        Ok(Slot { cost: self.cost, held: [admission, slot] })
+        Ok(HashingSlot { cost: self.cost, permits: [admission, slot] })
     }
 }
 
-impl Slot {
+impl HashingSlot {
     /// Runs the work. The slot stays occupied until the work ends, even if the request is cancelled.
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce(HashCost) -> T + Send + 'static) -> ApiResult<T> {
-        let Self { cost, held } = self;
+        let Self { cost, permits } = self;
         let work = move || {
-            let done = work(cost);
-            drop(held);
-            done
+            let result = work(cost);
+            drop(permits);
+            result
         };
         match cost {
             // The work takes tens of milliseconds, too long for a thread that serves other requests.
@@ -75,55 +75,55 @@ mod tests {
     use std::sync::mpsc;
 
     #[tokio::test]
-    async fn so_many_hash_at_once_so_many_wait_and_more_are_told_to_come_again() {
+    async fn pool_limits_concurrency_and_rejects_overflow() {
         let slots = 2;
-        let hashing = Arc::new(Hashing::with_slots(HashCost::Standard, 2));
-        let now = Arc::new(AtomicUsize::new(0));
-        let most = Arc::new(AtomicUsize::new(0));
-        let (release, wait) = mpsc::channel::<()>();
-        let wait = Arc::new(std::sync::Mutex::new(wait));
+        let pool = Arc::new(HashingPool::with_slots(HashCost::Standard, 2));
+        let running = Arc::new(AtomicUsize::new(0));
+        let peak = Arc::new(AtomicUsize::new(0));
+        let (release, released) = mpsc::channel::<()>();
+        let released = Arc::new(std::sync::Mutex::new(released));
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..slots * (1 + WAITING_PER_SLOT) {
-            let hashing = Arc::clone(&hashing);
-            let now = Arc::clone(&now);
-            let most = Arc::clone(&most);
-            let wait = Arc::clone(&wait);
+            let pool = Arc::clone(&pool);
+            let running = Arc::clone(&running);
+            let peak = Arc::clone(&peak);
+            let released = Arc::clone(&released);
             tasks.spawn(async move {
                 let work = move |_| {
-                    most.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
-                    let _ = wait.lock().unwrap().recv();
-                    now.fetch_sub(1, Ordering::SeqCst);
+                    peak.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+                    let _ = released.lock().unwrap().recv();
+                    running.fetch_sub(1, Ordering::SeqCst);
                 };
-                hashing.slot().await?.run(work).await
+                pool.acquire().await?.run(work).await
             });
         }
-        while hashing.admissions.available_permits() > 0 || now.load(Ordering::SeqCst) < slots {
+        while pool.admissions.available_permits() > 0 || running.load(Ordering::SeqCst) < slots {
             tokio::task::yield_now().await;
         }
-        assert!(matches!(hashing.slot().await, Err(Problem::TooManyRequests { .. })));
+        assert!(matches!(pool.acquire().await, Err(Problem::TooManyRequests { .. })));
         drop(release);
-        while let Some(done) = tasks.join_next().await {
-            assert_eq!(done.unwrap(), Ok(()));
+        while let Some(result) = tasks.join_next().await {
+            assert_eq!(result.unwrap(), Ok(()));
         }
-        assert_eq!(most.load(Ordering::SeqCst), slots);
-        assert!(hashing.slot().await.is_ok(), "slots are released");
+        assert_eq!(peak.load(Ordering::SeqCst), slots);
+        assert!(pool.acquire().await.is_ok(), "slots are released");
     }
 
     #[tokio::test]
-    async fn who_goes_away_gives_the_place_back_when_the_work_is_done() {
-        let hashing = Hashing::with_slots(HashCost::Standard, 1);
-        let (release, wait) = mpsc::channel::<()>();
-        let (begin, begun) = tokio::sync::oneshot::channel();
-        let slot = hashing.slot().await.unwrap();
+    async fn cancelled_request_holds_slot_until_work_ends() {
+        let pool = HashingPool::with_slots(HashCost::Standard, 1);
+        let (release, released) = mpsc::channel::<()>();
+        let (started_sender, started) = tokio::sync::oneshot::channel();
+        let slot = pool.acquire().await.unwrap();
         let work = tokio::spawn(slot.run(move |_| {
-            let _ = begin.send(());
-            wait.recv().is_ok()
+            let _ = started_sender.send(());
+            released.recv().is_ok()
         }));
-        begun.await.unwrap();
+        started.await.unwrap();
         work.abort();
         let _ = work.await;
-        assert_eq!(hashing.slots.available_permits(), 0, "the slot stays occupied while the work runs");
+        assert_eq!(pool.slots.available_permits(), 0, "the slot stays occupied while the work runs");
         drop(release);
-        assert!(hashing.slot().await.is_ok());
+        assert!(pool.acquire().await.is_ok());
     }
 }

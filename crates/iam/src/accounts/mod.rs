@@ -6,12 +6,12 @@
 mod access_keys;
 mod credentials;
 pub mod hashing;
-pub mod leaked;
-pub mod logins;
+pub mod leaked_passwords;
+pub mod login_methods;
 mod oidc;
+mod oidc_provider;
 pub mod open_sessions;
 mod passkeys;
-mod provider;
 mod recovery;
 pub mod routes;
 mod scim;
@@ -19,12 +19,12 @@ mod service_accounts;
 mod sessions;
 mod users;
 
-use crate::access::Workflow;
+use crate::access::AccessWorkflow;
 use api::ApiResult;
-use hashing::Hashing;
+use hashing::HashingPool;
 use identity::password::HashCost;
-use leaked::Leaked;
-use logins::Logins;
+use leaked_passwords::LeakedPasswords;
+use login_methods::LoginMethods;
 use replica::Node;
 use replica::problems::starting_problem;
 use std::sync::{Arc, OnceLock};
@@ -32,31 +32,31 @@ use std::sync::{Arc, OnceLock};
 /// The handlers of requests for accounts and sessions.
 pub struct Accounts {
     node: Arc<Node>,
-    workflow: Arc<Workflow>,
+    workflow: Arc<AccessWorkflow>,
     /// The lifetime of sessions.
-    session_ms: u64,
-    hashing: Hashing,
+    session_lifetime_ms: u64,
+    hashing_pool: HashingPool,
     /// The operator's list of leaked passwords, if there is one.
-    pub leaked: OnceLock<Arc<Leaked>>,
+    pub leaked_passwords: OnceLock<Arc<LeakedPasswords>>,
     /// The settings of passkeys and identity providers. Simulated nodes have none.
-    pub logins: OnceLock<Logins>,
+    pub login_methods: OnceLock<LoginMethods>,
     /// The URL of this node's S3 endpoint, if it has one.
     pub s3_url: OnceLock<String>,
 }
 
 impl Accounts {
-    fn logins(&self) -> ApiResult<&Logins> {
-        self.logins.get().ok_or_else(starting_problem)
+    fn login_methods(&self) -> ApiResult<&LoginMethods> {
+        self.login_methods.get().ok_or_else(starting_problem)
     }
 
-    pub fn new(node: Arc<Node>, workflow: Arc<Workflow>, session_ms: u64, cost: HashCost) -> Self {
+    pub fn new(node: Arc<Node>, workflow: Arc<AccessWorkflow>, session_lifetime_ms: u64, cost: HashCost) -> Self {
         Self {
             node,
             workflow,
-            session_ms,
-            hashing: Hashing::new(cost),
-            leaked: Default::default(),
-            logins: Default::default(),
+            session_lifetime_ms,
+            hashing_pool: HashingPool::new(cost),
+            leaked_passwords: Default::default(),
+            login_methods: Default::default(),
             s3_url: Default::default(),
         }
     }

@@ -42,7 +42,7 @@ struct OpenSession {
 
 impl OpenSession {
     /// Returns the reason why the session has ended, apart from a logout.
-    fn end(&self, control: &ControlState, now_ms: u64) -> Option<&'static str> {
+    fn end_reason(&self, control: &ControlState, now_ms: u64) -> Option<&'static str> {
         if now_ms >= self.expires_ms {
             return Some("expired");
         }
@@ -63,9 +63,14 @@ impl OpenSession {
 }
 
 /// Writes the audit log entry of a login, and lists its session in the same commit. `account` is the effective one.
-pub(super) async fn begin(node: &Node, account: &Account, issued: &IssuedToken, draft: AuditDraft) -> ApiResult<()> {
+pub(super) async fn record_start(
+    node: &Node,
+    account: &Account,
+    issued: &IssuedToken,
+    draft: AuditDraft,
+) -> ApiResult<()> {
     let control = node.control();
-    let open = OpenSession {
+    let session = OpenSession {
         id: issued.session,
         user: account.id,
         epoch: account.epoch,
@@ -74,7 +79,7 @@ pub(super) async fn begin(node: &Node, account: &Account, issued: &IssuedToken, 
         address: draft.address.clone(),
     };
     let key = format!("{}/{}", node.region.id.get(), issued.session);
-    node.store_json(platform::SESSIONS, key, WriteCondition::Always, &open, draft).await
+    node.store_json(platform::SESSIONS, key, WriteCondition::Always, &session, draft).await
 }
 
 /// Audits the ends of this region's sessions until the node stops. The first region also does so for regions that are
@@ -94,7 +99,7 @@ pub async fn run(node: Arc<Node>) {
             regions = node.represented_regions();
         }
         let Some(region) = regions.pop() else { continue };
-        after = sweep(&node, region, after).await.unwrap_or_else(|error| {
+        after = sweep_page(&node, region, after).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "the end of a session could not be recorded; retrying");
             None
         });
@@ -105,7 +110,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Closes the ended sessions of the page after a key. Returns the key after which the next page begins, if any.
-async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResult<Option<String>> {
+async fn sweep_page(node: &Node, region: RegionId, after: Option<String>) -> ApiResult<Option<String>> {
     // Before the first round of clock requests, this node has only its own clock, which may be wrong.
     node.clocks.wait_first_poll().await;
     let region = region.get();
@@ -118,20 +123,20 @@ async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResul
     let now_ms = node.world.clock.wall_ms();
     let mut logged_out = Vec::new();
     for (key, record) in page.records {
-        let Some((_, open)) = decode_record::<OpenSession>(&key, &record) else { continue };
-        if is_logged_out(node, open.id)? {
+        let Some((_, session)) = decode_record::<OpenSession>(&key, &record) else { continue };
+        if is_logged_out(node, session.id)? {
             logged_out.push(key);
-        } else if let Some(reason) = open.end(&control, now_ms) {
-            let account = control.users.get(&open.user);
+        } else if let Some(reason) = session.end_reason(&control, now_ms) {
+            let account = control.users.get(&session.user);
             let draft = AuditDraft {
                 tenant: account.and_then(|account| node.tenant_name(account.tenant)),
                 user: account.map(|account| account.login.as_str().to_owned()),
-                session: Some(open.id),
-                address: open.address,
+                session: Some(session.id),
+                address: session.address,
                 fields: vec![reason.to_owned()],
                 ..AuditDraft::new(audit::Action::SessionEnd)
             };
-            delete(node, vec![key], draft).await?;
+            delete_sessions(node, vec![key], draft).await?;
         }
     }
     // These sessions have their `logout`, so one entry for the removal of their records is enough.
@@ -139,7 +144,7 @@ async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResul
         let tenant = Some("platform".into());
         let resource = Some(format!("platform/{}", platform::SESSIONS.get()));
         let draft = AuditDraft { tenant, resource, ..AuditDraft::new(audit::Action::RecordExpire) };
-        delete(node, logged_out, draft).await?;
+        delete_sessions(node, logged_out, draft).await?;
     }
     Ok(page.next_cursor)
 }
@@ -149,7 +154,7 @@ pub(super) fn is_logged_out(node: &Node, session: SessionId) -> ApiResult<bool> 
 }
 
 /// Deletes records of sessions. The entry is written only if one of them still exists.
-async fn delete(node: &Node, keys: Vec<String>, draft: AuditDraft) -> ApiResult<()> {
+async fn delete_sessions(node: &Node, keys: Vec<String>, draft: AuditDraft) -> ApiResult<()> {
     let command = Command::Purge(PurgeCommand::Expire(ExpiredRecords {
         tenant: TenantId::PLATFORM,
         table: platform::SESSIONS,
@@ -168,11 +173,11 @@ mod tests {
     use identity::password::PasswordHash;
 
     #[test]
-    fn a_node_that_lags_ends_no_session_before_it_expires() {
+    fn lagging_node_ends_no_session_before_expiry() {
         let mut control = ControlState::default();
         let user = UserId::new(1);
         let tenant = TenantId::PLATFORM;
-        let open = |epoch| OpenSession {
+        let session = |epoch| OpenSession {
             id: SessionId::new([0; 16]),
             user,
             epoch,
@@ -180,7 +185,7 @@ mod tests {
             expires_ms: 99,
             address: None,
         };
-        assert_eq!(open(1).end(&control, 0), None);
+        assert_eq!(session(1).end_reason(&control, 0), None);
         let account = Account {
             id: user,
             login: Login::parse("ann").unwrap(),
@@ -196,6 +201,6 @@ mod tests {
             epoch: 1,
         };
         control.users.insert(user, Arc::new(account));
-        assert_eq!([98, 99].map(|now_ms| open(2).end(&control, now_ms)), [None, Some("expired")]);
+        assert_eq!([98, 99].map(|now_ms| session(2).end_reason(&control, now_ms)), [None, Some("expired")]);
     }
 }

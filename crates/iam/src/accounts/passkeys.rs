@@ -3,9 +3,11 @@
 //! Challenges are signed and not stored. Each names its purpose, and the region, client address and time of its issue.
 
 use super::Accounts;
-use super::credentials::{LoginProofError, number};
+use super::credentials::{LoginProofError, int_field};
 use super::service_accounts::next_profile;
-use crate::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView};
+use crate::types::{
+    EnrolledPasskey, LoginResponse, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView,
+};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Caller, Requester};
@@ -21,76 +23,82 @@ use replica::problems::starting_problem;
 
 const NAME_CHARACTERS_MAX: usize = 64;
 /// The fields of the table of used passkeys.
-const CHALLENGE_MS: FieldId = FieldId::new(1);
-const COUNTER: FieldId = FieldId::new(2);
-const USED: &str = "the challenge was used, or a later one was: start again";
-const OTHER_PURPOSE: &str = "the challenge was issued for something else";
+const CHALLENGE_MS_FIELD: FieldId = FieldId::new(1);
+const COUNTER_FIELD: FieldId = FieldId::new(2);
+const CHALLENGE_USED: &str = "the challenge was used, or a later one was: start again";
+const WRONG_PURPOSE: &str = "the challenge was issued for something else";
 
 impl Accounts {
     pub async fn passkey_login_options(&self, caller: &Caller) -> ApiResult<PasskeyOptions> {
-        let challenge = self.challenge(caller, ChallengePurpose::Login)?;
-        Ok(PasskeyOptions { public_key: self.logins()?.party.request_options(&challenge) })
+        let challenge = self.issue_challenge(caller, ChallengePurpose::Login)?;
+        Ok(PasskeyOptions { public_key: self.login_methods()?.relying_party.request_options(&challenge) })
     }
 
     /// Starts a session that counts as having a second factor. Failures are audited.
-    pub async fn passkey_login(&self, caller: &Caller, request: PasskeyLogin) -> ApiResult<LoggedIn> {
+    pub async fn passkey_login(&self, caller: &Caller, request: PasskeyLogin) -> ApiResult<LoginResponse> {
         let control = self.node.control();
-        let now = self.occasion(caller);
+        let context = self.challenge_context(caller);
         let keys = self.node.session_keys().ok_or_else(starting_problem)?;
-        let account = request.credential.user().and_then(|user| control.effective_account(user, now.at_ms));
+        let account = request.credential.user().and_then(|user| control.effective_account(user, context.at_ms));
         let profile = account.as_ref().map(|account| control.profile(account.id)).unwrap_or_default();
-        let verified = self.logins()?.party.verify(&request.credential, &profile.passkeys);
+        let verified = self.login_methods()?.relying_party.verify(&request.credential, &profile.passkeys);
         // Anybody can name an account, so a failure is attributed to it only after the signature is verified.
         let (verified, account) = match verified.and_then(|verified| Ok((verified, account.ok_or("no account")?))) {
-            Ok(both) => both,
-            Err(why) => return Err(self.refuse_proof(caller, None, "passkey", why).await),
+            Ok(pair) => pair,
+            Err(reason) => return Err(self.refuse_proof(caller, None, "passkey", reason).await),
         };
         let method = format!("passkey:{}", verified.passkey.id());
         let draft = self.login_draft(caller, Some(&account), &method);
-        let used = match keys.verify_challenge(&verified.challenge, now) {
+        let result = match keys.verify_challenge(&verified.challenge, context) {
             Ok(_) if account.disabled => Err(LoginProofError::Refused("the account is disabled")),
             Ok(challenge) if challenge.purpose == ChallengePurpose::Login => {
                 self.use_passkey(account.id, &verified, challenge.issued.at_ms, &draft).await
             }
-            Ok(_) => Err(LoginProofError::Refused(OTHER_PURPOSE)),
-            Err(why) => Err(LoginProofError::Refused(why)),
+            Ok(_) => Err(LoginProofError::Refused(WRONG_PURPOSE)),
+            Err(reason) => Err(LoginProofError::Refused(reason)),
         };
-        match used {
-            Ok(()) => self.begin_session(caller, &account, true, draft).await,
-            Err(LoginProofError::Refused(why)) => Err(self.refuse_proof(caller, Some(&account), &method, why).await),
+        match result {
+            Ok(()) => self.start_session(caller, &account, true, draft).await,
+            Err(LoginProofError::Refused(reason)) => {
+                Err(self.refuse_proof(caller, Some(&account), &method, reason).await)
+            }
             Err(LoginProofError::Failed(problem)) => Err(problem),
         }
     }
 
-    pub async fn passkey_options(&self, who: &Requester) -> ApiResult<PasskeyOptions> {
-        self.may_change_factors(who).await?;
-        let challenge = self.challenge(&who.caller, ChallengePurpose::Enrolment(who.session.id()))?;
-        let party = &self.logins()?.party;
-        let profile = self.node.control().profile(who.session.user());
-        let public_key =
-            party.creation_options(&challenge, &self.node.cluster().name, who.session.account(), &profile.passkeys);
+    pub async fn passkey_enrolment_options(&self, requester: &Requester) -> ApiResult<PasskeyOptions> {
+        self.authorize_factor_change(requester).await?;
+        let challenge = self.issue_challenge(&requester.caller, ChallengePurpose::Enrolment(requester.session.id()))?;
+        let relying_party = &self.login_methods()?.relying_party;
+        let profile = self.node.control().profile(requester.session.user());
+        let public_key = relying_party.creation_options(
+            &challenge,
+            &self.node.cluster().name,
+            requester.session.account(),
+            &profile.passkeys,
+        );
         Ok(PasskeyOptions { public_key })
     }
 
-    pub async fn add_passkey(&self, who: &Requester, request: NewPasskey) -> ApiResult<EnrolledPasskey> {
-        self.may_change_factors(who).await?;
+    pub async fn add_passkey(&self, requester: &Requester, request: NewPasskey) -> ApiResult<EnrolledPasskey> {
+        self.authorize_factor_change(requester).await?;
         let NewPasskey { name, credential } = request;
         if !(1..=NAME_CHARACTERS_MAX).contains(&name.chars().count()) || name.contains(char::is_control) {
             return Err(Problem::invalid("name", format!("1 to {NAME_CHARACTERS_MAX} printable characters")));
         }
         let keys = self.node.session_keys().ok_or_else(starting_problem)?;
-        let now = self.occasion(&who.caller);
-        let invalid = |why: &str| Problem::invalid("credential", why);
+        let context = self.challenge_context(&requester.caller);
+        let invalid = |reason: &str| Problem::invalid("credential", reason);
         let VerifiedPasskey { passkey, challenge, .. } =
-            self.logins()?.party.register(credential, name, now.at_ms).map_err(invalid)?;
-        if keys.verify_challenge(&challenge, now).map_err(invalid)?.purpose
-            != ChallengePurpose::Enrolment(who.session.id())
+            self.login_methods()?.relying_party.register(credential, name, context.at_ms).map_err(invalid)?;
+        if keys.verify_challenge(&challenge, context).map_err(invalid)?.purpose
+            != ChallengePurpose::Enrolment(requester.session.id())
         {
-            return Err(invalid(OTHER_PURPOSE));
+            return Err(invalid(WRONG_PURPOSE));
         }
-        let mut profile = next_profile(&self.node.control(), who.session.user());
-        let shown = view(&passkey);
-        if profile.passkeys.iter().any(|known| known.id() == shown.id) {
+        let mut profile = next_profile(&self.node.control(), requester.session.user());
+        let view = passkey_view(&passkey);
+        if profile.passkeys.iter().any(|enrolled| enrolled.id() == view.id) {
             return Err(Problem::conflict("this passkey is enrolled already"));
         }
         if profile.passkeys.len() >= PASSKEYS_MAX {
@@ -101,33 +109,42 @@ impl Accounts {
         if profile.recovery_codes.is_empty() {
             (recovery_codes, profile.recovery_codes) = RecoveryCode::generate_set(&*self.node.world.entropy);
         }
-        let draft = self.passkey_draft(who, &shown.id, "added");
-        self.update_own(&ControlCommand::UpsertUser { account: self.stored_account(&who.session)?, profile, draft })
-            .await?;
-        Ok(EnrolledPasskey { passkey: shown, recovery_codes })
+        let draft = self.passkey_draft(requester, &view.id, "added");
+        self.update_own_account(&ControlCommand::UpsertUser {
+            account: self.stored_account(&requester.session)?,
+            profile,
+            draft,
+        })
+        .await?;
+        Ok(EnrolledPasskey { passkey: view, recovery_codes })
     }
 
-    pub async fn passkeys(&self, who: &Requester) -> ApiResult<PasskeyList> {
-        self.node.audit_view(who, &format!("users/{}/passkeys", who.session.account().login)).await?;
+    pub async fn list_passkeys(&self, requester: &Requester) -> ApiResult<PasskeyList> {
+        self.node.audit_view(requester, &format!("users/{}/passkeys", requester.session.account().login)).await?;
         Ok(PasskeyList {
-            passkeys: self.node.control().profile(who.session.user()).passkeys.iter().map(view).collect(),
+            passkeys: self.node.control().profile(requester.session.user()).passkeys.iter().map(passkey_view).collect(),
         })
     }
 
     /// Removes a passkey. Earlier sessions become void.
-    pub async fn remove_passkey(&self, who: &Requester, id: &str) -> ApiResult<()> {
-        self.may_change_factors(who).await?;
-        let mut profile = next_profile(&self.node.control(), who.session.user());
-        let index = profile.passkeys.iter().position(|known| known.id() == id);
+    pub async fn remove_passkey(&self, requester: &Requester, id: &str) -> ApiResult<()> {
+        self.authorize_factor_change(requester).await?;
+        let mut profile = next_profile(&self.node.control(), requester.session.user());
+        let index = profile.passkeys.iter().position(|enrolled| enrolled.id() == id);
         profile.passkeys.remove(index.ok_or(Problem::not_found("passkey"))?);
-        if !profile.has_second_factor(who.session.account()) {
+        if !profile.has_second_factor(requester.session.account()) {
             profile.recovery_codes.clear();
         }
-        let draft = self.passkey_draft(who, id, "removed");
-        self.update_own(&ControlCommand::UpsertUser { account: self.next_account(&who.session)?, profile, draft }).await
+        let draft = self.passkey_draft(requester, id, "removed");
+        self.update_own_account(&ControlCommand::UpsertUser {
+            account: self.next_account(&requester.session)?,
+            profile,
+            draft,
+        })
+        .await
     }
 
-    pub(super) fn occasion(&self, caller: &Caller) -> ChallengeContext {
+    pub(super) fn challenge_context(&self, caller: &Caller) -> ChallengeContext {
         ChallengeContext {
             region: self.node.region.id,
             address: caller.address.to_canonical(),
@@ -135,30 +152,30 @@ impl Accounts {
         }
     }
 
-    pub(super) fn challenge(&self, caller: &Caller, purpose: ChallengePurpose) -> ApiResult<String> {
+    pub(super) fn issue_challenge(&self, caller: &Caller, purpose: ChallengePurpose) -> ApiResult<String> {
         Ok(self.node.session_keys().ok_or_else(starting_problem)?.issue_challenge(
             purpose,
-            self.occasion(caller),
+            self.challenge_context(caller),
             &*self.node.world.entropy,
         ))
     }
 
     /// Checks that a session is a person's, and started recently with all factors of the account.
-    pub(super) async fn may_change_factors(&self, who: &Requester) -> ApiResult<()> {
+    pub(super) async fn authorize_factor_change(&self, requester: &Requester) -> ApiResult<()> {
         let control = self.node.control();
-        let account: &Account = who.session.account();
-        let why = if account.must_change {
+        let account: &Account = requester.session.account();
+        let reason = if account.must_change {
             return Err(Problem::MustChangePassword);
         } else if service_account_owner(&control, account).is_some() {
             "service accounts have no second factor"
-        } else if !self.is_recent(&who.session) {
+        } else if !self.is_recent_login(&requester.session) {
             "a login within the last ten minutes is required: log in again"
-        } else if control.profile(account.id).has_second_factor(account) && !who.session.has_second_factor() {
+        } else if control.profile(account.id).has_second_factor(account) && !requester.session.has_second_factor() {
             "this needs a login with a second factor: log in again"
         } else {
             return Ok(());
         };
-        Err(self.node.deny(who, format!("users/{}", account.login), why, Problem::forbidden(why)).await)
+        Err(self.node.deny(requester, format!("users/{}", account.login), reason, Problem::forbidden(reason)).await)
     }
 
     /// Marks a challenge as used, together with all earlier ones, so that one record for each passkey is enough.
@@ -170,41 +187,41 @@ impl Accounts {
         draft: &AuditDraft,
     ) -> Result<(), LoginProofError> {
         let key = format!("{}/{}", user.get(), verified.passkey.id());
-        let known = self.node.platform_records(platform::PASSKEYS, &RecordSelection::Key(key.clone()))?;
-        let record = known.records.first().map(|(_, record)| record);
-        let last = |field| record.and_then(|record| number(record, field)).unwrap_or(0);
+        let rows = self.node.platform_records(platform::PASSKEYS, &RecordSelection::Key(key.clone()))?;
+        let record = rows.records.first().map(|(_, record)| record);
+        let stored = |field| record.and_then(|record| int_field(record, field)).unwrap_or(0);
         let challenge_ms = challenge_ms.cast_signed();
         let counter = i64::from(verified.counter);
-        if challenge_ms <= last(CHALLENGE_MS) {
-            return Err(LoginProofError::Refused(USED));
+        if challenge_ms <= stored(CHALLENGE_MS_FIELD) {
+            return Err(LoginProofError::Refused(CHALLENGE_USED));
         }
         // An authenticator without a signature counter always sends 0.
-        if last(COUNTER) > 0 && counter <= last(COUNTER) {
-            let why = "the passkey's counter went back: the authenticator may have been copied";
-            return Err(LoginProofError::Refused(why));
+        if stored(COUNTER_FIELD) > 0 && counter <= stored(COUNTER_FIELD) {
+            let reason = "the passkey's counter went back: the authenticator may have been copied";
+            return Err(LoginProofError::Refused(reason));
         }
         let condition =
             record.map_or(WriteCondition::Absent, |record| WriteCondition::AtVersion(vec![record.version()]));
-        let set = vec![
-            (CHALLENGE_MS, MergeRule::Max, Value::Int(challenge_ms)),
-            (COUNTER, MergeRule::Max, Value::Int(counter)),
+        let writes = vec![
+            (CHALLENGE_MS_FIELD, MergeRule::Max, Value::Int(challenge_ms)),
+            (COUNTER_FIELD, MergeRule::Max, Value::Int(counter)),
         ];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
-        match self.node.store_record(platform::PASSKEYS, key, condition, set, Vec::new(), draft).await {
-            Err(Problem::Conflict { .. }) => Err(LoginProofError::Refused(USED)),
-            done => done.map_err(LoginProofError::Failed),
+        match self.node.store_record(platform::PASSKEYS, key, condition, writes, Vec::new(), draft).await {
+            Err(Problem::Conflict { .. }) => Err(LoginProofError::Refused(CHALLENGE_USED)),
+            result => result.map_err(LoginProofError::Failed),
         }
     }
 
-    fn passkey_draft(&self, who: &Requester, id: &str, change: &str) -> AuditDraft {
+    fn passkey_draft(&self, requester: &Requester, id: &str, change: &str) -> AuditDraft {
         AuditDraft {
-            resource: Some(format!("users/{}/passkeys/{id}", who.session.account().login)),
+            resource: Some(format!("users/{}/passkeys/{id}", requester.session.account().login)),
             fields: vec![change.to_owned()],
-            ..self.node.caller_draft(who, audit::Action::FactorChange)
+            ..self.node.caller_draft(requester, audit::Action::FactorChange)
         }
     }
 }
 
-fn view(passkey: &Passkey) -> PasskeyView {
+fn passkey_view(passkey: &Passkey) -> PasskeyView {
     PasskeyView { id: passkey.id(), name: passkey.name.clone(), created_ms: passkey.created_ms }
 }

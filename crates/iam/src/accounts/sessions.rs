@@ -5,7 +5,9 @@
 
 use super::credentials::NewPassword;
 use super::{Accounts, open_sessions};
-use crate::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
+use crate::types::{
+    ChangePassword, ChangeSecondFactor, Login, LoginResponse, Me, PasswordChangeResponse, RecoveryCodes,
+};
 use crate::view::{held_roles, user_view};
 use api::ApiResult;
 use api::problem::{AuthFailure, Problem};
@@ -24,17 +26,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// The only field of the table of revoked sessions.
-const UNTIL_MS: FieldId = FieldId::new(1);
+const UNTIL_MS_FIELD: FieldId = FieldId::new(1);
 /// The warning about a new password that differs little from the one before. In strict mode it is a refusal.
-const SIMILAR: &str = "the new password is too similar to the current one";
+const SIMILAR_PASSWORD: &str = "the new password is too similar to the current one";
 
-fn changed_meanwhile() -> Problem {
+fn concurrent_change_error() -> Problem {
     Problem::conflict("the account was changed concurrently: log in again")
 }
 
 impl Accounts {
     /// Starts a session that is bound to `caller.address`. Audits failures, and refuses attempts during a lockout.
-    pub async fn login(&self, caller: &Caller, request: Login) -> ApiResult<LoggedIn> {
+    pub async fn login(&self, caller: &Caller, request: Login) -> ApiResult<LoginResponse> {
         let control = self.node.control();
         let account = control.user(&request.login);
         let account =
@@ -45,31 +47,31 @@ impl Accounts {
             user: Some(request.login.chars().take(model::limit::NAME_BYTES_MAX).collect()),
             ..self.login_draft(caller, account.as_deref(), "password")
         };
-        let attempt = self.attempt(&request.login, account.clone(), caller.address, draft.clone())?;
-        let is_right = self.is_password(&attempt, request.password).await?;
+        let attempt = self.new_attempt(&request.login, account.clone(), caller.address, draft.clone())?;
+        let is_password_valid = self.verify_password(&attempt, request.password).await?;
         let is_disabled = account.as_ref().is_some_and(|account| account.disabled);
-        let Some(account) = account.filter(|_| is_right && !is_disabled) else {
-            let why = if is_disabled { "account disabled" } else { "credentials" };
-            return Err(self.refuse(&attempt, why, AuthFailure::CredentialsRefused).await);
+        let Some(account) = account.filter(|_| is_password_valid && !is_disabled) else {
+            let reason = if is_disabled { "account disabled" } else { "credentials" };
+            return Err(self.fail_attempt(&attempt, reason, AuthFailure::CredentialsRefused).await);
         };
-        let second_factor = self.second_factor(&attempt, &account, request.totp.as_deref()).await?;
-        self.begin_session(caller, &account, second_factor, draft).await
+        let has_second_factor = self.verify_second_factor(&attempt, &account, request.totp.as_deref()).await?;
+        self.start_session(caller, &account, has_second_factor, draft).await
     }
 
     /// Ends the session: on this node immediately, elsewhere after replication.
-    pub async fn logout(&self, who: &Requester) -> ApiResult<()> {
+    pub async fn logout(&self, requester: &Requester) -> ApiResult<()> {
         // Another region may be extending a service account's secret concurrently, so the revocation must outlast that.
-        let is_secret = self.node.control().profile(who.session.user()).service_account.is_some();
-        let until_ms =
-            who.session.expires_ms() + if is_secret { identity::service_account::LIFETIME_MS_MAX } else { 0 };
-        let set = vec![(UNTIL_MS, MergeRule::Max, Value::Int(until_ms.cast_signed()))];
-        let draft = self.node.caller_draft(who, audit::Action::Logout);
+        let is_service_account = self.node.control().profile(requester.session.user()).service_account.is_some();
+        let until_ms = requester.session.expires_ms()
+            + if is_service_account { identity::service_account::LIFETIME_MS_MAX } else { 0 };
+        let writes = vec![(UNTIL_MS_FIELD, MergeRule::Max, Value::Int(until_ms.cast_signed()))];
+        let draft = self.node.caller_draft(requester, audit::Action::Logout);
         self.node
             .store_record(
                 platform::REVOCATIONS,
-                who.session.id().to_string(),
+                requester.session.id().to_string(),
                 WriteCondition::Always,
-                set,
+                writes,
                 Vec::new(),
                 draft,
             )
@@ -77,88 +79,109 @@ impl Accounts {
     }
 
     /// Changes the password of the session's own user. Earlier sessions become void.
-    pub async fn change_password(&self, who: &Requester, request: ChangePassword) -> ApiResult<PasswordChanged> {
-        let account = Arc::clone(who.session.account());
+    pub async fn change_password(
+        &self,
+        requester: &Requester,
+        request: ChangePassword,
+    ) -> ApiResult<PasswordChangeResponse> {
+        let account = Arc::clone(requester.session.account());
         let login = account.login.as_str();
-        let draft = self.node.caller_draft(who, audit::Action::PasswordChange);
+        let draft = self.node.caller_draft(requester, audit::Action::PasswordChange);
         // Count failures here too, so that a stolen token cannot be used to guess the password.
-        let attempt = self.attempt(login, Some(Arc::clone(&account)), who.caller.address, draft.clone())?;
-        if !self.is_password(&attempt, request.current.clone()).await? {
-            return Err(self.refuse(&attempt, "credentials", AuthFailure::CredentialsRefused).await);
+        let attempt = self.new_attempt(login, Some(Arc::clone(&account)), requester.caller.address, draft.clone())?;
+        if !self.verify_password(&attempt, request.current.clone()).await? {
+            return Err(self.fail_attempt(&attempt, "credentials", AuthFailure::CredentialsRefused).await);
         }
         // Check the new password before the one-time code, which can be used only once.
-        let earlier = self.node.control().profile(account.id).password_history.clone();
-        let warnings = Vec::from_iter(is_similar(&request.new, &request.current).then(|| SIMILAR.to_owned()));
+        let history = self.node.control().profile(account.id).password_history.clone();
+        let warnings = Vec::from_iter(is_similar(&request.new, &request.current).then(|| SIMILAR_PASSWORD.to_owned()));
         if !warnings.is_empty() && self.node.control().is_strict(account.tenant) {
-            return Err(Problem::invalid("new", format!("{SIMILAR}: change at least a third of its characters")));
+            return Err(Problem::invalid(
+                "new",
+                format!("{SIMILAR_PASSWORD}: change at least a third of its characters"),
+            ));
         }
         let current = Some(&*request.current);
-        let new = NewPassword { given: request.new, login, at: "new", current, earlier };
-        let password = self.hash_password(new).await?;
+        let new_password = NewPassword { plaintext: request.new, login, member: "new", current, history };
+        let password = self.hash_password(new_password).await?;
         // A forced change completes the login, so the login's code counts for it, and another one is ignored.
-        if !(account.must_change && who.session.has_second_factor() && self.is_recent(&who.session)) {
-            self.second_factor_again(&attempt, &who.session, request.totp.as_deref()).await?;
+        if !(account.must_change && requester.session.has_second_factor() && self.is_recent_login(&requester.session)) {
+            self.reverify_second_factor(&attempt, &requester.session, request.totp.as_deref()).await?;
         }
-        let changed = Account { password, must_change: false, ..self.next_account(&who.session)? };
-        self.update_own(&ControlCommand::UpdateUser { account: changed, draft }).await?;
-        Ok(PasswordChanged { warnings, session: None })
+        let changed = Account { password, must_change: false, ..self.next_account(&requester.session)? };
+        self.update_own_account(&ControlCommand::UpdateUser { account: changed, draft }).await?;
+        Ok(PasswordChangeResponse { warnings, session: None })
     }
 
     /// Replaces the session that has just changed its user's password. The new one has the same times, so that it
     /// prolongs no proof of a second factor. Returns `None` if the user has to log in instead.
-    pub async fn session_after_password_change(&self, who: &Requester) -> Option<LoggedIn> {
-        let old = &who.session;
-        let account = self.node.control().effective_account(old.user(), self.node.world.clock.wall_ms());
+    pub async fn session_after_password_change(&self, requester: &Requester) -> Option<LoginResponse> {
+        let old_session = &requester.session;
+        let account = self.node.control().effective_account(old_session.user(), self.node.world.clock.wall_ms());
         // Any further change of the account has ended the new session too.
-        let account = account.filter(|account| account.epoch == old.account().epoch + 1)?;
-        let draft = self.login_draft(&who.caller, Some(&*account), "password-change");
-        let lifetime_ms = old.issued_ms()..old.expires_ms();
-        let issued = self.issue(&who.caller, &account, old.has_second_factor(), lifetime_ms, draft).await;
+        let account = account.filter(|account| account.epoch == old_session.account().epoch + 1)?;
+        let draft = self.login_draft(&requester.caller, Some(&*account), "password-change");
+        let lifetime_ms = old_session.issued_ms()..old_session.expires_ms();
+        let issued =
+            self.issue_token(&requester.caller, &account, old_session.has_second_factor(), lifetime_ms, draft).await;
         issued.inspect_err(|error| tracing::warn!(%error, "no session was issued after a change of a password")).ok()
     }
 
     /// Enrols a second factor for the session's own user, or replaces it. Earlier sessions become void.
-    pub async fn change_second_factor(&self, who: &Requester, request: ChangeSecondFactor) -> ApiResult<RecoveryCodes> {
-        let account = Arc::clone(who.session.account());
-        let draft = self.node.caller_draft(who, audit::Action::FactorChange);
-        let attempt =
-            self.attempt(account.login.as_str(), Some(Arc::clone(&account)), who.caller.address, draft.clone())?;
+    pub async fn change_second_factor(
+        &self,
+        requester: &Requester,
+        request: ChangeSecondFactor,
+    ) -> ApiResult<RecoveryCodes> {
+        let account = Arc::clone(requester.session.account());
+        let draft = self.node.caller_draft(requester, audit::Action::FactorChange);
+        let attempt = self.new_attempt(
+            account.login.as_str(),
+            Some(Arc::clone(&account)),
+            requester.caller.address,
+            draft.clone(),
+        )?;
         // An account of single sign-on has no password to confirm, so a recent login is required instead.
         if account.password.is_none() {
-            self.may_change_factors(who).await?;
+            self.authorize_factor_change(requester).await?;
             self.check_lockout(&attempt).await?;
-        } else if !self.is_password(&attempt, request.current).await? {
-            return Err(self.refuse(&attempt, "credentials", AuthFailure::CredentialsRefused).await);
+        } else if !self.verify_password(&attempt, request.current).await? {
+            return Err(self.fail_attempt(&attempt, "credentials", AuthFailure::CredentialsRefused).await);
         }
         let secret = TotpSecret::from_base32(&request.secret);
         let secret = secret.ok_or_else(|| Problem::invalid("secret", "20 random bytes in base32"))?;
-        let confirmed = secret.check(&request.code, self.node.world.clock.wall_ms(), None);
-        confirmed.map_err(|error| Problem::invalid("code", format!("{error}; it must be one of the new secret")))?;
-        self.second_factor_again(&attempt, &who.session, request.totp.as_deref()).await?;
-        let (recovery_codes, recovery) = RecoveryCode::generate_set(&*self.node.world.entropy);
-        let known = self.node.control().profile(account.id);
-        let profile = Profile { version: known.version + 1, recovery_codes: recovery, ..Profile::clone(&known) };
-        let changed = Account { totp: Some(secret), ..self.next_account(&who.session)? };
-        self.update_own(&ControlCommand::UpsertUser { account: changed, profile, draft }).await?;
+        let code_check = secret.check(&request.code, self.node.world.clock.wall_ms(), None);
+        code_check.map_err(|error| Problem::invalid("code", format!("{error}; it must be one of the new secret")))?;
+        self.reverify_second_factor(&attempt, &requester.session, request.totp.as_deref()).await?;
+        let (recovery_codes, recovery_hashes) = RecoveryCode::generate_set(&*self.node.world.entropy);
+        let current_profile = self.node.control().profile(account.id);
+        let profile = Profile {
+            version: current_profile.version + 1,
+            recovery_codes: recovery_hashes,
+            ..Profile::clone(&current_profile)
+        };
+        let changed = Account { totp: Some(secret), ..self.next_account(&requester.session)? };
+        self.update_own_account(&ControlCommand::UpsertUser { account: changed, profile, draft }).await?;
         Ok(RecoveryCodes { recovery_codes })
     }
 
-    pub async fn me(&self, who: &Requester) -> ApiResult<Me> {
+    pub async fn me(&self, requester: &Requester) -> ApiResult<Me> {
         let control = self.node.control();
-        let login = who.session.account().login.as_str();
-        let requests = control.register(who.session.tenant()).open_entries("request");
+        let login = requester.session.account().login.as_str();
+        let requests = control.register(requester.session.tenant()).open_entries("request");
         let subject_requests = requests.filter(|request| request.content.owner == login).count() as u64;
         Ok(Me {
-            user: user_view(&self.node, who.session.account()),
-            address: who.caller.address.to_canonical().to_string(),
-            expires_ms: who.session.expires_ms(),
-            must_change_password: who.session.account().must_change,
-            access_waiting: self.workflow.waiting_for(&who.session),
-            permissions: self.node.permissions(&who.session),
-            roles: held_roles(&self.node, who.session.user()),
-            proposals_waiting: self.workflow.proposals_waiting_for(&who.session),
+            user: user_view(&self.node, requester.session.account()),
+            address: requester.caller.address.to_canonical().to_string(),
+            expires_ms: requester.session.expires_ms(),
+            must_change_password: requester.session.account().must_change,
+            access_waiting: self.workflow.count_waiting_requests(&requester.session),
+            permissions: self.node.permissions(&requester.session),
+            roles: held_roles(&self.node, requester.session.user()),
+            proposals_waiting: self.workflow.count_waiting_proposals(&requester.session),
             subject_requests,
-            needs_second_factor: who.session.account().needs_second_factor() && !who.session.has_second_factor(),
+            needs_second_factor: requester.session.account().needs_second_factor()
+                && !requester.session.has_second_factor(),
         })
     }
 
@@ -185,16 +208,16 @@ impl Accounts {
         caller: &Caller,
         account: Option<&Account>,
         method: &str,
-        why: &'static str,
+        reason: &'static str,
     ) -> Problem {
-        let draft = AuditDraft { refused: Some(why.into()), ..self.login_draft(caller, account, method) };
+        let draft = AuditDraft { refused: Some(reason.into()), ..self.login_draft(caller, account, method) };
         match self
             .node
             .audit_repeatable_refusal(TenantId::PLATFORM, caller.address, account.map(|account| account.id), draft)
             .await
         {
-            Ok(()) => Problem::Unauthenticated(AuthFailure::ProofRefused(why)),
-            Err(unrecorded) => unrecorded,
+            Ok(()) => Problem::Unauthenticated(AuthFailure::ProofRefused(reason)),
+            Err(error) => error,
         }
     }
 
@@ -209,49 +232,56 @@ impl Accounts {
         let control = self.node.control();
         let effective = control.effective_account(session.user(), self.node.world.clock.wall_ms());
         let is_same = effective.is_some_and(|effective| effective.epoch == session.account().epoch);
-        let stored = control.users.get(&session.user()).filter(|_| is_same).ok_or_else(changed_meanwhile)?;
+        let stored = control.users.get(&session.user()).filter(|_| is_same).ok_or_else(concurrent_change_error)?;
         Ok(Account::clone(stored))
     }
 
-    pub(super) async fn update_own(&self, command: &ControlCommand) -> ApiResult<()> {
+    pub(super) async fn update_own_account(&self, command: &ControlCommand) -> ApiResult<()> {
         match self.node.propose_control(command).await.map_err(control_submit_problem)? {
             ControlOutcome::User(_) => Ok(()),
-            _ => Err(changed_meanwhile()),
+            _ => Err(concurrent_change_error()),
         }
     }
 
     /// Starts a session after a successful authentication.
-    pub(super) async fn begin_session(
+    pub(super) async fn start_session(
         &self,
         caller: &Caller,
         account: &Arc<Account>,
-        second_factor: bool,
+        has_second_factor: bool,
         draft: AuditDraft,
-    ) -> ApiResult<LoggedIn> {
+    ) -> ApiResult<LoginResponse> {
         let now_ms = self.node.world.clock.wall_ms();
-        self.issue(caller, account, second_factor, now_ms..now_ms.saturating_add(self.session_ms), draft).await
+        self.issue_token(
+            caller,
+            account,
+            has_second_factor,
+            now_ms..now_ms.saturating_add(self.session_lifetime_ms),
+            draft,
+        )
+        .await
     }
 
     /// Issues a token and records the login, unless this node is cut off and honours no sessions.
-    async fn issue(
+    async fn issue_token(
         &self,
         caller: &Caller,
         account: &Account,
-        second_factor: bool,
+        has_second_factor: bool,
         lifetime_ms: Range<u64>,
         draft: AuditDraft,
-    ) -> ApiResult<LoggedIn> {
+    ) -> ApiResult<LoginResponse> {
         let keys = self.node.session_keys().ok_or_else(starting_problem)?;
         if self.node.accepted_sessions() == CutOffPolicy::None {
             return Err(self.node.refuse_unconfirmed(caller, account, draft, cut_off_problem()).await);
         }
         let id = identity::session::generate_id(self.node.region.id, &*self.node.world.entropy);
         let Range { start, end } = lifetime_ms;
-        let issued = keys.issue(account, caller.address, second_factor, start, end.saturating_sub(start), id);
+        let issued = keys.issue(account, caller.address, has_second_factor, start, end.saturating_sub(start), id);
         let draft = AuditDraft { action: audit::Action::Login, session: Some(id), ..draft };
         self.clear_failures(account, Some(caller.address), &draft).await?;
-        open_sessions::begin(&self.node, account, &issued, draft).await?;
-        Ok(LoggedIn {
+        open_sessions::record_start(&self.node, account, &issued, draft).await?;
+        Ok(LoginResponse {
             token: issued.token,
             expires_ms: issued.expires_ms,
             must_change_password: account.must_change,

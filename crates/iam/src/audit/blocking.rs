@@ -9,9 +9,9 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 
 #[derive(Default)]
-struct Woken(Notify);
+struct NotifyWaker(Notify);
 
-impl Wake for Woken {
+impl Wake for NotifyWaker {
     fn wake(self: Arc<Self>) {
         self.0.notify_one();
     }
@@ -23,18 +23,18 @@ pub(crate) async fn run_on<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> ApiResult<T> {
     let mut work = work.boxed();
-    let woken = Arc::new(Woken::default());
+    let wakeup = Arc::new(NotifyWaker::default());
     loop {
-        let waker = Waker::from(Arc::clone(&woken));
+        let waker = Waker::from(Arc::clone(&wakeup));
         let poll = move || {
             let polled = work.poll_unpin(&mut Context::from_waker(&waker));
             (polled, work)
         };
         match runtime.spawn_blocking(poll).await.map_err(|error| internal_problem("audit read task failed", &error))? {
             (Poll::Ready(result), _) => return Ok(result),
-            (Poll::Pending, rest) => work = rest,
+            (Poll::Pending, unfinished) => work = unfinished,
         }
-        woken.0.notified().await;
+        wakeup.0.notified().await;
     }
 }
 
@@ -52,18 +52,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_goes_on_after_it_has_waited() {
-        let (ask, asked) = tokio::sync::oneshot::channel();
-        let (respond, response) = tokio::sync::oneshot::channel();
+    async fn future_resumes_after_wakeup() {
+        let (request_sender, request) = tokio::sync::oneshot::channel();
+        let (response_sender, response) = tokio::sync::oneshot::channel();
         let work = async move {
-            ask.send(()).unwrap();
+            request_sender.send(()).unwrap();
             response.await.unwrap()
         };
-        let other = async {
-            asked.await.unwrap();
-            respond.send(7_u8).unwrap();
+        let responder = async {
+            request.await.unwrap();
+            response_sender.send(7_u8).unwrap();
         };
         let runtime = Handle::current();
-        assert_eq!(tokio::join!(run_on(&runtime, work), other).0.unwrap(), 7);
+        assert_eq!(tokio::join!(run_on(&runtime, work), responder).0.unwrap(), 7);
     }
 }

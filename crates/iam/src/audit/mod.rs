@@ -2,34 +2,39 @@
 
 pub(crate) mod blocking;
 pub(crate) mod deactivation;
-pub(crate) mod read;
+mod field_renames;
+pub(crate) mod handlers;
 pub mod reader;
-mod renames;
 pub mod routes;
 mod verification;
-pub mod verify;
+pub mod verifier;
 
+use field_renames::FieldRenames;
 use parking_lot::Mutex;
-use renames::Renames;
 use replica::Node;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use verify::Verifier;
+use verifier::LogVerifier;
 
 /// The number of pages that are built at once. Each keeps a processor busy for a while.
-const PAGES_MAX: usize = 2;
+const CONCURRENT_PAGES_MAX: usize = 2;
 
 /// The handlers of requests for the audit log.
 pub struct Auditor {
     node: Arc<Node>,
     /// The permits for building pages.
-    pub(crate) pages: Arc<Semaphore>,
-    renames: Arc<Mutex<Renames>>,
-    verifier: Verifier,
+    pub(crate) page_permits: Arc<Semaphore>,
+    field_renames: Arc<Mutex<FieldRenames>>,
+    verifier: LogVerifier,
 }
 
 impl Auditor {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, pages: Arc::new(Semaphore::new(PAGES_MAX)), renames: Arc::default(), verifier: Default::default() }
+        Self {
+            node,
+            page_permits: Arc::new(Semaphore::new(CONCURRENT_PAGES_MAX)),
+            field_renames: Arc::default(),
+            verifier: Default::default(),
+        }
     }
 }

@@ -79,7 +79,7 @@ pub(crate) struct EntryQuery {
 /// List entries of the audit log, newest first
 #[utoipa::path(get, path = "/v1/audit/entries", tag = "audit", params(EntryQuery),
     responses((status = 200, body = AuditList)))]
-async fn entries(topic: State<Auditor>, who: Requester, Query(query): Query<EntryQuery>) -> ApiResult<Response> {
+async fn entries(topic: State<Auditor>, requester: Requester, Query(query): Query<EntryQuery>) -> ApiResult<Response> {
     let from = query.from_ms.map(|ms| ms.to_string());
     let to = query.to_ms.map(|ms| ms.to_string());
     let parameters = [&query.tenant, &query.actor, &query.action, &query.table, &query.key, &query.log, &from, &to];
@@ -91,9 +91,9 @@ async fn entries(topic: State<Auditor>, who: Requester, Query(query): Query<Entr
     if parameters.iter().flatten().any(|value| value.len() > NAME_BYTES_MAX.max(KEY_BYTES_MAX)) {
         return Err(Problem::invalid("query", format!("a parameter has more than {KEY_BYTES_MAX} bytes")));
     }
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "audit", &parameters);
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "audit", &parameters);
     let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
-    let (tenant, table) = tenant_and_table(query.tenant, query.table)?;
+    let (tenant, table) = parse_tenant_and_table(query.tenant, query.table)?;
     query.action.as_deref().map_or(Ok(()), check_action)?;
     check_name_length("actor", query.actor.as_deref())?;
     check_name_length("key", query.key.as_deref())?;
@@ -111,14 +111,14 @@ async fn entries(topic: State<Auditor>, who: Requester, Query(query): Query<Entr
         to_ms: query.to_ms,
         page,
     };
-    let mut list = topic.audit_entries(&who, &filter).await?;
+    let mut list = topic.audit_entries(&requester, &filter).await?;
     list.note = list.note.or_else(|| reversed_period_note(filter.from_ms, filter.to_ms));
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
 /// Checks the names of a tenant and a table, which may be written as `TENANT/TABLE`.
-fn tenant_and_table(
+fn parse_tenant_and_table(
     mut tenant: Option<String>,
     mut table: Option<String>,
 ) -> ApiResult<(Option<String>, Option<String>)> {
@@ -135,22 +135,22 @@ fn tenant_and_table(
 
 /// Refuses an action that does not exist, and names those that share a word with it, or else all.
 fn check_action(name: &str) -> ApiResult<()> {
-    let all = || audit::Action::ALL.iter().map(audit::Action::as_str);
-    if all().any(|known| known == name) {
+    let all_actions = || audit::Action::ALL.iter().map(audit::Action::as_str);
+    if all_actions().any(|action| action == name) {
         return Ok(());
     }
     let lower = name.to_lowercase();
     let words = Vec::from_iter(lower.split(['.', '_', ' ']).map(|word| word.trim_end_matches(['s', '*'])));
-    let is_related = |known: &&str| known.split(['.', '_']).any(|word| words.contains(&word.trim_end_matches('s')));
-    let related = Vec::from_iter(all().filter(is_related));
-    let listed = if related.is_empty() { Vec::from_iter(all()) } else { related };
-    Err(Problem::invalid("action", format!("there is no such action; give one of {}", listed.join(", "))))
+    let is_related = |action: &&str| action.split(['.', '_']).any(|word| words.contains(&word.trim_end_matches('s')));
+    let related = Vec::from_iter(all_actions().filter(is_related));
+    let suggestions = if related.is_empty() { Vec::from_iter(all_actions()) } else { related };
+    Err(Problem::invalid("action", format!("there is no such action; give one of {}", suggestions.join(", "))))
 }
 
 /// List the audit logs of this region
 #[utoipa::path(get, path = "/v1/audit/logs", tag = "audit", responses((status = 200, body = AuditLogs)))]
-async fn logs(topic: State<Auditor>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.audit_logs(&who).await?)
+async fn logs(topic: State<Auditor>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.audit_logs(&requester).await?)
 }
 
 /// Get the latest checkpoint of a log
@@ -158,8 +158,13 @@ async fn logs(topic: State<Auditor>, who: Requester, _: NoQuery) -> ApiResult<Re
 /// The response is a signed note (C2SP tlog-checkpoint).
 #[utoipa::path(get, path = "/v1/audit/logs/{log}/checkpoint", tag = "audit", params(LogDoc),
     responses((status = 200, body = String, content_type = "text/plain")))]
-async fn checkpoint(topic: State<Auditor>, who: Requester, Path(log): Path<String>, _: NoQuery) -> ApiResult<Response> {
-    file(&topic, &who, &log, LogFile::Checkpoint, "text/plain; charset=utf-8").await
+async fn checkpoint(
+    topic: State<Auditor>,
+    requester: Requester,
+    Path(log): Path<String>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    log_file_response(&topic, &requester, &log, LogFile::Checkpoint, "text/plain; charset=utf-8").await
 }
 
 /// Get a tile of a log
@@ -170,18 +175,24 @@ async fn checkpoint(topic: State<Auditor>, who: Requester, Path(log): Path<Strin
     responses((status = 200, body = inline(Octets), content_type = "application/octet-stream")))]
 async fn tile(
     topic: State<Auditor>,
-    who: Requester,
+    requester: Requester,
     Path((log, path)): Path<(String, String)>,
     _: NoQuery,
 ) -> ApiResult<Response> {
     let tile = format!("tile/{path}").parse::<audit::Tile>().map_err(|_| Problem::not_found("tile"))?;
-    file(&topic, &who, &log, LogFile::Tile(tile), "application/octet-stream").await
+    log_file_response(&topic, &requester, &log, LogFile::Tile(tile), "application/octet-stream").await
 }
 
-async fn file(topic: &Auditor, who: &Requester, log: &str, file: LogFile, kind: &'static str) -> ApiResult<Response> {
+async fn log_file_response(
+    topic: &Auditor,
+    requester: &Requester,
+    log: &str,
+    file: LogFile,
+    content_type: &'static str,
+) -> ApiResult<Response> {
     model::schema::check_name(log).map_err(|_| Problem::not_found("log"))?;
-    let bytes = topic.audit_log_file(who, log, file).await?;
-    Ok(raw(StatusCode::OK, kind, bytes))
+    let bytes = topic.audit_log_file(requester, log, file).await?;
+    Ok(raw(StatusCode::OK, content_type, bytes))
 }
 
 /// Get the proof that an entry is in its log
@@ -192,12 +203,12 @@ async fn file(topic: &Auditor, who: &Requester, log: &str, file: LogFile, kind: 
     responses((status = 200, body = AuditProof)))]
 async fn proof(
     topic: State<Auditor>,
-    who: Requester,
+    requester: Requester,
     Path((log, index)): Path<(String, u64)>,
     _: NoQuery,
 ) -> ApiResult<Response> {
     model::schema::check_name(&log).map_err(|_| Problem::not_found("log"))?;
-    json(StatusCode::OK, &topic.audit_proof(&who, &log, index).await?)
+    json(StatusCode::OK, &topic.audit_proof(&requester, &log, index).await?)
 }
 
 /// The parameters of a verification.
@@ -217,8 +228,12 @@ struct VerificationQuery {
 /// complete.
 #[utoipa::path(get, path = "/v1/audit/verification", tag = "audit", params(VerificationQuery),
     responses((status = 200, body = AuditVerification), (status = 202, body = AuditVerification)))]
-async fn verify(topic: State<Auditor>, who: Requester, Query(query): Query<VerificationQuery>) -> ApiResult<Response> {
+async fn verify(
+    topic: State<Auditor>,
+    requester: Requester,
+    Query(query): Query<VerificationQuery>,
+) -> ApiResult<Response> {
     let wait = query.wait_ms.map(Duration::from_millis);
-    let found = topic.audit_verify(&who, wait).await?;
-    json(if found.complete { StatusCode::OK } else { StatusCode::ACCEPTED }, &found)
+    let verification = topic.verify_logs(&requester, wait).await?;
+    json(if verification.complete { StatusCode::OK } else { StatusCode::ACCEPTED }, &verification)
 }

@@ -1,7 +1,7 @@
 //! Requests to verify the audit logs. They wait for a run of the verifier, or start one.
 
-use super::reader::LogReader;
-use super::verify::{IDLE_TIMEOUT, Progress, Run, is_over, problem, view};
+use super::reader::AuditLogReader;
+use super::verifier::{IDLE_TIMEOUT, LogProgress, VerificationRun, is_finished, status_message, verification_view};
 use super::{Auditor, blocking};
 use crate::types::AuditVerification;
 use api::ApiResult;
@@ -21,51 +21,62 @@ const WAIT_MAX: Duration = Duration::from_secs(25);
 impl Auditor {
     /// Recomputes the hashes of the region's logs from their entries and compares them with the stored ones. Returns
     /// the results, or the progress if the run has not ended yet.
-    pub async fn audit_verify(&self, who: &Requester, wait: Option<Duration>) -> ApiResult<AuditVerification> {
-        self.may_audit_platform(who, "audit/verification").await?;
-        self.verification(who, wait).await
+    pub async fn verify_logs(&self, requester: &Requester, wait: Option<Duration>) -> ApiResult<AuditVerification> {
+        self.authorize_whole_logs(requester, "audit/verification").await?;
+        self.wait_for_verification(requester, wait).await
     }
 
     /// Verifies every log of this region. Returns the results, or the progress if the run has not ended yet.
-    async fn verification(&self, who: &Requester, wait: Option<Duration>) -> ApiResult<AuditVerification> {
+    async fn wait_for_verification(
+        &self,
+        requester: &Requester,
+        wait: Option<Duration>,
+    ) -> ApiResult<AuditVerification> {
         let run = match self.current_run() {
             Some(run) => run,
-            None => self.start_run(self.audit_readers(None).await?),
+            None => self.start_run(self.open_readers(None).await?),
         };
         let mut progress = run.progress.subscribe();
-        let ended = progress.wait_for(|logs| is_over(logs));
-        let _ = tokio::time::timeout(wait.unwrap_or(WAIT_MAX).min(WAIT_MAX), ended).await;
+        let finished = progress.wait_for(|logs| is_finished(logs));
+        let _ = tokio::time::timeout(wait.unwrap_or(WAIT_MAX).min(WAIT_MAX), finished).await;
         let logs = run.progress.borrow().clone();
-        let complete = is_over(&logs);
+        let complete = is_finished(&logs);
         if complete {
             for log in &logs {
                 let resource = Some(format!("audit/{}", log.name));
-                let refused = problem(log);
-                let draft = AuditDraft { resource, refused, ..self.node.caller_draft(who, audit::Action::AuditVerify) };
+                let refused = status_message(log);
+                let draft =
+                    AuditDraft { resource, refused, ..self.node.caller_draft(requester, audit::Action::AuditVerify) };
                 self.node.write_audit(TenantId::PLATFORM, draft).await?;
             }
             run.is_reported.store(true, Ordering::Release);
         }
-        let verified = logs.iter().all(|log| log.end == Some(Ok(())));
-        Ok(AuditVerification { verified, complete, logs: logs.iter().map(view).collect() })
+        let verified = logs.iter().all(|log| log.result == Some(Ok(())));
+        Ok(AuditVerification { verified, complete, logs: logs.iter().map(verification_view).collect() })
     }
 
     /// Returns the current run, or a finished one whose result nobody has seen yet.
-    fn current_run(&self) -> Option<Arc<Run>> {
-        renewed(self.verifier.0.lock().as_ref(), self.node.world.clock.monotonic())
+    fn current_run(&self) -> Option<Arc<VerificationRun>> {
+        renew_run(self.verifier.0.lock().as_ref(), self.node.world.clock.monotonic())
     }
 
     /// Starts a run, unless another request has just done so.
-    fn start_run(&self, readers: Vec<LogReader>) -> Arc<Run> {
+    fn start_run(&self, readers: Vec<AuditLogReader>) -> Arc<VerificationRun> {
         let now = self.node.world.clock.monotonic();
-        let mut last = self.verifier.0.lock();
-        if let Some(run) = renewed(last.as_ref(), now) {
+        let mut last_run = self.verifier.0.lock();
+        if let Some(run) = renew_run(last_run.as_ref(), now) {
             return run;
         }
-        let log = |log: &LogReader| Progress { name: log.name.clone(), read: 0, size: log.size, end: None };
+        let log = |log: &AuditLogReader| LogProgress {
+            name: log.name.clone(),
+            verified_count: 0,
+            size: log.size,
+            result: None,
+        };
         let progress = watch::Sender::new(readers.iter().map(log).collect());
-        let run = Arc::new(Run { progress, requested_at: Mutex::new(now), is_reported: AtomicBool::new(false) });
-        *last = Some(Arc::clone(&run));
+        let run =
+            Arc::new(VerificationRun { progress, requested_at: Mutex::new(now), is_reported: AtomicBool::new(false) });
+        *last_run = Some(Arc::clone(&run));
         let clock = Arc::clone(&self.node.world.clock);
         let stopping = Arc::clone(&self.node.stopping);
         let worker = Arc::clone(&run);
@@ -78,8 +89,8 @@ impl Auditor {
 }
 
 /// Returns the last run if its result is still wanted, and notes the request.
-fn renewed(last: Option<&Arc<Run>>, now: Duration) -> Option<Arc<Run>> {
-    let run = last?;
+fn renew_run(last_run: Option<&Arc<VerificationRun>>, now: Duration) -> Option<Arc<VerificationRun>> {
+    let run = last_run?;
     let mut requested_at = run.requested_at.lock();
     if run.is_reported.load(Ordering::Acquire) || now.saturating_sub(*requested_at) >= IDLE_TIMEOUT {
         return None;

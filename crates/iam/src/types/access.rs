@@ -10,7 +10,8 @@ use utoipa::ToSchema;
 #[schema(example = json!({"roles": {"clerk": {"like": "agent", "actions": ["record.read", "record.write"]}},
     "groups": {"support": {"owner": "acme-olga", "roles": [{"role": "clerk", "tables": ["contacts:name,city"]}]}},
     "offices": {"cto": [{"holder": "acme-carl"}]}}))]
-pub struct ConceptView {
+#[schema(as = ConceptView)]
+pub struct AccessPolicyView {
     /// The number of the last change. A change must name the one that it was made for.
     #[serde(deserialize_with = "api::number::integer")]
     pub version: u32,
@@ -28,7 +29,7 @@ pub struct ConceptView {
     pub deputies: Vec<Deputy>,
 }
 
-impl Default for ConceptView {
+impl Default for AccessPolicyView {
     fn default() -> Self {
         Self {
             version: 0,
@@ -67,7 +68,7 @@ pub struct AccessGroup {
     #[serde(default)]
     pub purposes: Vec<String>,
     /// The longest time of an access, in days.
-    #[serde(default = "a_year", deserialize_with = "api::number::integer")]
+    #[serde(default = "default_days_max", deserialize_with = "api::number::integer")]
     #[schema(minimum = 1, maximum = 366, default = 365)]
     pub days_max: u16,
     /// Whether the system grants it without people, because the risk is low.
@@ -79,7 +80,7 @@ pub struct AccessGroup {
     pub emergency_hours: u8,
 }
 
-const fn a_year() -> u16 {
+const fn default_days_max() -> u16 {
     365
 }
 
@@ -137,7 +138,8 @@ pub struct Deputy {
 /// A request for access, always for oneself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct AccessWish {
+#[schema(as = AccessWish)]
+pub struct NewAccessRequest {
     /// The group.
     #[schema(example = "support")]
     pub group: String,
@@ -166,7 +168,8 @@ pub struct AccessWish {
 /// A decision about an access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct AccessAct {
+#[schema(as = AccessAct)]
+pub struct AccessDecisionRequest {
     /// The act.
     pub act: AccessDecision,
     /// The `hash` of the access as it was looked at, which `approve`, `grant`, `keep` and `resume` sign.
@@ -203,7 +206,8 @@ pub enum AccessDecision {
 
 /// A person's access to what a group has, asked for or granted.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct AccessView {
+#[schema(as = AccessView)]
+pub struct AccessGrantView {
     /// The number.
     pub id: u64,
     /// The login of the person.
@@ -263,15 +267,17 @@ pub struct AccessStep {
 
 /// A list of accesses.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct AccessList {
+#[schema(as = AccessList)]
+pub struct AccessGrantList {
     /// The accesses, newest first.
-    pub accesses: Vec<AccessView>,
+    pub accesses: Vec<AccessGrantView>,
 }
 
 /// The accesses to list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum AccessOf {
+#[schema(as = AccessOf)]
+pub enum AccessGrantFilter {
     /// One's own.
     #[default]
     Mine,

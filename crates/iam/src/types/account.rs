@@ -27,7 +27,8 @@ impl fmt::Debug for Login {
 
 /// A new session.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
-pub struct LoggedIn {
+#[schema(as = LoggedIn)]
+pub struct LoginResponse {
     /// The bearer token: valid in every region, from this client address only.
     pub token: String,
     /// The time at which the session ends, in Unix milliseconds.
@@ -38,7 +39,7 @@ pub struct LoggedIn {
     pub user: UserView,
 }
 
-impl fmt::Debug for LoggedIn {
+impl fmt::Debug for LoginResponse {
     /// Omits the token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LoggedIn").field("login", &self.user.login).finish_non_exhaustive()
@@ -62,12 +63,13 @@ pub struct ChangePassword {
 
 /// The result of a change of one's own password.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct PasswordChanged {
+#[schema(as = PasswordChanged)]
+pub struct PasswordChangeResponse {
     /// The weaknesses of the new password, for its user. It is in force all the same.
     pub warnings: Vec<String>,
     /// The session that replaces the request's, and ends when that would have. If it is absent, log in again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<LoggedIn>,
+    pub session: Option<LoginResponse>,
 }
 
 /// A second factor for one's own user.

@@ -67,7 +67,7 @@ pub struct ProposalView {
     #[serde(default)]
     pub hash: String,
     /// The proposed access policy, while the proposal is open.
-    pub policy: Option<super::ConceptView>,
+    pub policy: Option<super::AccessPolicyView>,
     /// The proposed change of the settings as a unified diff, while the proposal is open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diff: Option<String>,

@@ -14,8 +14,8 @@ use anyhow::{Context, bail};
 use backup::schedule::destination::Destination;
 use detection::sigma::RuleError;
 use encryption::RootKey;
-use iam::accounts::leaked::Leaked;
-use iam::accounts::logins::Logins;
+use iam::accounts::leaked_passwords::LeakedPasswords;
+use iam::accounts::login_methods::LoginMethods;
 use keyring::SigningKey;
 use model::cluster::Cluster;
 use model::duration::MINUTE_MS;
@@ -74,8 +74,8 @@ pub struct Prepared {
     pub(crate) root_key: Option<RootKey>,
     pub(crate) backup: Option<Arc<Destination>>,
     pub(crate) api: Arc<ApiCertificate>,
-    pub(crate) leaked: Option<Leaked>,
-    pub(crate) logins: Logins,
+    pub(crate) leaked: Option<LeakedPasswords>,
+    pub(crate) logins: LoginMethods,
     pub(crate) rules: RuleSnapshot,
     pub(crate) refused_rules: Vec<RuleError>,
 }
@@ -124,10 +124,10 @@ impl Prepared {
         if std::fs::read_to_string(OOM_GROUP).is_ok_and(|value| value.trim() == "1") {
             concerns.push(ENDS_WITH_SEARCH.into());
         }
-        let leaked = config.sessions.leaked_passwords.as_deref().map(Leaked::open).transpose();
+        let leaked = config.sessions.leaked_passwords.as_deref().map(LeakedPasswords::open).transpose();
         let leaked = leaked.context("sessions.leaked_passwords")?;
         let (region, member) = cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
-        let logins = Logins::open(&config.sessions, member.api.port)?;
+        let logins = LoginMethods::open(&config.sessions, member.api.port)?;
         if root_key.is_none() {
             concerns.push(NOT_ENCRYPTED.into());
             concerns.extend(config.s3.as_ref().map(|_| NO_RECORDINGS.to_owned()));

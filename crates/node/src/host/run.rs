@@ -23,7 +23,7 @@ use anyhow::{Context, bail};
 use backup::restore::region;
 use consensus::Timing;
 use encryption::FileCipher;
-use iam::access::uses;
+use iam::access::last_use;
 use machine::state::known_topology::KnownTopology;
 use model::GroupId;
 use model::cluster::Cluster;
@@ -224,9 +224,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     if let Some(socket) = &config.recordings.scanner {
         topics.recordings.scanner_socket.get_or_init(|| config.path.with_file_name(socket));
     }
-    topics.accounts.logins.get_or_init(|| logins);
+    topics.accounts.login_methods.get_or_init(|| logins);
     if let Some(leaked) = leaked {
-        topics.accounts.leaked.get_or_init(|| Arc::new(leaked));
+        topics.accounts.leaked_passwords.get_or_init(|| Arc::new(leaked));
     }
     if is_joining || has_lost_disk {
         node.confirmed_now_ms().await;
@@ -317,7 +317,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let domain = config.sessions.passkey_domain.clone();
     tasks.spawn(super::passkey_domain::note(Arc::clone(&node), config.data.clone(), domain));
     tasks.spawn(replica::auth::session::run_confirmation(Arc::clone(&node)));
-    tasks.spawn(uses::run(Arc::clone(&node)));
+    tasks.spawn(last_use::run(Arc::clone(&node)));
     tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));
     tasks.spawn(store::retention::platform::run(Arc::clone(&node)));
     tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));

@@ -2,8 +2,8 @@
 
 use super::fixture::until;
 use super::soc::{Fixture, Scripted};
-use iam::access::{notifications, uses};
-use iam::types::AccessView;
+use iam::access::{last_use, notifications};
+use iam::types::AccessGrantView;
 use identity::access::{AccessPolicy, Group, GroupRole};
 use identity::{Account, Action, Grant, Profile, Role};
 use machine::command::RecordSelection;
@@ -42,7 +42,7 @@ impl Fixture {
         self.node.propose_control(&set).await.unwrap();
     }
 
-    async fn ask_for(&self, group: &str, emergency: bool) -> AccessView {
+    async fn ask_for(&self, group: &str, emergency: bool) -> AccessGrantView {
         let until_ms = self.node.now_ms() + 86_400_000;
         let request = json!({"group": group, "purpose": "p", "why": "w", "until_ms": until_ms, "emergency": emergency});
         self.topics.workflow.request_access(&self.who, from_value(request).unwrap()).await.unwrap()
@@ -111,12 +111,12 @@ async fn ended_requests_and_logouts_take_no_rows_after_their_time() {
 async fn a_use_counts_for_the_access_that_permits_it() {
     let fixture = Fixture::start(Vec::new()).await;
     let mut tasks = JoinSet::new();
-    tasks.spawn(uses::run(Arc::clone(&fixture.node)));
+    tasks.spawn(last_use::run(Arc::clone(&fixture.node)));
     fixture.organise().await;
     let reader = fixture.ask_for("reader", true).await;
     let soc = fixture.ask_for("soc", true).await;
     fixture.node.authorize(&fixture.who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await.unwrap();
-    let used_ms = async |id| fixture.topics.workflow.access(&fixture.who, id).await.unwrap().used_ms;
+    let used_ms = async |id| fixture.topics.workflow.get_grant(&fixture.who, id).await.unwrap().used_ms;
     until("the use is stored", async || used_ms(soc.id).await).await;
     assert_eq!(used_ms(reader.id).await, None);
 }

@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::problem::{AuthFailure, Problem};
 use api::types::{Caller, Requester};
 use audit::AuditEvent;
-use iam::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, NewUser};
+use iam::types::{ChangePassword, ChangeSecondFactor, Login, LoginResponse, NewUser};
 use identity::password::{HashCost, PasswordHash};
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
@@ -48,7 +48,7 @@ impl Fixture {
         login: &str,
         password: &str,
         totp: Option<String>,
-    ) -> ApiResult<LoggedIn> {
+    ) -> ApiResult<LoginResponse> {
         let caller = Caller::new(from, None);
         self.topics.accounts.login(&caller, Login { login: login.into(), password: password.into(), totp }).await
     }

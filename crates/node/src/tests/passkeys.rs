@@ -7,7 +7,7 @@ use api::ApiResult;
 use api::types::{Caller, Requester};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use iam::accounts::logins::{Logins, Sessions};
+use iam::accounts::login_methods::{LoginMethods, SessionsConfig};
 use iam::types::{EnrolledPasskey, PasskeyLogin};
 use keyring::SigningKey;
 use keyring::mac::sha256;
@@ -26,8 +26,8 @@ fn client_data(ceremony: &str, options: &Value) -> String {
 
 impl Fixture {
     pub(super) async fn enrol(&self, who: &Requester) -> ApiResult<EnrolledPasskey> {
-        let _ = self.topics.accounts.logins.set(Logins::open(&Sessions::default(), 1).unwrap());
-        let options = self.topics.accounts.passkey_options(who).await?.public_key;
+        let _ = self.topics.accounts.login_methods.set(LoginMethods::open(&SessionsConfig::default(), 1).unwrap());
+        let options = self.topics.accounts.passkey_enrolment_options(who).await?.public_key;
         let data = [&sha256(b"localhost")[..], &[0x45], &[0; 20], &[0, 16], &ID].concat();
         let response = json!({"clientDataJSON": BASE64.encode(client_data("webauthn.create", &options)),
             "authenticatorData": BASE64.encode(data), "publicKeyAlgorithm": -8,

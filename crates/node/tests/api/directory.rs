@@ -7,7 +7,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use iam::accounts::logins::{Logins, Sessions};
+use iam::accounts::login_methods::{LoginMethods, SessionsConfig};
 use identity::totp::TotpSecret;
 use identity::{Account, Profile};
 use keyring::SigningKey;
@@ -47,8 +47,8 @@ impl Acme {
         tokio::time::resume();
         let issuer = Provider::start().await;
         let text = format!("[oidc.acme]\ntenant = 'acme'\nclient_id = 'us'\nissuer = '{issuer}'\n{settings}");
-        let logins = Logins::open(&toml::from_str::<Sessions>(&text).unwrap(), 1).unwrap();
-        assert!(self.alice.topics.accounts.logins.set(logins).is_ok());
+        let logins = LoginMethods::open(&toml::from_str::<SessionsConfig>(&text).unwrap(), 1).unwrap();
+        assert!(self.alice.topics.accounts.login_methods.set(logins).is_ok());
         self
     }
 

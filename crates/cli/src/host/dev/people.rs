@@ -5,7 +5,7 @@ use crate::connection::Client;
 use crate::host::init;
 use anyhow::Context as _;
 use holdfast_client::{Method, Request};
-use iam::types::{ChangePassword, CreatedUser, NewUser, PasswordChanged};
+use iam::types::{ChangePassword, CreatedUser, NewUser, PasswordChangeResponse};
 use identity::totp::{STEP_SECONDS, TotpSecret};
 use model::time::Clock as _;
 use replica::world::{SystemClock, SystemEntropy};
@@ -45,7 +45,7 @@ pub(super) async fn change_password(
     let password = init::generate_password(login, &SystemEntropy);
     let change = ChangePassword { current: current.into(), new: password.clone(), totp };
     let prepare = |request: Request| request.json(&change).header("prefer", "return=representation");
-    let changed: PasswordChanged = session.send(Method::PUT, "/v1/me/password", prepare).await?.read()?;
+    let changed: PasswordChangeResponse = session.send(Method::PUT, "/v1/me/password", prepare).await?.read()?;
     let new = changed.session.with_context(|| format!("{login} has no session after the change of the password"))?;
     Ok((password, session.with(&new.token)))
 }

@@ -6,7 +6,7 @@ use crate::connection::{Client, kind};
 use crate::terminal::show::now_ms;
 use anyhow::Result;
 use holdfast_client::Kind;
-use iam::types::{NewProgram, NewSecret, ProgramChanges, S3Credentials};
+use iam::types::{NewSecret, NewServiceAccount, S3Credentials, ServiceAccountChanges};
 use model::duration::DAY_MS;
 use node::config::{Config, S3};
 use serde_json::json;
@@ -60,7 +60,7 @@ async fn attempt(admin: &Client, tenant: &str, secret: &mut Option<String>) -> R
 }
 
 async fn next_secret(admin: &Client, tenant: &str) -> Result<String> {
-    let new = NewProgram {
+    let new = NewServiceAccount {
         name: NAME.into(),
         tenant: Some(tenant.into()),
         owner: None,
@@ -72,7 +72,9 @@ async fn next_secret(admin: &Client, tenant: &str) -> Result<String> {
     let exists = listed.0["programs"].as_array().is_some_and(|all| all.iter().any(|one| one["name"] == NAME));
     let response = if exists {
         let path = format!("{}/{NAME}", service_accounts::PATH);
-        admin.patch(&path, &ProgramChanges { expires_ms: Some(now_ms() + 365 * DAY_MS), ..Default::default() }).await?;
+        admin
+            .patch(&path, &ServiceAccountChanges { expires_ms: Some(now_ms() + 365 * DAY_MS), ..Default::default() })
+            .await?;
         admin.trigger(&format!("{path}/secret")).await?
     } else {
         admin.post(service_accounts::PATH, &new).await?

@@ -1,7 +1,7 @@
 //! Routes for logins at an identity provider.
 
 use crate::accounts::Accounts;
-use crate::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
+use crate::types::{LoginResponse, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use api::ApiResult;
 use api::extract::{AnonymousJson, NoQuery, State, UnverifiedCaller};
 use api::response::json;
@@ -40,7 +40,7 @@ async fn oidc_options(
 ///
 /// The account is the one of the provider's tenant whose `sso_name` or `externalId` the provider names.
 #[utoipa::path(post, path = "/v1/sessions/oidc", tag = "sessions", request_body = OidcLogin, security(()),
-    responses((status = 201, body = LoggedIn)))]
+    responses((status = 201, body = LoginResponse)))]
 async fn oidc_login(
     topic: State<Accounts>,
     UnverifiedCaller(caller): UnverifiedCaller,

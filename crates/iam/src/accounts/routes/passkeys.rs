@@ -1,7 +1,7 @@
 //! Routes for passkeys: logins, and those of the current user.
 
 use crate::accounts::Accounts;
-use crate::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions};
+use crate::types::{EnrolledPasskey, LoginResponse, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions};
 use api::ApiResult;
 use api::extract::{AnonymousJson, Json, NoQuery, Path, State, UnverifiedCaller};
 use api::openapi::parameters::IdDoc;
@@ -37,7 +37,7 @@ async fn passkey_login_options(
 ///
 /// The passkey counts as two factors, and works also while wrong passwords lock the account.
 #[utoipa::path(post, path = "/v1/sessions/passkey", tag = "sessions", request_body = PasskeyLogin, security(()),
-    responses((status = 201, body = LoggedIn)))]
+    responses((status = 201, body = LoginResponse)))]
 async fn passkey_login(
     topic: State<Accounts>,
     UnverifiedCaller(caller): UnverifiedCaller,
@@ -52,8 +52,8 @@ async fn passkey_login(
 /// Needs a login of the last ten minutes.
 #[utoipa::path(post, path = "/v1/me/passkeys/options", tag = "sessions",
     responses((status = 200, body = PasskeyOptions)))]
-async fn passkey_options(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.passkey_options(&who).await?)
+async fn passkey_options(topic: State<Accounts>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.passkey_enrolment_options(&requester).await?)
 }
 
 /// Enrol a passkey for the current user
@@ -63,17 +63,17 @@ async fn passkey_options(topic: State<Accounts>, who: Requester, _: NoQuery) -> 
     responses((status = 201, body = EnrolledPasskey)))]
 async fn add_passkey(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewPasskey>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.add_passkey(&who, request.value).await?)
+    json(StatusCode::CREATED, &topic.add_passkey(&requester, request.value).await?)
 }
 
 /// List the passkeys of the current user
 #[utoipa::path(get, path = "/v1/me/passkeys", tag = "sessions", responses((status = 200, body = PasskeyList)))]
-async fn passkeys(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.passkeys(&who).await?)
+async fn passkeys(topic: State<Accounts>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_passkeys(&requester).await?)
 }
 
 /// Remove a passkey of the current user
@@ -82,10 +82,10 @@ async fn passkeys(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResu
 #[utoipa::path(delete, path = "/v1/me/passkeys/{id}", tag = "sessions", params(IdDoc), responses((status = 204)))]
 async fn remove_passkey(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     Path(id): Path<String>,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    topic.remove_passkey(&who, &id).await?;
+    topic.remove_passkey(&requester, &id).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

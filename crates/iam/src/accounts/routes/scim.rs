@@ -25,7 +25,7 @@ const SEARCH_BYTES_MAX: usize = 4096;
 /// The parameters of a request, from its query or from a `SearchRequest`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Search {
+struct SearchParams {
     filter: Option<String>,
     start_index: Option<i64>,
     count: Option<i64>,
@@ -47,60 +47,61 @@ async fn serve(
     response.await.unwrap_or_else(|problem| error_response(&problem))
 }
 
-async fn dispatch(topic: &Accounts, who: Requester, path: &str, request: Request) -> ApiResult<Response> {
+async fn dispatch(topic: &Accounts, requester: Requester, path: &str, request: Request) -> ApiResult<Response> {
     let host =
         request.uri().authority().map(|host| host.as_str()).or_else(|| request.headers().get(HOST)?.to_str().ok());
-    let base = host.map(|host| format!("https://{host}")).unwrap_or_default() + "/scim/v2";
+    let base_url = host.map(|host| format!("https://{host}")).unwrap_or_default() + "/scim/v2";
     let method = request.method().clone();
-    let search = Search::of_query(request.uri().query().unwrap_or_default())?;
-    let found = match (method.as_str(), path, path.strip_prefix("Users/")) {
-        ("GET", "Users", _) => search.page(&topic.scim_users(&who).await?, &base)?,
-        ("POST", "Users/.search" | ".search", _) => {
-            read_body::<Search>(request).await?.page(&topic.scim_users(&who).await?, &base)?
-        }
+    let search = SearchParams::from_query(request.uri().query().unwrap_or_default())?;
+    let document = match (method.as_str(), path, path.strip_prefix("Users/")) {
+        ("GET", "Users", _) => search.render_page(&topic.scim_list(&requester).await?, &base_url)?,
+        ("POST", "Users/.search" | ".search", _) => read_scim_body::<SearchParams>(request)
+            .await?
+            .render_page(&topic.scim_list(&requester).await?, &base_url)?,
         ("POST", "Users", _) => {
-            let user = DirectoryUser::parse(&read_body(request).await?)?;
-            let created = topic.scim_create(&who, user).await?;
-            let mut response = raw(StatusCode::CREATED, MEDIA_TYPE, search.render(&created, &base).to_string().into());
-            response.headers_mut().insert(LOCATION, header_value(&format!("{base}/Users/{}", created.login))?);
+            let user = DirectoryUser::parse(&read_scim_body(request).await?)?;
+            let created = topic.scim_create(&requester, user).await?;
+            let mut response =
+                raw(StatusCode::CREATED, MEDIA_TYPE, search.render_user(&created, &base_url).to_string().into());
+            response.headers_mut().insert(LOCATION, header_value(&format!("{base_url}/Users/{}", created.login))?);
             return Ok(response);
         }
-        ("GET", _, Some(id)) => search.render(&topic.scim_user(&who, id).await?, &base),
+        ("GET", _, Some(id)) => search.render_user(&topic.scim_get(&requester, id).await?, &base_url),
         (verb @ ("PUT" | "PATCH"), _, Some(id)) => {
-            let given: Value = read_body(request).await?;
+            let payload: Value = read_scim_body(request).await?;
             let change = if verb == "PUT" {
-                ScimChange::Replace(DirectoryUser::parse(&given)?)
+                ScimChange::Replace(DirectoryUser::parse(&payload)?)
             } else {
-                ScimChange::Patch(given)
+                ScimChange::Patch(payload)
             };
-            search.render(&topic.scim_change(&who, id, change).await?, &base)
+            search.render_user(&topic.scim_change(&requester, id, change).await?, &base_url)
         }
         ("DELETE", _, Some(id)) => {
-            return topic.scim_delete(&who, id).await.map(|()| empty(StatusCode::NO_CONTENT));
+            return topic.scim_delete(&requester, id).await.map(|()| empty(StatusCode::NO_CONTENT));
         }
         (_, "Users", _) | (_, _, Some(_)) => return Err(Problem::MethodNotAllowed),
         (verb, ..) => {
-            let found = scim::discovery_document(path, &base)
+            let document = scim::discovery_document(path, &base_url)
                 .ok_or(Problem::not_found("resource; only Users are provisioned"))?;
-            (verb == "GET").then_some(found).ok_or(Problem::MethodNotAllowed)?
+            (verb == "GET").then_some(document).ok_or(Problem::MethodNotAllowed)?
         }
     };
-    Ok(raw(StatusCode::OK, MEDIA_TYPE, found.to_string().into()))
+    Ok(raw(StatusCode::OK, MEDIA_TYPE, document.to_string().into()))
 }
 
-async fn read_body<T: serde::de::DeserializeOwned>(request: Request) -> Result<T, Problem> {
+async fn read_scim_body<T: serde::de::DeserializeOwned>(request: Request) -> Result<T, Problem> {
     let expected =
         if has_content_type(request.headers(), "application/json") { "application/json" } else { MEDIA_TYPE };
     parse_json(&read_body(request, expected).await?).map_err(|problem| match problem {
         Problem::Invalid { violations } => {
-            Problem::malformed(violations.into_iter().map(|one| one.message).collect::<String>())
+            Problem::malformed(violations.into_iter().map(|violation| violation.message).collect::<String>())
         }
         other => other,
     })
 }
 
-impl Search {
-    fn of_query(query: &str) -> Result<Self, Problem> {
+impl SearchParams {
+    fn from_query(query: &str) -> Result<Self, Problem> {
         let mut search = Self::default();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             let number = || {
@@ -119,26 +120,27 @@ impl Search {
         Ok(search)
     }
 
-    fn render(&self, one: &ScimUser, base: &str) -> Value {
-        let mut resource = one.user.to_resource(&one.login, base);
+    fn render_user(&self, account: &ScimUser, base_url: &str) -> Value {
+        let mut resource = account.user.to_resource(&account.login, base_url);
         scim::project(&mut resource, &self.attributes, &self.excluded_attributes);
         resource
     }
 
-    fn page(&self, all: &[ScimUser], base: &str) -> Result<Value, Problem> {
+    fn render_page(&self, accounts: &[ScimUser], base_url: &str) -> Result<Value, Problem> {
         let texts = self.filter.iter().chain(&self.attributes).chain(&self.excluded_attributes);
         if texts.map(|text| text.len() + 1).sum::<usize>() > SEARCH_BYTES_MAX {
             return Err(Problem::TooLarge { max_bytes: SEARCH_BYTES_MAX as u64 });
         }
         let filter = self.filter.as_deref().map(Filter::parse).transpose()?;
-        let matches = |one: &&ScimUser| {
-            filter.as_ref().is_none_or(|filter| filter.matches(&one.user.to_resource(&one.login, base)))
+        let is_match = |account: &&ScimUser| {
+            filter.as_ref().is_none_or(|filter| filter.matches(&account.user.to_resource(&account.login, base_url)))
         };
-        let found: Vec<&ScimUser> = all.iter().filter(matches).collect();
+        let matching: Vec<&ScimUser> = accounts.iter().filter(is_match).collect();
         let start = self.start_index.unwrap_or(1).max(1) as usize;
         let count = self.count.map_or(PAGE_MAX, |count| count.clamp(0, PAGE_MAX as i64) as usize);
-        let page: Vec<Value> = found.iter().skip(start - 1).take(count).map(|one| self.render(one, base)).collect();
-        Ok(scim::list_response(&page, start, found.len()))
+        let page: Vec<Value> =
+            matching.iter().skip(start - 1).take(count).map(|account| self.render_user(account, base_url)).collect();
+        Ok(scim::list_response(&page, start, matching.len()))
     }
 }
 

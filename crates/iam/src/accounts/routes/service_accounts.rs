@@ -1,7 +1,7 @@
 //! Routes for service accounts.
 
 use crate::accounts::Accounts;
-use crate::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
+use crate::types::{NewSecret, NewServiceAccount, ServiceAccountChanges, ServiceAccountList, ServiceAccountView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State, UserPath};
 use api::headers::{ConditionalHeaders, IfMatchHeaderDoc};
@@ -19,8 +19,8 @@ use utoipa_axum::routes;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
     OpenApiRouter::new()
-        .routes(routes!(create_program, programs))
-        .routes(routes!(change_program))
+        .routes(routes!(create_service_account, list_service_accounts))
+        .routes(routes!(change_service_account))
         .routes(routes!(rotate_secret))
 }
 
@@ -28,38 +28,38 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
 ///
 /// A service account is for software. Its secret is its bearer token: it needs no login, and works in every
 /// region.
-#[utoipa::path(post, path = "/v1/programs", tag = "programs", request_body = NewProgram,
+#[utoipa::path(post, path = "/v1/programs", operation_id = "create_program", tag = "programs", request_body = NewServiceAccount,
     responses((status = 201, body = NewSecret)))]
-async fn create_program(
+async fn create_service_account(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
-    request: Json<NewProgram>,
+    request: Json<NewServiceAccount>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.create_service_account(&who, request.value).await?)
+    json(StatusCode::CREATED, &topic.create_service_account(&requester, request.value).await?)
 }
 
 /// List the service accounts that the session may manage
-#[utoipa::path(get, path = "/v1/programs", tag = "programs", responses((status = 200, body = ProgramList)))]
-async fn programs(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.service_accounts(&who).await?)
+#[utoipa::path(get, path = "/v1/programs", operation_id = "programs", tag = "programs", responses((status = 200, body = ServiceAccountList)))]
+async fn list_service_accounts(topic: State<Accounts>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_service_accounts(&requester).await?)
 }
 
 /// Change a service account
-#[utoipa::path(patch, path = "/v1/programs/{program}", tag = "programs", request_body = ProgramChanges,
-    params(ServiceAccountDoc, IfMatchHeaderDoc), responses((status = 200, body = ProgramView)))]
-async fn change_program(
+#[utoipa::path(patch, path = "/v1/programs/{program}", operation_id = "change_program", tag = "programs", request_body = ServiceAccountChanges,
+    params(ServiceAccountDoc, IfMatchHeaderDoc), responses((status = 200, body = ServiceAccountView)))]
+async fn change_service_account(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     UserPath(name): UserPath,
     _: NoQuery,
     conditions: ConditionalHeaders,
-    request: Json<ProgramChanges>,
+    request: Json<ServiceAccountChanges>,
 ) -> ApiResult<Response> {
-    if request.value == ProgramChanges::default() {
+    if request.value == ServiceAccountChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_service_account(&who, &name, request.value, &conditions).await?)
+    json(StatusCode::OK, &topic.change_service_account(&requester, &name, request.value, &conditions).await?)
 }
 
 /// The parameters of a rotation.
@@ -78,9 +78,9 @@ struct RotationQuery {
     responses((status = 201, body = NewSecret)))]
 async fn rotate_secret(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     UserPath(name): UserPath,
     Query(query): Query<RotationQuery>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.rotate_secret(&who, &name, query.revoke == Some(true)).await?)
+    json(StatusCode::CREATED, &topic.rotate_secret(&requester, &name, query.revoke == Some(true)).await?)
 }

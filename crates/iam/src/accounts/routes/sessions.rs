@@ -2,7 +2,7 @@
 
 use crate::accounts::Accounts;
 use crate::types::{
-    ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, S3Credentials,
+    ChangePassword, ChangeSecondFactor, Login, LoginResponse, Me, PasswordChangeResponse, RecoveryCodes, S3Credentials,
 };
 use api::ApiResult;
 use api::extract::{AnonymousJson, Json, NoQuery, State, UnverifiedCaller};
@@ -16,7 +16,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// A warning in a response that has no body.
-const WARNING: HeaderName = HeaderName::from_static("holdfast-warning");
+const WARNING_HEADER: HeaderName = HeaderName::from_static("holdfast-warning");
 
 pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
     OpenApiRouter::new()
@@ -32,7 +32,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
 ///
 /// The session is valid in every region, but only from the client address that began it.
 #[utoipa::path(post, path = "/v1/sessions", tag = "sessions", request_body = Login, security(()),
-    responses((status = 201, body = LoggedIn)))]
+    responses((status = 201, body = LoginResponse)))]
 async fn login(
     topic: State<Accounts>,
     UnverifiedCaller(caller): UnverifiedCaller,
@@ -44,15 +44,15 @@ async fn login(
 
 /// End the session in every region
 #[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", responses((status = 204)))]
-async fn logout(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.logout(&who).await?;
+async fn logout(topic: State<Accounts>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    topic.logout(&requester).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Get the current session and its user
 #[utoipa::path(get, path = "/v1/me", tag = "sessions", responses((status = 200, body = Me)))]
-async fn me(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.me(&who).await?)
+async fn me(topic: State<Accounts>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.me(&requester).await?)
 }
 
 /// Change the password of the current user
@@ -60,25 +60,25 @@ async fn me(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Res
 /// Ends all sessions of the user, including this one. With `Prefer: return=representation` the response has a new
 /// session. A password that is similar to the current one is accepted with a warning, and refused in strict mode.
 #[utoipa::path(put, path = "/v1/me/password", tag = "sessions", request_body = ChangePassword, params(PreferDoc),
-    responses((status = 200, body = PasswordChanged), (status = 204, headers(("Holdfast-Warning" = String)))))]
+    responses((status = 200, body = PasswordChangeResponse), (status = 204, headers(("Holdfast-Warning" = String)))))]
 async fn change_password(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     headers: HeaderMap,
     request: Json<ChangePassword>,
 ) -> ApiResult<Response> {
-    let changed = topic.change_password(&who, request.value).await?;
+    let changed = topic.change_password(&requester, request.value).await?;
     if wants_representation(&headers) {
-        let session = topic.session_after_password_change(&who).await;
-        let mut response = json(StatusCode::OK, &PasswordChanged { session, ..changed })?;
+        let session = topic.session_after_password_change(&requester).await;
+        let mut response = json(StatusCode::OK, &PasswordChangeResponse { session, ..changed })?;
         response.headers_mut().insert(PREFERENCE_APPLIED, HeaderValue::from_static("return=representation"));
         return Ok(response);
     }
     // Clients of earlier releases expect 204.
     let mut response = empty(StatusCode::NO_CONTENT);
     for warning in changed.warnings.iter().filter_map(|warning| HeaderValue::from_str(warning).ok()) {
-        response.headers_mut().append(WARNING, warning);
+        response.headers_mut().append(WARNING_HEADER, warning);
     }
     Ok(response)
 }
@@ -90,11 +90,11 @@ async fn change_password(
     responses((status = 200, body = RecoveryCodes)))]
 async fn change_second_factor(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<ChangeSecondFactor>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.change_second_factor(&who, request.value).await?)
+    json(StatusCode::OK, &topic.change_second_factor(&requester, request.value).await?)
 }
 
 /// Get credentials for the S3 endpoint
@@ -102,6 +102,6 @@ async fn change_second_factor(
 /// They have the rights of this session or secret, end with it, and work from the same addresses. A person needs a
 /// second factor.
 #[utoipa::path(post, path = "/v1/s3-credentials", tag = "sessions", responses((status = 200, body = S3Credentials)))]
-async fn s3_credentials(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.s3_credentials(&who).await?)
+async fn s3_credentials(topic: State<Accounts>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.s3_credentials(&requester).await?)
 }

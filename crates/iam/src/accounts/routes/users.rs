@@ -27,11 +27,11 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
     responses((status = 201, body = CreatedUser)))]
 async fn create_user(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewUser>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.create_user(&who, request.value).await?)
+    json(StatusCode::CREATED, &topic.create_user(&requester, request.value).await?)
 }
 
 /// Change a user
@@ -42,7 +42,7 @@ async fn create_user(
     params(UserDoc, IfMatchHeaderDoc), responses((status = 200, body = CreatedUser)))]
 async fn change_user(
     topic: State<Accounts>,
-    who: Requester,
+    requester: Requester,
     UserPath(login): UserPath,
     _: NoQuery,
     conditions: ConditionalHeaders,
@@ -52,11 +52,11 @@ async fn change_user(
     if request.value == (UserChanges { change: request.value.change.clone(), ..UserChanges::default() }) {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_user(&who, &login, request.value, &conditions).await?)
+    json(StatusCode::OK, &topic.change_user(&requester, &login, request.value, &conditions).await?)
 }
 
 /// List the users that the session may see
 #[utoipa::path(get, path = "/v1/users", tag = "users", responses((status = 200, body = UserList)))]
-async fn users(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.users(&who).await?)
+async fn users(topic: State<Accounts>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_users(&requester).await?)
 }

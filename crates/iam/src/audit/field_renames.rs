@@ -1,7 +1,7 @@
 //! The former names of renamed and retired fields, read from the control plane's audit log: its state has only the
 //! current ones.
 
-use super::reader::{LogReader, at_once};
+use super::reader::{AuditLogReader, expect_ready};
 use api::ApiResult;
 use api::problem::{Problem, UnavailableReason};
 use audit::{AuditEvent, Detail, Outcome};
@@ -18,58 +18,59 @@ const CHUNKS_MAX: usize = 2_048;
 
 /// The changes of tables that this node has read so far.
 #[derive(Default)]
-pub(super) struct Renames {
+pub(super) struct FieldRenames {
     /// The index of the next entry.
-    next: u64,
-    former: FormerFields,
+    next_index: u64,
+    former_fields: FormerFields,
 }
 
-impl Renames {
+impl FieldRenames {
     /// Reads the entries that were appended since the last call, and returns all former names.
-    pub(super) fn catch_up(&mut self, log: &LogReader) -> ApiResult<FormerFields> {
-        self.read(log).map_err(|error| internal_problem("the audit log cannot be read", &error))?;
-        if self.next < log.size {
+    pub(super) fn catch_up(&mut self, log: &AuditLogReader) -> ApiResult<FormerFields> {
+        self.read_new_entries(log).map_err(|error| internal_problem("the audit log cannot be read", &error))?;
+        if self.next_index < log.size {
             let detail = "this node is still reading the history of field names, which a limit on fields needs: retry";
             return Err(Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER));
         }
-        Ok(self.former.clone())
+        Ok(self.former_fields.clone())
     }
 
-    fn read(&mut self, log: &LogReader) -> io::Result<()> {
-        if self.next < log.first {
-            self.former.known_from_ms = at_once(log.time_ms(log.first))?.unwrap_or(u64::MAX);
-            self.next = log.first;
+    fn read_new_entries(&mut self, log: &AuditLogReader) -> io::Result<()> {
+        if self.next_index < log.first_index {
+            self.former_fields.known_from_ms = expect_ready(log.entry_time_ms(log.first_index))?.unwrap_or(u64::MAX);
+            self.next_index = log.first_index;
         }
-        let update = Finder::new(r#""action":"table.update""#);
+        let table_update = Finder::new(r#""action":"table.update""#);
         for _ in 0..CHUNKS_MAX {
-            if self.next >= log.size {
+            if self.next_index >= log.size {
                 break;
             }
-            for leaf in at_once(log.leaves(self.next, CHUNK_ENTRIES))? {
-                let event = update.find(&leaf).and_then(|_| AuditEvent::decode(&leaf).ok());
+            for leaf in expect_ready(log.leaves(self.next_index, CHUNK_ENTRIES))? {
+                let event = table_update.find(&leaf).and_then(|_| AuditEvent::decode(&leaf).ok());
                 if let Some(AuditEvent { resource: Some(table), outcome: Outcome::Success, .. }) = event {
-                    let changes = at_once(log.detail(self.next))?.and_then(|bytes| Detail::decode(&bytes).ok()?.new);
-                    self.add(table, changes);
+                    let changes =
+                        expect_ready(log.detail(self.next_index))?.and_then(|bytes| Detail::decode(&bytes).ok()?.new);
+                    self.add_table_change(table, changes);
                 }
-                self.next += 1;
+                self.next_index += 1;
             }
         }
         Ok(())
     }
 
     /// Adds a change of a table. If its values are gone, any name may have been given up.
-    fn add(&mut self, table: String, changes: Option<Value>) {
+    fn add_table_change(&mut self, table: String, changes: Option<Value>) {
         let Some(changes) = changes else {
-            self.former.names.insert(table, None);
+            self.former_fields.names.insert(table, None);
             return;
         };
         let renamed = changes["rename_fields"].as_object().into_iter().flat_map(|names| names.keys().cloned());
         let retired = changes["retire_fields"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let given_up: Vec<String> = renamed.chain(retired.map(str::to_owned)).collect();
-        if !given_up.is_empty()
-            && let Some(names) = self.former.names.entry(table).or_insert_with(|| Some(BTreeSet::new()))
+        let former_names: Vec<String> = renamed.chain(retired.map(str::to_owned)).collect();
+        if !former_names.is_empty()
+            && let Some(names) = self.former_fields.names.entry(table).or_insert_with(|| Some(BTreeSet::new()))
         {
-            names.extend(given_up);
+            names.extend(former_names);
         }
     }
 }

@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 /// A service account to create.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NewProgram {
+#[schema(as = NewProgram)]
+pub struct NewServiceAccount {
     /// The name, unique among the logins of the cluster.
     #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "acme-billing")]
     pub name: String,
@@ -33,7 +34,8 @@ pub struct NewProgram {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(min_properties = 1, example = json!({"disabled": true}))]
-pub struct ProgramChanges {
+#[schema(as = ProgramChanges)]
+pub struct ServiceAccountChanges {
     /// The login of the person who is responsible for it.
     pub owner: Option<String>,
     /// The roles, instead of those before.
@@ -60,7 +62,8 @@ pub struct ProgramChanges {
 
 /// A service account.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct ProgramView {
+#[schema(as = ProgramView)]
+pub struct ServiceAccountView {
     /// The name.
     pub name: String,
     /// The name of the service account's tenant; `null` for the platform.
@@ -98,7 +101,7 @@ pub struct ProgramView {
 pub struct NewSecret {
     /// The service account.
     #[serde(flatten)]
-    pub program: ProgramView,
+    pub program: ServiceAccountView,
     /// The secret, which the service account sends as its bearer token. It is shown only here.
     #[schema(example = "hfp_acme-billing_mZ1dO0Qe")]
     pub secret: String,
@@ -106,7 +109,8 @@ pub struct NewSecret {
 
 /// A list of service accounts.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct ProgramList {
+#[schema(as = ProgramList)]
+pub struct ServiceAccountList {
     /// The service accounts, by name.
-    pub programs: Vec<ProgramView>,
+    pub programs: Vec<ServiceAccountView>,
 }
