@@ -226,7 +226,7 @@ async fn start(folder: &Path) -> Result<Running> {
         settings: Settings {
             session_ms: 3_600_000,
             password_cost: HashCost::Cheap,
-            rules: tokio::sync::watch::channel(RuleSnapshot::of(detection::rules::RuleSet::default())).1,
+            rules: tokio::sync::watch::channel(RuleSnapshot::new(detection::rules::RuleSet::default())).1,
             addresses: None,
             sinks: Vec::new(),
             backup: None,

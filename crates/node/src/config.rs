@@ -595,7 +595,7 @@ impl RootKeyLocation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use siem::config::Webhook;
+    use siem::config::DetectionWebhook;
 
     #[test]
     fn a_mistake_in_the_section_of_s3_is_named() {
@@ -608,7 +608,8 @@ mod tests {
 
     #[test]
     fn a_webhook_in_plain_text_is_on_this_machine() {
-        let is_private = |url: &str| Webhook { url: url.into(), secret: PathBuf::new(), recipient: None }.is_private();
+        let is_private =
+            |url: &str| DetectionWebhook { url: url.into(), secret: PathBuf::new(), recipient: None }.is_private();
         assert!(["https://example.org/a", "http://127.0.0.1", "http://127.0.0.1:80/a"].into_iter().all(is_private));
         let others = ["http://example.org", "http://127.0.0.1.example.org", "http://127.0.0.1:80@example.org/", "a"];
         assert!(!others.into_iter().any(is_private));

@@ -34,10 +34,10 @@ impl Holders {
             folder.is_some_and(|data| pipeline::runtime::dead_letters_folder(&data.join("pipeline")).exists());
         Ok(NodeHoldings {
             has_backups: self.backups.is_configured(),
-            has_archive: self.search.archive().is_some_and(|worker| worker.local().is_some()),
+            has_archive: self.search.archive_worker().is_some_and(|worker| worker.local().is_some()),
             has_buffers: self.ingestion.has_buffers(),
             events: has_pipeline.then(|| self.ingestion.held_events()).transpose()?.unwrap_or_default(),
-            notifications: self.incidents.undelivered()?,
+            notifications: self.incidents.undelivered_counts()?,
             unknown_folders: folder.map(folders::unknown).transpose()?.unwrap_or_default(),
         })
     }

@@ -10,7 +10,7 @@ use model::topology::RegionState;
 use parking_lot::Mutex;
 use replica::Node;
 use replica::telemetry::trace;
-use siem::detection::pace::Pace;
+use siem::detection::backpressure::Backpressure;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -60,7 +60,7 @@ pub fn router(topics: &Topics, origins: AllowedOrigins) -> (Router, Arc<dyn api:
         overview: Arc::clone(&topics.overview),
         node: Arc::clone(&topics.node),
         request_ids: Mutex::default(),
-        pace: Pace::default(),
+        pace: Backpressure::default(),
     });
     let router = ROUTES.router(topics, Arc::clone(&gateway) as _, origins);
     topics.relays.open(&router);
@@ -72,14 +72,14 @@ struct Gateway {
     overview: Arc<cluster::Overview>,
     node: Arc<Node>,
     request_ids: Mutex<Vec<u128>>,
-    pace: Pace,
+    pace: Backpressure,
 }
 
 #[async_trait::async_trait]
 impl api::Gateway for Gateway {
     async fn authenticate(&self, caller: Caller) -> ApiResult<Requester> {
         // Before the session is verified, because it may end meanwhile.
-        let wait = self.pace.wait(&self.node, caller.credential().unwrap_or_default());
+        let wait = self.pace.delay(&self.node, caller.credential().unwrap_or_default());
         if !wait.is_zero() {
             self.node.metrics.backpressure_seconds.inc_by(wait.as_secs_f64());
             tokio::time::sleep(wait).await;
@@ -147,7 +147,7 @@ impl api::Gateway for Gateway {
 
     fn tenant_location(&self, tenant: &str) -> TenantLocation {
         if tenant == api::relay::ARCHIVE_TENANT {
-            return if self.topology_epoch() > 0 && self.search.is_awaited() {
+            return if self.topology_epoch() > 0 && self.search.is_takeover_pending() {
                 TenantLocation::Elsewhere
             } else {
                 TenantLocation::Here { version: (0, 0, 0), may_move: false }
@@ -173,7 +173,7 @@ impl api::Gateway for Gateway {
 
     async fn relay(&self, tenant: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayError> {
         if tenant == api::relay::ARCHIVE_TENANT {
-            let keeper = self.search.keeper().await.ok_or(RelayError::NotExecuted)?;
+            let keeper = self.search.relay_target().await.ok_or(RelayError::NotExecuted)?;
             return crate::relay::send_to(&self.node, keeper, request).await;
         }
         let tenant = self.node.control().tenant_ids.get(tenant).copied().ok_or(RelayError::NotExecuted)?;

@@ -30,15 +30,15 @@ use replica::leases::assign::LeasedTasks;
 use replica::leases::handle::LeasedTask;
 use siem::blocks::Blocks;
 use siem::config::ArchiveConfig;
+use siem::consumers::SiemConsumers;
 use siem::detection::Detection;
 use siem::detection::shard::Shard;
 use siem::incidents::Incidents;
 use siem::ingest::Ingestion;
-use siem::needs::Needs;
 use siem::rules::snapshot::RuleSnapshot;
 use siem::search::Search;
-use siem::search::archiver::Folders;
-use siem::search::worker::Pace;
+use siem::search::archiver::ArchiveFolders;
+use siem::search::worker::ArchiveTiming;
 use std::sync::Arc;
 use store::catalog::Catalog;
 use store::records::Records;
@@ -156,7 +156,7 @@ impl Topics {
         let recordings = Arc::new(Recordings::new(node(), blobs, settings.has_root_key));
         let search = Arc::new(Search::new(Arc::clone(&recordings), rules.clone(), addresses));
         let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));
-        let needs = Needs { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
+        let needs = SiemConsumers { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
         let kept_ms = backup.as_ref().map(|to| to.kept_ms());
         let last_backup_ms = |node: &Node| backup::schedule::status::Status::of(node).map_or(0, |last| last.moment_ms);
         let retention =
@@ -235,8 +235,8 @@ impl Topics {
     pub async fn open_archive(
         &self,
         config: &ArchiveConfig,
-        folders: Option<Folders<'_>>,
-        pace: Pace,
+        folders: Option<ArchiveFolders<'_>>,
+        pace: ArchiveTiming,
     ) -> anyhow::Result<()> {
         self.search.open(config, folders, pace).await?;
         let search = Arc::clone(&self.search);
@@ -269,7 +269,7 @@ impl Topics {
             return Vec::new();
         }
         let of = self.node.cluster().detection_shards;
-        let shard = |number| Shard { number, of, rules: rules.clone(), addresses: addresses.clone() };
+        let shard = |number| Shard { number, shard_count: of, rules: rules.clone(), addresses: addresses.clone() };
         let needs = [
             (Some(Area::Pipeline), self.incidents.tasks()),
             (Some(Area::Rules), (0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>).collect()),

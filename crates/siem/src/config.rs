@@ -37,7 +37,7 @@ pub struct DetectionConfig {
     /// A log file to follow.
     pub file: Option<PathBuf>,
     /// A webhook that incidents are sent to.
-    pub webhook: Option<Webhook>,
+    pub webhook: Option<DetectionWebhook>,
 }
 
 impl Default for DetectionConfig {
@@ -99,7 +99,7 @@ fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Network>, D::Erro
 /// A webhook. Each revision of an incident is sent after it is stored, at least once.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: { url = \"https://…\", secret = \"FILE\" }")]
-pub struct Webhook {
+pub struct DetectionWebhook {
     /// The URL: `https://…`, or `http://` to `127.0.0.1`.
     pub url: String,
     /// A file with the secret that signs the body (HMAC-SHA256).
@@ -108,7 +108,7 @@ pub struct Webhook {
     pub recipient: Option<String>,
 }
 
-impl Webhook {
+impl DetectionWebhook {
     /// Returns whether requests are encrypted or stay on this machine.
     pub fn is_private(&self) -> bool {
         let url = reqwest::Url::parse(&self.url);
@@ -161,15 +161,18 @@ pub struct LegalHold {
 impl LegalHold {
     /// Returns the held span of time, or an error if a time cannot be parsed.
     pub fn span(&self) -> Result<archive::Span, String> {
-        let parse_ms = |text: &Option<String>, otherwise: u64| match text {
-            None => Ok(otherwise),
+        let parse_ms = |text: &Option<String>, default_ms: u64| match text {
+            None => Ok(default_ms),
             Some(text) => text
                 .parse::<jiff::Timestamp>()
                 .ok()
                 .and_then(|time| u64::try_from(time.as_millisecond()).ok())
                 .ok_or_else(|| format!("archive.holds of {}: '{text}' is not a valid time", self.tenant)),
         };
-        let all = archive::Span::ALL;
-        Ok(archive::Span { from_ms: parse_ms(&self.from, all.from_ms)?, to_ms: parse_ms(&self.to, all.to_ms)? })
+        let unbounded = archive::Span::ALL;
+        Ok(archive::Span {
+            from_ms: parse_ms(&self.from, unbounded.from_ms)?,
+            to_ms: parse_ms(&self.to, unbounded.to_ms)?,
+        })
     }
 }

@@ -11,13 +11,13 @@
 
 pub mod blocks;
 pub mod config;
+pub mod consumers;
 pub mod defects;
 pub mod detection;
 pub mod incidents;
 pub mod ingest;
 pub mod list;
 mod mentions;
-pub mod needs;
 pub mod permission;
 pub mod rules;
 pub mod search;

@@ -7,14 +7,14 @@ use api::types::PageBounds;
 use replica::Node;
 
 /// Returns the name of an object in the audit log. Limits the length of the id, which is not checked yet.
-pub(crate) fn resource(what: &str, id: &str) -> String {
-    format!("{what}/{}", id.chars().take(64).collect::<String>())
+pub(crate) fn resource(kind: &str, id: &str) -> String {
+    format!("{kind}/{}", id.chars().take(64).collect::<String>())
 }
 
-/// Explains an empty list by its filters on a tenant and an entity. `own` is the only tenant that the session sees.
-pub(crate) fn note(
+/// Explains an empty list by its filters on a tenant and an entity. `session_tenant` is the only tenant that the session sees.
+pub(crate) fn empty_list_note(
     node: &Node,
-    own: Option<&str>,
+    session_tenant: Option<&str>,
     tenant: Option<&str>,
     entity: Option<&(String, String)>,
 ) -> ApiResult<Option<String>> {
@@ -22,11 +22,11 @@ pub(crate) fn note(
     let is_pattern = entity.is_some_and(|(kind, name)| name.contains('*') || kind == "address" && name.contains('/'));
     let pattern =
         is_pattern.then(|| "an entity is one whole name: search the events for a pattern or a network".into());
-    Ok(unknown_tenant_note(tenant, own, |name| node.control().tenant_ids.contains_key(name)).or(pattern))
+    Ok(unknown_tenant_note(tenant, session_tenant, |name| node.control().tenant_ids.contains_key(name)).or(pattern))
 }
 
 /// Returns a page of a list that is sorted by descending `sort_key`, and the page token: the key of its last item.
-pub(crate) fn paged_by<T>(
+pub(crate) fn paginate_by_key<T>(
     items: Vec<T>,
     page: &PageBounds,
     sort_key: impl Fn(&T) -> String,
@@ -39,7 +39,7 @@ pub(crate) fn paged_by<T>(
 }
 
 /// Returns a page of a list in memory. The page token is the number of items on previous pages.
-pub(crate) fn paged<T>(items: Vec<T>, page: &PageBounds) -> ApiResult<(Vec<T>, Option<String>)> {
+pub(crate) fn paginate<T>(items: Vec<T>, page: &PageBounds) -> ApiResult<(Vec<T>, Option<String>)> {
     let skip = match &page.after {
         Some(after) => after.parse::<usize>().map_err(|_| Problem::invalid("page_token", "invalid token"))?,
         None => 0,

@@ -41,7 +41,7 @@ use replica::Node;
 use replica::audit_log::journal::MemoryJournalStore;
 use replica::world::World as Interfaces;
 use siem::rules::snapshot::RuleSnapshot;
-use siem::search::worker::Pace;
+use siem::search::worker::ArchiveTiming;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -53,7 +53,7 @@ use tokio::time::Instant;
 use transport::{MemoryNetwork, Peer};
 
 /// The archive writes, merges and deletes files several times within a run.
-const ARCHIVE_PACE: Pace = Pace { interval_ms: 3_000, merges_at_once: true, grace_ms: 10_000 };
+const ARCHIVE_PACE: ArchiveTiming = ArchiveTiming { interval_ms: 3_000, merge_immediately: true, grace_ms: 10_000 };
 
 /// The time that a crashed node's Raft group has to stop its tasks.
 const END_WAIT: Duration = Duration::from_secs(1);

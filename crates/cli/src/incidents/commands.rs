@@ -12,8 +12,8 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use siem::types::{
-    Assign, ClockKind, Close, Comment, IncidentList, IncidentView, MeetClock, Merge, SetPriority, SetSeverity,
-    SetStatus, Split, StartClock, StopClock, Undo,
+    Assign, Close, Comment, DeadlineKind, IncidentList, IncidentView, MeetDeadline, Merge, SetPriority, SetSeverity,
+    SetStatus, Split, StartDeadline, StopDeadline, Undo,
 };
 
 #[derive(Subcommand)]
@@ -203,8 +203,8 @@ pub enum DeadlineCommand {
 #[derive(Args)]
 pub struct Deadline {
     /// The kind: gdpr_authority (72 h), nis2_early_warning (24 h), nis2_notification (72 h) or processor_notice (24 h).
-    #[arg(value_name = "KIND", value_parser = word::<ClockKind>)]
-    clock: ClockKind,
+    #[arg(value_name = "KIND", value_parser = word::<DeadlineKind>)]
+    clock: DeadlineKind,
     /// The authority, controller or tenant that the report is for or about.
     subject: String,
 }
@@ -280,14 +280,14 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 async fn deadline(remote: &Remote, client: &Client, command: DeadlineCommand) -> Result<()> {
     match command {
         DeadlineCommand::Start { one, deadline: Deadline { clock, subject }, aware, limit_hours } => {
-            one.act(remote, client, "clocks", StartClock { clock, subject, aware_ms: aware, limit_hours, why: None })
+            one.act(remote, client, "clocks", StartDeadline { clock, subject, aware_ms: aware, limit_hours, why: None })
                 .await
         }
         DeadlineCommand::Met { one, deadline: Deadline { clock, subject }, reference, at } => {
-            one.act(remote, client, "clocks/met", MeetClock { clock, subject, at_ms: at, reference }).await
+            one.act(remote, client, "clocks/met", MeetDeadline { clock, subject, at_ms: at, reference }).await
         }
         DeadlineCommand::Stop { one, deadline: Deadline { clock, subject }, why } => {
-            one.act(remote, client, "clocks/stopped", StopClock { clock, subject, why }).await
+            one.act(remote, client, "clocks/stopped", StopDeadline { clock, subject, why }).await
         }
     }
 }

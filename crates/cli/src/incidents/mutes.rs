@@ -7,7 +7,7 @@ use crate::terminal::show::{self, cells, now_ms, parse_span, plain, short, time}
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::{Value, json};
-use siem::types::{MuteList, MuteView, NewMute, Suppress};
+use siem::types::{MuteIncident, MuteList, MuteView, NewMute};
 
 #[derive(Subcommand)]
 #[command(after_help = "A mute stops pages. Alerts and incidents are still raised, and their risk still counts.\n\n\
@@ -63,7 +63,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
             let done = match incident {
                 Some(id) => {
                     client
-                        .post(&format!("{}/suppress", One { id }.path(&client).await?), &Suppress { until_ms, why })
+                        .post(&format!("{}/suppress", One { id }.path(&client).await?), &MuteIncident { until_ms, why })
                         .await?
                 }
                 None => client.post("/v1/mutes", &NewMute { entity, rule, tenant, until_ms, why }).await?,

@@ -4,7 +4,7 @@ use crate::connection::{Remote, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, time, when};
 use clap::{Args, Subcommand};
-use siem::types::{ChosenNotices, NoticesDone, RefusedList, RefusedNotice};
+use siem::types::{NotificationSelection, NotificationsAffected, RejectedList, RejectedNotificationView};
 
 const PATH: &str = "/v1/notices/refused";
 
@@ -58,12 +58,12 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         }
     };
     let response =
-        client.post(&format!("{PATH}/{action}"), &ChosenNotices { sink, keys: (!all).then_some(keys) }).await?;
-    remote.print(&response, |NoticesDone { count }| format!("{count} {done}"))
+        client.post(&format!("{PATH}/{action}"), &NotificationSelection { sink, keys: (!all).then_some(keys) }).await?;
+    remote.print(&response, |NotificationsAffected { count }| format!("{count} {done}"))
 }
 
-fn list(found: RefusedList) -> String {
-    let row = |one: &RefusedNotice| {
+fn list(found: RejectedList) -> String {
+    let row = |one: &RejectedNotificationView| {
         let reason = format!("{}{}", when(one.is_asked_for, "being replayed: "), one.reason);
         cells![one.sink, one.key, one.severity, time(one.refused_ms), reason, one.subject]
     };

@@ -1,7 +1,9 @@
 //! Formats incidents for people: tables and sections of text.
 
 use crate::terminal::show::{self, about, cells, list, now_ms, plain, section, short, span, text, time, when};
-use siem::types::{ClockView, EntityGraph, IncidentNote, IncidentSummary, IncidentView, Moment, RuleNote, Timeline};
+use siem::types::{
+    DeadlineView, EntityGraph, IncidentNote, IncidentSummary, IncidentView, RuleNote, Timeline, TimelineEntry,
+};
 use std::collections::BTreeSet;
 
 /// The maximum number of listed entities. `--json` has all.
@@ -64,7 +66,7 @@ pub fn title(row: &IncidentSummary) -> String {
 }
 
 /// Returns whether a deadline has neither been met nor stopped.
-pub fn is_open(deadline: &ClockView) -> bool {
+pub fn is_open(deadline: &DeadlineView) -> bool {
     ["running", "overdue"].contains(&deadline.state.as_str())
 }
 
@@ -188,36 +190,35 @@ pub fn note(one: &IncidentNote) -> String {
 }
 
 pub fn timeline(found: Timeline) -> String {
-    let line = |one: &Moment| match one {
-        Moment::Event { time_ms, text, entities, .. } => {
+    let line = |one: &TimelineEntry| match one {
+        TimelineEntry::Event { time_ms, text, entities, .. } => {
             format!("{}  event  {}", time(*time_ms), show::event(text, entities))
         }
-        Moment::Alert { time_ms, title, severity, .. } => {
+        TimelineEntry::Alert { time_ms, title, severity, .. } => {
             format!("{}  ALERT  {title} [{}]", time(*time_ms), text(severity))
         }
-        Moment::Act { time_ms, note: one, .. } => {
+        TimelineEntry::Act { time_ms, note: one, .. } => {
             // `incidents undo` needs the id.
             let can_be_undone = matches!(one.act.as_str(), "merged" | "split" | "undone");
             format!("{}  action {}{}", time(*time_ms), note(one), when(can_be_undone, &format!("  ({})", one.id)))
         }
     };
     let more = (found.left_out > 0).then(|| format!("and {} more events", found.left_out));
-    let is_repeated = |one: &Moment, next: &Moment| match (one, next) {
-        (Moment::Event { text, entities, .. }, Moment::Event { text: again, entities: same, .. }) => {
+    let is_repeated = |one: &TimelineEntry, next: &TimelineEntry| match (one, next) {
+        (TimelineEntry::Event { text, entities, .. }, TimelineEntry::Event { text: again, entities: same, .. }) => {
             entities == same && without_digits(text) == without_digits(again)
         }
         _ => false,
     };
-    let fold = |run: &[Moment]| match run {
-        [first, .., Moment::Event { time_ms, .. }] => {
+    let fold = |run: &[TimelineEntry]| match run {
+        [first, .., TimelineEntry::Event { time_ms, .. }] => {
             format!("{}  ({} like this, until {})", line(first), run.len(), time(*time_ms))
         }
         _ => line(&run[0]),
     };
     // These only repeat an alert, which has a line of its own.
-    let is_echo =
-        |one: &Moment| matches!(one, Moment::Act { note, .. } if note.act.starts_with("alert_") && !note.reopened);
-    let moments: Vec<Moment> = found.moments.into_iter().filter(|one| !is_echo(one)).collect();
+    let is_echo = |one: &TimelineEntry| matches!(one, TimelineEntry::Act { note, .. } if note.act.starts_with("alert_") && !note.reopened);
+    let moments: Vec<TimelineEntry> = found.moments.into_iter().filter(|one| !is_echo(one)).collect();
     show::lines(moments.chunk_by(is_repeated).map(fold).chain(more))
 }
 

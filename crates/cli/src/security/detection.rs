@@ -4,7 +4,7 @@ use crate::connection::Remote;
 use crate::terminal::show::{self, cells, list, plain, short, span, time, when};
 use clap::Subcommand;
 use siem::types::{
-    DetectionStatus, ShardReport, ShardStatus, SourceReport, SourceView, StreamStatus, TenantLimits, UnfedRules,
+    DetectionStatus, InactiveRules, ShardReport, ShardStatus, SourceReport, SourceView, StreamStatus, TenantLimits,
 };
 
 /// The number of rules that a row of a table names.
@@ -51,7 +51,7 @@ fn sources(report: &SourceReport, names_all: bool) -> String {
             plain(&one.source)
         );
     }
-    let named = |one: &UnfedRules| -> Vec<String> {
+    let named = |one: &InactiveRules| -> Vec<String> {
         match one.rules.len().saturating_sub(RULES_NAMED_MAX) {
             _ if names_all => one.rules.clone(),
             0 => vec![list(&one.rules)],

@@ -8,7 +8,7 @@ use replica::world::SystemClock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use siem::types::About;
+use siem::types::EntityKindSummary;
 
 /// The length of a shortened id. It is long enough to tell incidents apart.
 const ID_CHARACTERS: usize = 8;
@@ -140,8 +140,8 @@ pub fn sparse_table<const N: usize>(header: [&str; N], rows: impl IntoIterator<I
 }
 
 /// Lists the entities of some kinds that an alert or incident concerns: `root, ann +12`.
-pub fn about(all: &[About], kinds: &[&str]) -> String {
-    let one = |about: &About| {
+pub fn about(all: &[EntityKindSummary], kinds: &[&str]) -> String {
+    let one = |about: &EntityKindSummary| {
         let names: Vec<&str> = about.first.iter().filter_map(|first| Some(first.entity.split_once(':')?.1)).collect();
         let more = match (about.count.saturating_sub(names.len() as u64), about.others) {
             (0, false) => String::new(),

@@ -46,7 +46,7 @@ pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, do
 
     let entries = (reader == owner).then(|| own.into_iter().map(|one| entry(&control, one)).collect::<Vec<_>>());
     let mut observations = node.observations()?;
-    observations.retain(|one| one.name != siem::incidents::readiness::SILENCED);
+    observations.retain(|one| one.name != siem::incidents::readiness::SILENCED_OBSERVATION);
     observations.retain(|one| tenant.is_none() || !crate::catalogue::CONFIDENTIAL.contains(&&*one.name));
     let mut content = json!(dossier);
     content["subject"] = json!(subject);

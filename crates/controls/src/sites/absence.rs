@@ -9,8 +9,8 @@ use model::TenantId;
 use model::codec::{decode, encode};
 use replica::Node;
 use serde::{Deserialize, Serialize};
+use siem::consumers::SITES_TASK;
 use siem::ingest::streams;
-use siem::needs::SITES_TASK;
 use std::collections::BTreeMap;
 use std::io;
 
@@ -41,7 +41,7 @@ impl Absences {
         let first = absences.next;
         let head = streams::head(node, STREAM);
         while absences.next < head {
-            let turn = streams::try_turn(node, None, STREAM, absences.next)?;
+            let turn = streams::read_batch(node, None, STREAM, absences.next)?;
             for taken in turn.events.iter().filter_map(|(_, taken)| taken.as_ref()) {
                 if let Ok(leaf) = serde_json::from_slice::<Leaf>(&taken.raw.bytes) {
                     absences.note(control, &leaf);

@@ -4,7 +4,7 @@ use detection::normalise::normalise;
 use detection::{Event, SourceKind};
 use serde::Serialize;
 use serde_json::Value;
-use siem::ingest::event_log::Taken;
+use siem::ingest::event_log::LoggedEvent;
 
 /// Longer texts are cut, so that they fit into keys.
 const TEXT_CHARACTERS_MAX: usize = 64;
@@ -32,7 +32,7 @@ pub(super) struct Swipe {
 }
 
 impl Signal {
-    pub fn of(taken: &Taken) -> Option<Self> {
+    pub fn of(taken: &LoggedEvent) -> Option<Self> {
         // Most events are of other systems, and are not parsed a second time.
         let may_count = || {
             let text = String::from_utf8_lossy(&taken.raw.bytes).to_ascii_lowercase();
@@ -101,7 +101,7 @@ mod tests {
 
     fn read(source: SourceKind, tenant: &str, event: &Value) -> Option<Signal> {
         let raw = RawEvent { source, received_ms: AT_MS + 5, position: None, bytes: event.to_string().into() };
-        Signal::of(&Taken { raw, tenant: Some(tenant.to_owned()) })
+        Signal::of(&LoggedEvent { raw, tenant: Some(tenant.to_owned()) })
     }
 
     #[test]

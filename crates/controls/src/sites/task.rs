@@ -15,8 +15,8 @@ use model::codec::encode;
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use replica::world::World;
+use siem::consumers::{SITES_POSITION_KEY, SITES_TASK, sites_position};
 use siem::ingest::streams;
-use siem::needs::{SITES_POSITION, SITES_TASK, sites_position};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ async fn round(
     let (absences, row) = Absences::read(node, &control)?;
     let roster = Roster { control: &control, absences: &absences };
     let mut rows = Vec::from_iter(row);
-    let position = |next: u64| -> RowUpdate { (SITES_POSITION.to_vec(), Some(encode(&next))) };
+    let position = |next: u64| -> RowUpdate { (SITES_POSITION_KEY.to_vec(), Some(encode(&next))) };
     let mut next = match sites_position(node)? {
         Some(next) => next,
         None => {
@@ -122,7 +122,7 @@ async fn round(
 
 /// Processes one batch of events, and returns the position after it.
 fn read(node: &Node, stream: &str, (from, head): (u64, u64), findings: &mut Findings<'_>) -> Result<u64, Stop> {
-    let turn = streams::try_turn(node, None, stream, from)?;
+    let turn = streams::read_batch(node, None, stream, from)?;
     let events = turn.events.iter().filter(|(position, _)| *position < head);
     for taken in events.filter_map(|(_, taken)| taken.as_ref()) {
         if let Some(signal) = Signal::of(taken) {
@@ -144,7 +144,7 @@ async fn report(lease: &mut LeaseHandle, rows: Vec<RowUpdate>, findings: Finding
 fn first_since(node: &Node, stream: &str, head: u64, since_ms: u64) -> io::Result<u64> {
     let mut first = head;
     loop {
-        let turn = streams::turn_back(node, None, stream, first)?;
+        let turn = streams::read_batch_backwards(node, None, stream, first)?;
         for (position, taken) in &turn.events {
             if taken.as_ref().is_some_and(|taken| taken.raw.received_ms < since_ms) {
                 return Ok(first);

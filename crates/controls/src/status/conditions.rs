@@ -139,7 +139,7 @@ fn access_log_review(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 
 fn tenant_rules(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     for region in tenant.allowed_regions.iter().map(|region| facts.node.region_name(*region)) {
-        let Some(silenced) = facts.node.observation(siem::incidents::readiness::SILENCED, &region) else {
+        let Some(silenced) = facts.node.observation(siem::incidents::readiness::SILENCED_OBSERVATION, &region) else {
             return Finding::missing(format!("no result yet in {region}"));
         };
         if silenced.detail.split(' ').any(|id| id.parse() == Ok(tenant.id.get())) {

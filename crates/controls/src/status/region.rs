@@ -15,7 +15,7 @@ use model::GroupId;
 use model::duration::{DAY_MS, HOUR_MS, MINUTE_MS};
 use replica::Node;
 use replica::problems::internal_problem;
-use siem::incidents::readiness::SILENCED;
+use siem::incidents::readiness::SILENCED_OBSERVATION;
 use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Assessor {
         let report = read.clone().and_then(|findings| findings.zone_report);
         let is_shadowed = self
             .detection
-            .whole_status()
+            .full_status()
             .await
             .is_ok_and(|all| all.shards.iter().flat_map(|one| &one.report).any(|one| one.phase == "shadow"));
         let (rules, silenced) = self.incidents.check_rules(is_shadowed).await?;
@@ -73,7 +73,7 @@ impl Assessor {
             ("replication", replication(node, &groups)),
             ("detection", detection),
             ("detection-rules", rules),
-            (SILENCED, Ok(silenced)),
+            (SILENCED_OBSERVATION, Ok(silenced)),
             ("escalation", self.incidents.check_paging().await?),
             ("reporting-deadlines", deadlines(overdue)),
             ("backup-schedule", read.clone().and_then(|_| schedule(&status, now_ms))),
@@ -91,7 +91,7 @@ impl Assessor {
     }
 
     async fn detection_progress(&self) -> ApiResult<Found> {
-        let shards = match self.detection.whole_status().await {
+        let shards = match self.detection.full_status().await {
             Err(api::Problem::Unavailable { .. }) => return Ok(Err("an audit log cannot be reached".into())),
             status => status?.shards,
         };

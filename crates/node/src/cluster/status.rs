@@ -229,8 +229,8 @@ impl Overview {
     /// Reports the files of the pipeline and of rules that this node has refused.
     fn stuck_pipeline(&self) -> Vec<Stuck> {
         let stuck = |what, why| Stuck { what: format!("{what} of {}", self.node.local.name), why, since_ms: None };
-        let of_pipeline = self.ingestion.faults().into_iter().map(|why| stuck("pipeline", why));
-        of_pipeline.chain(self.ingestion.rules_fault().map(|why| stuck("rules", why))).collect()
+        let of_pipeline = self.ingestion.config_errors().into_iter().map(|why| stuck("pipeline", why));
+        of_pipeline.chain(self.ingestion.rules_error().map(|why| stuck("rules", why))).collect()
     }
 
     /// Reports the listeners and sinks that strict mode refuses.

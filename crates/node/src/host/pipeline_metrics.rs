@@ -43,7 +43,7 @@ impl PipelineMetrics {
 
     /// Returns the current metrics in text format.
     pub fn render(&self) -> String {
-        Families::new().render(self.monitor.status(), self.ingestion.faults().len())
+        Families::new().render(self.monitor.status(), self.ingestion.config_errors().len())
     }
 }
 

@@ -140,14 +140,14 @@ impl Prepared {
         concerns.extend(certificates::name_concern(&config, &stored.topology, &api, &member.api.host));
         // A pipeline in its own file never prevents a start, but one that is built from the keys of `[detection]` does.
         if config.detection.pipeline.is_none() {
-            listens(&config, &cluster, &topology::topology(&config.detection)?)?;
+            listens(&config, &cluster, &topology::load_checked(&config.detection)?)?;
         }
         let metrics_token = scrapers::read_token(&config.metrics)?;
         let (rules, refused_rules) = config.rules().context("detection.rules")?;
         concerns.extend(refused_rules.iter().map(|error| format!("a rule is skipped: {error}")));
         concerns.extend(rules.rules.built_in_overrides().iter().map(ToString::to_string));
         if rules.source.is_some() && reload::is_empty(&rules.rules) {
-            concerns.push(reload::NO_RULES.into());
+            concerns.push(reload::NO_RULES_WARNING.into());
         }
         concerns.extend(surprises(&config, &cluster, &folder_state.mode)?);
         concerns.extend(config.is_trial().then(|| TRIAL.to_owned()));

@@ -211,7 +211,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     }
     // The node has its data: records that in the data folder, and completes the topics before the API opens.
     folder_state.mark_started(&node.cluster(), &config.node)?;
-    let folders = archiver::Folders {
+    let folders = archiver::ArchiveFolders {
         data: &config.data,
         blobs: config.data.join(super::folders::RECORDINGS),
         encryption: &files,
@@ -231,8 +231,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     if is_joining || has_lost_disk {
         node.confirmed_now_ms().await;
     }
-    let forecasting =
-        reload::keep_forecasting(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
+    let forecasting = reload::run_forecasts(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
     let follower = super::settings::Follower::start(&topics, &config, rules_sender).await;
     // The event pipeline. Its sinks are opened now, and its sources start last.
     let intake =
@@ -353,7 +352,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         }
         // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
         fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
-        () = pipeline.keep_current(hangup, new_settings) => false,
+        () = pipeline.watch_for_changes(hangup, new_settings) => false,
     };
     if is_removed {
         topology::leave::wait_for_removal(&node).await;

@@ -17,7 +17,7 @@ use replica::Node;
 use replica::leases::handle::propose_with_retry;
 use siem::config::DetectionConfig;
 use siem::detection::reload;
-use siem::ingest::intake::Reconfigure;
+use siem::ingest::intake::ReconfigureRequest;
 use siem::rules::snapshot::{RuleSnapshot, StoredRules};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) struct Follower {
     pub(super) effective: watch::Sender<Config>,
     rules: watch::Sender<RuleSnapshot>,
     /// The channel to the pipeline, once that runs.
-    pipeline: Option<mpsc::Sender<Reconfigure>>,
+    pipeline: Option<mpsc::Sender<ReconfigureRequest>>,
     version: u64,
     latest: Option<Arc<Installed>>,
     /// The version whose files each area reads.
@@ -78,7 +78,7 @@ impl Follower {
     }
 
     /// Follows the node's own rules until settings are stored, and then those. Runs until the node stops.
-    pub(super) async fn run(mut self, pipeline: mpsc::Sender<Reconfigure>, refused_rules: Vec<RuleError>) {
+    pub(super) async fn run(mut self, pipeline: mpsc::Sender<ReconfigureRequest>, refused_rules: Vec<RuleError>) {
         let node = Arc::clone(&self.topics.node);
         let mut recorded = Faults::new();
         let mut changes = node.control.machine.subscribe();

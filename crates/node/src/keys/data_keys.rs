@@ -78,7 +78,7 @@ fn note_root_key(config: &Config) -> anyhow::Result<()> {
 pub(crate) async fn encrypt_old(engine: Arc<RocksEngine>, node: Arc<Node>, search: Arc<Search>) {
     let mut count = 0;
     loop {
-        match encrypt_all(&engine, search.archive().and_then(|worker| worker.local()).as_ref(), &node).await {
+        match encrypt_all(&engine, search.archive_worker().and_then(|worker| worker.local()).as_ref(), &node).await {
             Ok(0) if count > 0 => return tracing::info!(files = count, "all data of this node is encrypted"),
             Ok(0) => return,
             // Compaction may have written a plain table meanwhile, so the next round checks again.

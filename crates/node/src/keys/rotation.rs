@@ -165,7 +165,7 @@ impl Keys {
     /// Waits until the archive has no events of erased tenants, unless they are under a legal hold. The keys of its files
     /// go with their rows; a node's own archive has one for each tenant.
     async fn erase_archives(&self, destroyed: &mut Vec<String>) -> anyhow::Result<()> {
-        let (Some(worker), control) = (self.search.archive(), self.node.control()) else { return Ok(()) };
+        let (Some(worker), control) = (self.search.archive_worker(), self.node.control()) else { return Ok(()) };
         for erasure in control.erasures.values() {
             let Some(name) = self.node.tenant_name(erasure.tenant) else { continue };
             if erasure.subject != ErasureScope::Tenant || erasure.ended_ms.is_none() {

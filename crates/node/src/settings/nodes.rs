@@ -92,7 +92,7 @@ pub(crate) async fn ask_all<C: Call>(node: &Node, request: &C) -> Vec<(String, S
 impl StoredSettings {
     pub(crate) fn report(&self) -> Option<Applied> {
         let mut applied = self.applied.lock().clone()?;
-        let faults = self.ingestion.faults();
+        let faults = self.ingestion.config_errors();
         if !faults.is_empty() {
             applied.faults.entry(Area::Pipeline).or_insert_with(|| faults.join("; "));
         }

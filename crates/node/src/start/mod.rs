@@ -234,7 +234,7 @@ impl Running {
             Arc::clone(node),
             tasks,
             self.topics.settings.offers.subscribe(),
-            siem::detection::record::degraded,
+            siem::detection::transactions::degraded_transaction,
         ));
     }
 

@@ -93,15 +93,15 @@ impl Examiner {
         if damaged > 0 {
             add(Warning, format!("{damaged} of its files of recordings or events are damaged"), check);
         }
-        if let Some(worker) = self.search.archive() {
-            if let broken @ 1.. = worker.broken(&self.node).len() {
+        if let Some(worker) = self.search.archive_worker() {
+            if let broken @ 1.. = worker.broken_files(&self.node).len() {
                 let next = "see holdfast events status; searches name these files, and lack their events";
                 add(Warning, format!("{broken} files of its archive of events are damaged or given up"), next);
             }
-            if let Some(why) = worker.failure() {
+            if let Some(why) = worker.write_error() {
                 add(Warning, format!("events cannot be archived: {why}"), "make room, or start the missing nodes");
             }
-            if let Some(why) = worker.handover_failure() {
+            if let Some(why) = worker.handover_error() {
                 add(
                     Warning,
                     format!("its archive of events is not handed over: {why}"),

@@ -174,7 +174,7 @@ impl Examiner {
         }
         for late in self
             .incidents
-            .waiting_notices(None)?
+            .waiting_notifications(None)?
             .iter()
             .filter(|one| one.since_ms + WAITING_MS_MAX < self.node.now_ms())
         {
@@ -197,7 +197,7 @@ impl Examiner {
     }
 
     async fn detection(&self, found: &mut Findings) -> ApiResult<&'static str> {
-        let status = self.detection.whole_status().await?;
+        let status = self.detection.full_status().await?;
         let mut add = |level, text: String| found.add(level, "detection", text, "holdfast detection status");
         if status.rules.rules == 0 {
             add(Warning, "there are no rules".into());

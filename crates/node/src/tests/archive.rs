@@ -17,9 +17,9 @@ use model::cluster::Cluster;
 use model::codec::encode;
 use model::duration::{DAY_MS, HOUR_MS};
 use siem::config::{ArchiveConfig, LegalHold};
-use siem::ingest::event_log::Taken;
-use siem::search::archiver::{self, Folders};
-use siem::search::worker::{ArchiveWorker, Pace};
+use siem::ingest::event_log::LoggedEvent;
+use siem::search::archiver::{self, ArchiveFolders};
+use siem::search::worker::{ArchiveTiming, ArchiveWorker};
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use transport::MemoryNetwork;
 
 const STREAM: &str = "events/eu";
 const MINUTE: Duration = Duration::from_secs(60);
-const PACE: Pace = Pace { interval_ms: 5_000, merges_at_once: false, grace_ms: 20_000 };
+const PACE: ArchiveTiming = ArchiveTiming { interval_ms: 5_000, merge_immediately: false, grace_ms: 20_000 };
 
 /// A region whose nodes have not opened their archives yet.
 struct Region {
@@ -80,7 +80,8 @@ impl Region {
     async fn open(&self, index: usize, config: &ArchiveConfig) {
         let topics = &self.nodes[index].topics;
         let data = self.folders[index].path();
-        let folders = Folders { data, blobs: data.join("recordings"), encryption: &encryption::FileCipher::plain() };
+        let folders =
+            ArchiveFolders { data, blobs: data.join("recordings"), encryption: &encryption::FileCipher::plain() };
         topics.open_archive(config, Some(folders), PACE).await.unwrap();
         tokio::spawn(archiver::run(Arc::clone(&topics.search)));
     }
@@ -96,12 +97,12 @@ impl Region {
     }
 
     fn worker(&self, index: usize) -> &ArchiveWorker {
-        self.topics(index).search.archive().unwrap()
+        self.topics(index).search.archive_worker().unwrap()
     }
 
     /// Appends an event of acme for each time of receipt to the log.
     async fn ingest(&self, index: usize, times: impl IntoIterator<Item = u64>) {
-        let events = times.into_iter().map(|ms| encode(&Taken { raw: event(ms), tenant: Some("acme".into()) }));
+        let events = times.into_iter().map(|ms| encode(&LoggedEvent { raw: event(ms), tenant: Some("acme".into()) }));
         let command = Command::Ingest(IngestCommand { events: events.collect(), ..super::fixture::ingest() });
         let node = &self.nodes[index].node;
         until("a leader", async || node.home_group().group.read_index().await).await;
@@ -214,7 +215,10 @@ async fn the_archives_of_all_nodes_are_taken_over_with_each_event_once() {
     until("the imports end", async || (0..3).all(|index| region.worker(index).local().is_none()).then_some(())).await;
     for index in 0..3 {
         assert_eq!(region.sequences(index).await, Vec::from_iter(0..100));
-        assert_eq!((region.worker(index).complete_since_ms(), region.topics(index).search.is_awaited()), (0, false));
+        assert_eq!(
+            (region.worker(index).complete_since_ms(), region.topics(index).search.is_takeover_pending()),
+            (0, false)
+        );
         assert!(!LocalArchive::exists(&region.folders[index].path().join(archiver::FOLDER)).unwrap());
     }
     sleep(16 * MINUTE).await;

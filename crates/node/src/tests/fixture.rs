@@ -25,7 +25,7 @@ use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
 use replica::audit_log::journal::MemoryJournalStore;
 use replica::world::World;
-use siem::ingest::event_log::Taken;
+use siem::ingest::event_log::LoggedEvent;
 use siem::rules::snapshot::RuleSnapshot;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -112,7 +112,7 @@ impl Fixture {
     pub(crate) async fn with_options(with: FixtureOptions) -> Self {
         let cluster = Arc::new(Cluster::parse(CLUSTER).unwrap());
         let mut start = start_of(&cluster, 1, &MemoryNetwork::new(7), Instant::now(), MemoryEngine::auto_sync());
-        let rules = watch::channel(RuleSnapshot { limits: with.limits, ..RuleSnapshot::of(with.rules) }).0;
+        let rules = watch::channel(RuleSnapshot { limits: with.limits, ..RuleSnapshot::new(with.rules) }).0;
         let FixtureOptions { addresses, sinks, .. } = with;
         start.settings = Settings { rules: rules.subscribe(), addresses, sinks, ..start.settings };
         start.bootstrap = with.first.map(bootstrap);
@@ -139,7 +139,7 @@ impl Fixture {
     pub(crate) async fn ingest_of(&self, received_ms: u64, lines: impl IntoIterator<Item = String>) {
         let event = |line: String| {
             let raw = RawEvent { source: SourceKind::Ndjson, received_ms, position: None, bytes: Bytes::from(line) };
-            encode(&Taken { raw, tenant: None })
+            encode(&LoggedEvent { raw, tenant: None })
         };
         let command = IngestCommand { events: lines.into_iter().map(event).collect(), ..ingest() };
         self.node.propose(self.node.home_group_id(), &Command::Ingest(command)).await.unwrap();
@@ -229,7 +229,7 @@ pub(crate) fn start_of(
         settings: Settings {
             session_ms: 86_400_000,
             password_cost: HashCost::Cheap,
-            rules: watch::channel(RuleSnapshot::of(Arc::default())).1,
+            rules: watch::channel(RuleSnapshot::new(Arc::default())).1,
             addresses: None,
             sinks: Vec::new(),
             backup: None,

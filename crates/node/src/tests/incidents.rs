@@ -13,7 +13,7 @@ use machine::control::platform;
 use machine::draft::AuditDraft;
 use machine::keys;
 use siem::incidents::Incidents;
-use siem::incidents::cache::{Stored, stored_alerts};
+use siem::incidents::cache::{StoredAlert, load_alerts};
 use siem::types::{Assign, Close, IncidentAction, IncidentFilter, IncidentStatus, SetStatus};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -40,14 +40,14 @@ async fn an_incident_that_memory_has_forgotten_can_be_opened_again() {
     let old = fixture.happens(1, "mallory", Severity::High).await;
     fixture.operation(old, close()).await;
     fixture.happens(2, "trudy", Severity::High).await;
-    let is_known = fixture.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
+    let is_known = fixture.topics.incidents.cache.read(|desk| desk.get(old).is_some()).await.unwrap();
     assert!(!is_known, "the closed incident is evicted");
     let closed = IncidentFilter { statuses: [IncidentStatus::Closed].into(), ..IncidentFilter::default() };
-    assert_eq!(fixture.topics.incidents.incidents(&fixture.who, &closed).await.unwrap().total, 1);
+    assert_eq!(fixture.topics.incidents.list_incidents(&fixture.who, &closed).await.unwrap().total, 1);
     let again = SetStatus { status: IncidentStatus::InProgress, why: Some("it was not over".into()) };
     let view = fixture.operation(old, IncidentAction::SetStatus(again)).await;
     assert_eq!((view.summary.status, view.history.len()), (IncidentStatus::InProgress, 3));
-    let is_known = fixture.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
+    let is_known = fixture.topics.incidents.cache.read(|desk| desk.get(old).is_some()).await.unwrap();
     assert!(is_known, "the reopened incident is cached again");
 }
 
@@ -58,7 +58,7 @@ async fn of_two_changes_with_one_version_the_log_takes_one() {
     // Another node has a cache of its own.
     let rules = tokio::sync::watch::channel(Default::default()).1;
     let other = Incidents::new(Arc::clone(&fixture.node), rules, Arc::clone(&fixture.topics.search), Vec::new());
-    let etag = other.incident(&fixture.who, &id).await.unwrap().etag;
+    let etag = other.get_incident(&fixture.who, &id).await.unwrap().etag;
     let assign = async |incidents: &Incidents, assignee: &str| {
         let action = IncidentAction::Assign(Assign { assignee: assignee.into() });
         incidents.act_on_incident(&fixture.who, &id, action, Precondition::Matches(vec![etag.clone()])).await
@@ -97,6 +97,6 @@ async fn an_alert_that_no_incident_can_hold_is_told_and_keeps_no_other_from_its_
     let draft = AuditDraft::new(audit::Action::AlertRaised);
     fixture.node.store_json(platform::ALERTS, huge.id.to_string(), WriteCondition::Absent, &huge, draft).await.unwrap();
     fixture.happens(1, "mallory", Severity::High).await;
-    let told = |stored: &Stored| &*stored.alert.rule.id == COVERAGE_DEGRADED;
-    until("the alert", async || (stored_alerts(&fixture.node, told).unwrap().len() == 1).then_some(())).await;
+    let told = |stored: &StoredAlert| &*stored.alert.rule.id == COVERAGE_DEGRADED;
+    until("the alert", async || (load_alerts(&fixture.node, told).unwrap().len() == 1).then_some(())).await;
 }

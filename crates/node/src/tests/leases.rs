@@ -6,7 +6,7 @@ use detection::engine::COVERAGE_DEGRADED;
 use detection::rollout::RolloutLimits;
 use replica::leases::assign::run;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
-use siem::detection::record::degraded;
+use siem::detection::transactions::degraded_transaction;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -35,7 +35,7 @@ impl LeasedTask for Flaky {
 async fn a_duty_whose_work_ends_is_taken_up_again_and_told() {
     let fixture = Fixture::start("", RolloutLimits::default()).await;
     let flaky: Arc<dyn LeasedTask> = Arc::new(Flaky(AtomicUsize::new(0)));
-    let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![flaky], degraded));
+    let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![flaky], degraded_transaction));
     fixture.until(|fixture| !fixture.node.home_group().machine.task_rows("flaky", b"done").unwrap().is_empty()).await;
     assert_eq!(fixture.node.metrics.leased_task_failures.with_label_values(&["flaky", "taken_up_again"]).get(), 2);
     assert_eq!(fixture.alerts_of(COVERAGE_DEGRADED), 2);
@@ -68,7 +68,11 @@ async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
         }
     }
     let fixture = Fixture::start("", RolloutLimits::default()).await;
-    let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![Arc::new(Large) as Arc<dyn LeasedTask>], degraded));
+    let tasks = tokio::spawn(run(
+        Arc::clone(&fixture.node),
+        vec![Arc::new(Large) as Arc<dyn LeasedTask>],
+        degraded_transaction,
+    ));
     fixture.until(|fixture| fixture.alerts_of(COVERAGE_DEGRADED) == 1).await;
     let rows = fixture.node.home_group().machine.task_rows("large", b"").unwrap();
     assert_eq!(rows, [(b"done".to_vec(), vec![1])], "the rows that fit are stored");

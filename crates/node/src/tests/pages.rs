@@ -7,8 +7,8 @@ use machine::control::platform;
 use machine::keys;
 use model::TenantId;
 use pipeline::sink::{Notification, Sink, SinkError, Topic};
-use siem::incidents::outbox::rejected::{RejectedNotification, letters};
-use siem::types::{ChosenNotices, ClockKind, IncidentAction, StartClock};
+use siem::incidents::outbox::rejected::{RejectedNotification, load_rejected};
+use siem::types::{DeadlineKind, IncidentAction, NotificationSelection, StartDeadline};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::Batch;
@@ -115,17 +115,17 @@ async fn a_refused_call_is_kept_stands_in_the_timeline_and_is_told_again_when_so
     let fixture = Fixture::start(sinks(&[&mail])).await;
     fixture.policy(&policy("low", "\"person:ann\"", "")).await;
     let id = fixture.happens(1, "mallory", Severity::High).await;
-    let letters = || letters(&fixture.node, Some("mail")).unwrap();
+    let letters = || load_rejected(&fixture.node, Some("mail")).unwrap();
     let letter: RejectedNotification = until("the page is rejected", async || letters().pop()).await;
     assert_eq!((letter.reason.as_str(), letter.topic), ("550 no such user", Topic::Page));
     let not_sent = fixture.operations(id, "not_notified").await;
     assert_eq!(not_sent, ["person:ann: mail: 550 no such user"]);
     assert_eq!((fixture.pages("queued"), fixture.pages("refused"), fixture.pages("taken")), (1, 1, 0));
     mail.answers(|_| Ok(()));
-    let chosen = |keys| ChosenNotices { sink: "mail".into(), keys };
+    let chosen = |keys| NotificationSelection { sink: "mail".into(), keys };
     let unknown = chosen(Some(vec!["page/none".into()]));
-    assert!(fixture.topics.incidents.replay_notices(&fixture.who, unknown).await.is_err());
-    let done = fixture.topics.incidents.replay_notices(&fixture.who, chosen(None)).await.unwrap();
+    assert!(fixture.topics.incidents.replay_notifications(&fixture.who, unknown).await.is_err());
+    let done = fixture.topics.incidents.replay_notifications(&fixture.who, chosen(None)).await.unwrap();
     assert_eq!(done.count, 1);
     until("ann is paged", async || (mail.called() == ["ann@example.org"]).then_some(())).await;
     until("the letter is gone", async || letters().is_empty().then_some(())).await;
@@ -163,7 +163,7 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
     let mut batch = Batch::default();
     batch.delete(keys::DATA, broken);
     space.write(batch).unwrap();
-    let letters = || letters(&fixture.node, Some("mail")).unwrap();
+    let letters = || load_rejected(&fixture.node, Some("mail")).unwrap();
     let is_call = |letter: &RejectedNotification| letter.topic == Topic::Page;
     until("the rejected page is stored", async || letters().iter().any(is_call).then_some(())).await;
     until("the stored queue is empty", async || waiting().is_empty().then_some(())).await;
@@ -175,10 +175,10 @@ async fn what_was_refused_can_be_dropped() {
     let fixture = Fixture::start(sinks(&[&hook])).await;
     fixture.happens(1, "mallory", Severity::High).await;
     // One notification is about the alert, the other about its new incident.
-    until("both are refused", async || (letters(&fixture.node, None).unwrap().len() == 2).then_some(())).await;
-    let chosen = ChosenNotices { sink: "hook".into(), keys: None };
-    assert_eq!(fixture.topics.incidents.drop_notices(&fixture.who, chosen).await.unwrap().count, 2);
-    assert!(letters(&fixture.node, None).unwrap().is_empty());
+    until("both are refused", async || (load_rejected(&fixture.node, None).unwrap().len() == 2).then_some(())).await;
+    let chosen = NotificationSelection { sink: "hook".into(), keys: None };
+    assert_eq!(fixture.topics.incidents.drop_notifications(&fixture.who, chosen).await.unwrap().count, 2);
+    assert!(load_rejected(&fixture.node, None).unwrap().is_empty());
 }
 
 // Invariant (incidents): Pages that no sink accepted in time, and escalations that nobody acknowledges, are reported.
@@ -208,14 +208,14 @@ async fn a_hundred_reminders_and_more_at_once_are_all_told_whatever_the_policy_i
     let id = fixture.happens(1, "mallory", Severity::Medium).await;
     let now_ms = fixture.node.now_ms();
     for number in 0..64 {
-        let start = StartClock {
-            clock: ClockKind::ProcessorNotice,
+        let start = StartDeadline {
+            clock: DeadlineKind::ProcessorNotice,
             subject: format!("tenant {number}"),
             aware_ms: Some(now_ms - 13 * 3_600_000),
             limit_hours: None,
             why: None,
         };
-        fixture.operation(id, IncidentAction::StartClock(start)).await;
+        fixture.operation(id, IncidentAction::StartDeadline(start)).await;
     }
     let twice = "\"team:soc\", \"person:carl\", \"person:carl\"";
     fixture.policy(&policy("critical", twice, "fallback = [\"person:bob\"]\n")).await;

@@ -11,8 +11,10 @@ use machine::command::Command;
 use parking_lot::Mutex;
 use pipeline::sink::{SinkConfig, SinkError, Topic};
 use serde_json::{Value, json};
-use siem::detection::record::alert_transaction;
-use siem::types::{ClockKind, IncidentAction, IncidentStatus, Merge, SetStatus, Split, StartClock, StopClock, Undo};
+use siem::detection::transactions::alert_transaction;
+use siem::types::{
+    DeadlineKind, IncidentAction, IncidentStatus, Merge, SetStatus, Split, StartDeadline, StopDeadline, Undo,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,14 +106,16 @@ async fn escalate(topics: &str) {
     until("no page is on its way", async || (fixture.pages("taken") == 7).then_some(())).await;
     fixture.operation(second, merge(first)).await;
     expect([5, 1, 1]).await;
-    let clock = ClockKind::Nis2EarlyWarning;
+    let clock = DeadlineKind::Nis2EarlyWarning;
     let subject = String::from("CSIRT");
     let aware_ms = Some(fixture.node.now_ms() - 13 * 3_600_000);
-    let start = StartClock { clock, subject: subject.clone(), aware_ms, limit_hours: None, why: None };
-    let whole = fixture.operation(second, IncidentAction::StartClock(start)).await;
+    let start = StartDeadline { clock, subject: subject.clone(), aware_ms, limit_hours: None, why: None };
+    let whole = fixture.operation(second, IncidentAction::StartDeadline(start)).await;
     expect([6, 2, 2]).await;
     until("no reminder is on its way", async || (fixture.pages("taken") == 9).then_some(())).await;
-    fixture.operation(second, IncidentAction::StopClock(StopClock { clock, subject, why: "no breach".into() })).await;
+    fixture
+        .operation(second, IncidentAction::StopDeadline(StopDeadline { clock, subject, why: "no breach".into() }))
+        .await;
     expect([6, 1, 1]).await;
     let alerts = vec![whole.alerts[0].id.clone()];
     let split = fixture.operation(second, IncidentAction::Split(Split { alerts: alerts.clone(), why: None })).await;
@@ -120,20 +124,20 @@ async fn escalate(topics: &str) {
         .topics
         .incidents
         .cache
-        .look(|engine| engine.incidents().incident_of_alert(alert))
+        .read(|engine| engine.incidents().incident_of_alert(alert))
         .await
         .unwrap()
         .unwrap();
     service.lock().open.entry(format!("incident/{part}")).or_default();
-    let start = StartClock { clock, subject: "BSI".into(), aware_ms, limit_hours: None, why: None };
-    fixture.operation(part, IncidentAction::StartClock(start)).await;
+    let start = StartDeadline { clock, subject: "BSI".into(), aware_ms, limit_hours: None, why: None };
+    fixture.operation(part, IncidentAction::StartDeadline(start)).await;
     let of_part = || service.lock().open.keys().filter(|key| key.contains(&part.to_string())).count();
     until("the part has its reminder", async || (of_part() == 2).then_some(())).await;
     let change = split.history.into_iter().find(|note| note.act == "split").unwrap().id;
     fixture.operation(second, IncidentAction::Undo(Undo { change, why: "related".into() })).await;
     until("the part has ended", async || (of_part() == 0).then_some(())).await;
-    let stop = StopClock { clock, subject: "BSI".into(), why: "no breach".into() };
-    fixture.operation(second, IncidentAction::StopClock(stop)).await;
+    let stop = StopDeadline { clock, subject: "BSI".into(), why: "no breach".into() };
+    fixture.operation(second, IncidentAction::StopDeadline(stop)).await;
     // The id of a merged incident stands for the one that remains.
     fixture.operation(first, RESOLVE).await;
     until("all have ended", async || service.lock().open.is_empty().then_some(())).await;
@@ -218,7 +222,7 @@ async fn a_listed_tenant_gets_the_incidents_and_pages_about_it_and_nothing_of_ot
         let alert = alert(fixture.node.now_ms(), tag, tenant, ("address", "203.0.113.7"));
         raise(&fixture.node, &alert).await;
         homes.extend(
-            fixture.topics.incidents.cache.look(|engine| engine.incidents().incident_of_alert(alert.id)).await.unwrap(),
+            fixture.topics.incidents.cache.read(|engine| engine.incidents().incident_of_alert(alert.id)).await.unwrap(),
         );
     }
     assert!(homes[1] == homes[2] && fixture.try_act(homes[0], merge(homes[1])).await.is_err());

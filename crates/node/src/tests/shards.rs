@@ -8,9 +8,9 @@ use machine::draft::AuditDraft;
 use machine::keys;
 use model::TenantId;
 use pipeline::transform::enrich::CountryLookup;
-use siem::detection::segments::SEGMENT;
-use siem::detection::shard::{task_of, would_raise};
-use siem::ingest::streams::TURN;
+use siem::detection::segments::SEGMENT_PREFIX;
+use siem::detection::shard::{load_examples, task_name};
+use siem::ingest::streams::BATCH_EVENTS_MAX;
 use siem::types::{RuleFilter, ShardReport};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -64,9 +64,9 @@ async fn what_was_held_back_for_long_does_not_hide_what_was_stored_before_it() {
     let now_ms = fixture.now_ms();
     let other = |time_ms: u64| knock("-", time_ms).replace("doors", "other");
     for _ in 0..66 {
-        fixture.ingest_of(begin_ms - 3_600_000, (0..TURN).map(|_| other(begin_ms - 3_600_000))).await;
+        fixture.ingest_of(begin_ms - 3_600_000, (0..BATCH_EVENTS_MAX).map(|_| other(begin_ms - 3_600_000))).await;
     }
-    fixture.ingest((0..TURN as u64).map(|_| other(now_ms))).await;
+    fixture.ingest((0..BATCH_EVENTS_MAX as u64).map(|_| other(now_ms))).await;
     fixture.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
     fixture.until(|fixture| fixture.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;
     fixture.stop().await;
@@ -76,11 +76,12 @@ async fn what_was_held_back_for_long_does_not_hide_what_was_stored_before_it() {
 async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_damaged() {
     for is_damaged in [false, true] {
         let fixture = Fixture::start(&rules(50), RolloutLimits::default()).await;
-        let task = task_of(0);
+        let task = task_name(0);
         let now_ms = fixture.now_ms();
         fixture.ingest((0..49).map(|n| knock("a", now_ms + n))).await;
-        let segment =
-            |fixture: &Fixture| fixture.node.home_group().machine.task_rows(&task, SEGMENT).unwrap().into_iter().next();
+        let segment = |fixture: &Fixture| {
+            fixture.node.home_group().machine.task_rows(&task, SEGMENT_PREFIX).unwrap().into_iter().next()
+        };
         fixture.until(|fixture| segment(fixture).is_some()).await;
         if is_damaged {
             let mut batch = Batch::default();
@@ -147,7 +148,7 @@ async fn a_change_of_words_comes_into_charge_at_once_and_counts_go_on() {
 }
 
 fn report(fixture: &Fixture) -> Option<ShardReport> {
-    fixture.topics.detection.detection_status().unwrap().shards.remove(0).report
+    fixture.topics.detection.status_without_streams().unwrap().shards.remove(0).report
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,11 +170,11 @@ async fn how_a_shard_does_is_told_with_its_rules_on_trial_and_what_waits() {
     fixture.until(|fixture| on_trial(fixture).is_some_and(|trial| trial.new == 1)).await;
     fixture.ingest((0..3).map(|n| knock(&format!("b{n}"), now_ms + 2 + n))).await;
     fixture.until(|fixture| on_trial(fixture).is_some_and(|trial| trial.events > 0 && trial.rules[0].alerts > 1)).await;
-    fixture.until(|fixture| !would_raise(&fixture.node, 0).unwrap().is_empty()).await;
-    let examples = would_raise(&fixture.node, 0).unwrap();
+    fixture.until(|fixture| !load_examples(&fixture.node, 0).unwrap().is_empty()).await;
+    let examples = load_examples(&fixture.node, 0).unwrap();
     assert!(examples.len() == 1 && examples["knocks"][0].events == 1, "{examples:?}");
     let trial = on_trial(&fixture).unwrap();
-    let told = fixture.topics.detection.whole_status().await.unwrap();
+    let told = fixture.topics.detection.full_status().await.unwrap();
     assert_eq!((trial.is_foretold, trial.rules[0].rule.as_str(), trial.rules[0].allowed), (false, "knocks", None));
     let shard = &told.shards[0];
     assert_eq!((shard.node.as_deref(), shard.report.as_ref().unwrap().phase.as_str()), (Some("eu-1"), "shadow"));
@@ -192,7 +193,7 @@ async fn rules_are_listed_with_how_each_stands() {
     let fixture = Fixture::start(&rules(3), RolloutLimits { shadow_ms: 60_000, ..RolloutLimits::default() }).await;
     let phases = |fixture: &Fixture| {
         let filter = RuleFilter { page: api::types::PageBounds { limit: 10, after: None } };
-        let list = fixture.topics.detection.rules_listed(None, &filter).unwrap();
+        let list = fixture.topics.detection.rule_list(None, &filter).unwrap();
         list.rules.into_iter().map(|rule| (rule.id, rule.kind, rule.status)).collect::<Vec<_>>()
     };
     let are = |status: [&str; 2]| {
@@ -214,7 +215,7 @@ async fn where_no_archive_is_kept_nothing_is_expected_and_new_rules_come_into_ch
     let tell = fixture.rules.clone();
     let rules_now = fixture.rules.subscribe();
     let telling =
-        tokio::spawn(siem::detection::reload::keep_forecasting(tell, rules_now, Arc::clone(&fixture.topics.search)));
+        tokio::spawn(siem::detection::reload::run_forecasts(tell, rules_now, Arc::clone(&fixture.topics.search)));
     fixture.rules.send_modify(|now| (now.rules, now.forecast) = (rules_of(&rules(2)), None));
     fixture.until(|fixture| report(fixture).is_some_and(|report| report.phase == "watched")).await;
     telling.abort();

@@ -131,7 +131,7 @@ impl Fixture {
             .await
             .unwrap();
         until("the alert is filed", async || {
-            self.topics.incidents.cache.look(|engine| engine.incidents().incident_of_alert(alert.id)).await.unwrap()
+            self.topics.incidents.cache.read(|engine| engine.incidents().incident_of_alert(alert.id)).await.unwrap()
         })
         .await
     }
@@ -147,7 +147,7 @@ impl Fixture {
 
     /// Returns the texts of an incident's history entries of one kind.
     pub(super) async fn operations(&self, id: IncidentId, kind: &str) -> Vec<String> {
-        let view = self.topics.incidents.incident(&self.who, &id.to_string()).await.unwrap();
+        let view = self.topics.incidents.get_incident(&self.who, &id.to_string()).await.unwrap();
         view.history.into_iter().filter(|note| note.act == kind).map(|note| note.text).collect()
     }
 

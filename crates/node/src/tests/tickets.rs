@@ -7,8 +7,8 @@ use api::problem::Problem;
 use api::types::{Etag, Precondition};
 use detection::Severity;
 use pipeline::sink::{Sink, SinkError, Topic};
-use siem::incidents::outbox::rejected::letters;
-use siem::types::{ChangeTicket, ChosenNotices, NewTicket, TicketSync, TicketView};
+use siem::incidents::outbox::rejected::load_rejected;
+use siem::types::{ChangeTicket, NewTicket, NotificationSelection, TicketSync, TicketView};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ async fn a_sink_that_never_answers_does_not_hide_behind_one_that_did() {
     let silent = Scripted::new("silent", |_| Err(pipeline::sink::SinkError::Temporary("nothing is heard".into())));
     let fixture = Fixture::start([&jira, &silent].map(|sink| Arc::clone(sink) as Arc<dyn Sink>).into()).await;
     let id = fixture.ticket().await.id;
-    let seen = async || fixture.topics.incidents.ticket(&fixture.who, &id).await.unwrap();
+    let seen = async || fixture.topics.incidents.get_ticket(&fixture.who, &id).await.unwrap();
     until("jira has accepted it", async || seen().await.sinks.iter().any(|one| one.sink == "jira").then_some(())).await;
     assert_eq!(seen().await.sync, TicketSync::Pending);
     let retry = ChangeTicket { retry: true, ..ChangeTicket::default() };
@@ -82,15 +82,15 @@ async fn a_revision_that_is_taken_late_does_not_take_the_letter_of_a_newer_one_w
     });
     let id = fixture.ticket().await.id;
     fixture.remark(&id, "more", Precondition::Unstated).await.unwrap();
-    let letters = || letters(&fixture.node, Some("jira")).unwrap();
+    let letters = || load_rejected(&fixture.node, Some("jira")).unwrap();
     until("the second is refused", async || (letters().len() == 1).then_some(())).await;
     jira.answers(|_| Ok(()));
     until("the first is accepted", async || (jira.taken(Topic::Ticket).len() == 1).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(letters().iter().all(|letter| letter.key.contains("/2-")) && letters().len() == 1);
-    let chosen = ChosenNotices { sink: "jira".into(), keys: None };
-    assert_eq!(fixture.topics.incidents.replay_notices(&fixture.who, chosen).await.unwrap().count, 1);
-    let sync = async || fixture.topics.incidents.ticket(&fixture.who, &id).await.unwrap().sync;
+    let chosen = NotificationSelection { sink: "jira".into(), keys: None };
+    assert_eq!(fixture.topics.incidents.replay_notifications(&fixture.who, chosen).await.unwrap().count, 1);
+    let sync = async || fixture.topics.incidents.get_ticket(&fixture.who, &id).await.unwrap().sync;
     until("the ticket is in sync", async || (sync().await == TicketSync::Sent).then_some(())).await;
     until("the letter is gone", async || letters().is_empty().then_some(())).await;
 }

@@ -29,7 +29,8 @@ async fn start<const N: usize>(regions: [&str; N], config: &str) -> [Client; N] 
     let (rules, errors) = detection::rules::load_texts(vec![("rules.yml".into(), RULES.to_owned())]);
     assert!(errors.is_empty(), "{errors:?}");
     let network = MemoryNetwork::new(7);
-    let clients = Client::start_detecting(&network, regions, model::PlantedDefect::NONE, RuleSnapshot::of(rules)).await;
+    let clients =
+        Client::start_detecting(&network, regions, model::PlantedDefect::NONE, RuleSnapshot::new(rules)).await;
     clients.map(|client| {
         configure(&client, config);
         client.of("carol")
@@ -212,7 +213,7 @@ async fn a_tenant_of_one_region_is_refused_what_would_go_to_all_but_its_alerts_b
 #[tokio::test(start_paused = true)]
 async fn a_search_for_a_person_lists_the_entries_in_which_the_third_release_named_a_blocked_address() {
     let network = MemoryNetwork::new(7);
-    let rules = RuleSnapshot::of(std::sync::Arc::default());
+    let rules = RuleSnapshot::new(std::sync::Arc::default());
     let [alice] = Client::start_grouped(&network, ["eu"], 4, model::PlantedDefect::NONE, rules).await;
     for (tenant, address) in [("acme", BAD), ("acme", LAST), ("globex", BAD)] {
         let tenant = Some(tenant.into());
@@ -230,7 +231,7 @@ async fn a_search_for_a_person_lists_the_entries_in_which_the_third_release_name
 #[tokio::test(start_paused = true)]
 async fn an_erased_tenant_leaves_no_saved_search_and_no_blocked_address_in_the_audit_log() {
     let network = MemoryNetwork::new(7);
-    let rules = RuleSnapshot::of(std::sync::Arc::default());
+    let rules = RuleSnapshot::new(std::sync::Arc::default());
     let [alice] = Client::start_grouped(&network, ["eu"], 4, model::PlantedDefect::NONE, rules).await;
     let carol = alice.of("carol");
     let node = &alice.node;

@@ -347,7 +347,7 @@ async fn a_legal_hold_keeps_conflicts_and_audit_entries_beyond_their_periods() {
 #[tokio::test(start_paused = true)]
 async fn the_agreement_and_a_legal_hold_reach_the_archive_and_dead_letters() {
     let alice = instructed().await;
-    let archive = alice.topics.search.archive().unwrap();
+    let archive = alice.topics.search.archive_worker().unwrap();
     let letters = DeadLetterAudit(Arc::clone(&alice.node));
     assert_eq!(letters.cutoff_ms("acme"), 0);
     put(&alice, "platform", ("safeguard", "retention"), "").await;

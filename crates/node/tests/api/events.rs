@@ -15,7 +15,7 @@ async fn events_are_taken_all_or_none() {
     let violations = response.json()["violations"].clone();
     assert_eq!((violations[0]["at"].clone(), violations[1]["at"].clone()), (json!("line 2"), json!("line 3")));
     assert_eq!(send("\n \n").await.kind(), "invalid");
-    let stored = siem::ingest::streams::turn(&client.node, None, "events/eu", 0).events;
+    let stored = siem::ingest::streams::read_batch_or_empty(&client.node, None, "events/eu", 0).events;
     let stored: Vec<_> = stored.into_iter().map(|(_, event)| event.unwrap().raw.bytes).collect();
     assert_eq!(stored, ["{\"a\":1}", "{\"b\": [2]}"]);
     for (key, expected) in [("a", json!(0)), ("a", json!(2)), ("with space", json!(null))] {

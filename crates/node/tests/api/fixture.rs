@@ -117,7 +117,7 @@ impl Client {
     ) -> [Self; N] {
         let (rules, errors) = detection::rules::load_texts(vec![("rules.yml".into(), RULES.to_owned())]);
         assert!(errors.is_empty(), "{errors:?}");
-        Self::start_detecting(network, regions, defect, RuleSnapshot::of(rules)).await
+        Self::start_detecting(network, regions, defect, RuleSnapshot::new(rules)).await
     }
 
     /// Like [`Client::start_planted`], with other rules than [`RULES`].

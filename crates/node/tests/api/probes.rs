@@ -74,7 +74,7 @@ async fn all_probes_pass_twice_and_only_a_real_attack_on_their_accounts_raises_a
     let (rules, errors) = detection::rules::load_dir("../../cluster/rules".as_ref());
     assert!(errors.is_empty(), "{errors:?}");
     let [client] =
-        Client::start_detecting(&MemoryNetwork::new(7), ["eu"], PlantedDefect::NONE, RuleSnapshot::of(rules)).await;
+        Client::start_detecting(&MemoryNetwork::new(7), ["eu"], PlantedDefect::NONE, RuleSnapshot::new(rules)).await;
     assert_eq!(set_up(&client).await, json!({"tenant": "holdfast-probes", "created": true}));
     assert_pass(&client, &[]).await;
     let before = sizes(&client);

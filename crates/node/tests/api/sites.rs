@@ -43,7 +43,7 @@ async fn send(client: &Client, source: &str, events: Value) {
 
 /// Returns the resources of the audit entries with an action.
 fn audited(client: &Client, action: &str) -> Vec<String> {
-    let events = siem::ingest::streams::turn(&client.node, None, "audit/eu-0", 0).events;
+    let events = siem::ingest::streams::read_batch_or_empty(&client.node, None, "audit/eu-0", 0).events;
     let entries =
         events.into_iter().map(|(_, taken)| serde_json::from_slice::<Value>(&taken.unwrap().raw.bytes).unwrap());
     entries.filter(|entry| entry["action"] == action).map(|entry| entry["resource"].as_str().unwrap().into()).collect()

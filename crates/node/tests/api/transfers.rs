@@ -174,8 +174,8 @@ async fn a_sink_gets_masked_events_of_the_tenants_that_allow_it_and_every_page()
     let alice = instructed().await;
     let pager = Arc::new(Pager::default());
     let egress = Egress::default();
-    let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
-    let unnamed = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, None);
+    let sink = egress.wrap(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
+    let unnamed = egress.wrap(Arc::clone(&pager) as Arc<dyn Sink>, None);
     egress.open(&alice.node);
 
     let batch = [(Topic::Alert, "platform"), (Topic::Page, "acme"), (Topic::Alert, "acme"), (Topic::Alert, "platform")];
@@ -209,7 +209,7 @@ async fn an_event_that_does_not_name_its_tenant_counts_as_the_tenants() {
     put(&carol, "platform", ("recipient", "soc"), "country=DE purpose=work nda=n categories=security-events").await;
     let pager = Arc::new(Pager::default());
     let egress = Egress::default();
-    let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
+    let sink = egress.wrap(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
     egress.open(&carol.node);
     assert_eq!(
         sink.deliver_with_owners(&["acme".into()], &[notification(Topic::Event, "platform")]).await,

@@ -6,36 +6,39 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Addresses, each with the end of its last block in Unix milliseconds.
-pub(super) type Ends = BTreeMap<IpAddr, u64>;
+pub(super) type Expiries = BTreeMap<IpAddr, u64>;
 
-const TABLE: &str = "inet holdfast_blocks";
-const COLUMNS: &str = "key_name(string) key_type(int) value_type(int) key_value(string) expires(int)\n";
+const NFT_TABLE: &str = "inet holdfast_blocks";
+const KAMAILIO_HEADER: &str = "key_name(string) key_type(int) value_type(int) key_value(string) expires(int)\n";
 
-pub(super) fn write(format: BlockFormat, ends: &Ends, now_ms: u64) -> String {
+pub(super) fn render(format: BlockFormat, expiries: &Expiries, now_ms: u64) -> String {
     match format {
-        BlockFormat::Plain => ends.keys().map(|address| format!("{address}\n")).collect(),
+        BlockFormat::Plain => expiries.keys().map(|address| format!("{address}\n")).collect(),
         BlockFormat::Nftables => {
-            let ipv4 = set("ipv4", IpAddr::is_ipv4, ends, now_ms);
-            let ipv6 = set("ipv6", IpAddr::is_ipv6, ends, now_ms);
-            format!("add table {TABLE}\n{ipv4}{ipv6}")
+            let ipv4 = nft_set("ipv4", IpAddr::is_ipv4, expiries, now_ms);
+            let ipv6 = nft_set("ipv6", IpAddr::is_ipv6, expiries, now_ms);
+            format!("add table {NFT_TABLE}\n{ipv4}{ipv6}")
         }
-        BlockFormat::Kamailio => std::iter::once(COLUMNS.to_owned()).chain(ends.iter().map(row)).collect(),
+        BlockFormat::Kamailio => {
+            std::iter::once(KAMAILIO_HEADER.to_owned()).chain(expiries.iter().map(kamailio_row)).collect()
+        }
     }
 }
 
 /// Returns the commands that replace the elements of a set. `nft` applies a whole file in one transaction.
-fn set(name: &str, is_member: fn(&IpAddr) -> bool, ends: &Ends, now_ms: u64) -> String {
+fn nft_set(name: &str, is_member: fn(&IpAddr) -> bool, expiries: &Expiries, now_ms: u64) -> String {
     // A timeout of zero would never end.
     let seconds = |until_ms: u64| until_ms.saturating_sub(now_ms).div_ceil(SECOND_MS).max(1);
-    let members = ends.iter().filter(|(address, _)| is_member(address));
+    let members = expiries.iter().filter(|(address, _)| is_member(address));
     let lines: Vec<String> =
-        members.map(|(address, end)| format!("  {address} timeout {}s,\n", seconds(*end))).collect();
-    let empty = format!("add set {TABLE} {name} {{ type {name}_addr; flags timeout; }}\nflush set {TABLE} {name}\n");
-    if lines.is_empty() { empty } else { format!("{empty}add element {TABLE} {name} {{\n{}}}\n", lines.concat()) }
+        members.map(|(address, expiry_ms)| format!("  {address} timeout {}s,\n", seconds(*expiry_ms))).collect();
+    let reset =
+        format!("add set {NFT_TABLE} {name} {{ type {name}_addr; flags timeout; }}\nflush set {NFT_TABLE} {name}\n");
+    if lines.is_empty() { reset } else { format!("{reset}add element {NFT_TABLE} {name} {{\n{}}}\n", lines.concat()) }
 }
 
 /// Returns a row of `db_text`, whose separator is the colon: a simple key (0) with an integer value (1), the end.
-fn row((address, until_ms): (&IpAddr, &u64)) -> String {
+fn kamailio_row((address, until_ms): (&IpAddr, &u64)) -> String {
     format!("{}:0:1:{}:0\n", address.to_string().replace(':', "\\:"), until_ms.div_ceil(SECOND_MS))
 }
 
@@ -44,22 +47,26 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    fn ends(all: &[(&str, u64)]) -> Ends {
-        all.iter().map(|(address, until_ms)| (address.parse().unwrap(), *until_ms)).collect()
+    fn parse_expiries(blocks: &[(&str, u64)]) -> Expiries {
+        blocks.iter().map(|(address, until_ms)| (address.parse().unwrap(), *until_ms)).collect()
     }
 
     #[test]
-    fn kamailio_gets_escaped_keys_and_ends_in_seconds() {
-        let text = write(BlockFormat::Kamailio, &ends(&[("2001:db8::a7", 9_000), ("203.0.113.7", 4_001)]), 0);
-        assert_eq!(text, format!("{COLUMNS}203.0.113.7:0:1:5:0\n2001\\:db8\\:\\:a7:0:1:9:0\n"));
+    fn kamailio_format_escapes_keys_and_uses_seconds() {
+        let text =
+            render(BlockFormat::Kamailio, &parse_expiries(&[("2001:db8::a7", 9_000), ("203.0.113.7", 4_001)]), 0);
+        assert_eq!(text, format!("{KAMAILIO_HEADER}203.0.113.7:0:1:5:0\n2001\\:db8\\:\\:a7:0:1:9:0\n"));
     }
 
     #[test]
-    fn nft_replaces_both_sets_and_keeps_the_rules() {
-        let trial = Command::new("unshare").args(["-n", "nft", "list", "tables"]).output();
-        assert!(trial.as_ref().is_ok_and(|output| output.status.success()), "root and nftables are needed: {trial:?}");
+    fn nft_script_replaces_sets_and_keeps_rules() {
+        let preflight = Command::new("unshare").args(["-n", "nft", "list", "tables"]).output();
+        assert!(
+            preflight.as_ref().is_ok_and(|output| output.status.success()),
+            "root and nftables are needed: {preflight:?}"
+        );
         let folder = tempfile::tempdir().unwrap();
-        let script = |all: &[(&str, u64)]| write(BlockFormat::Nftables, &ends(all), 1_000);
+        let script = |blocks: &[(&str, u64)]| render(BlockFormat::Nftables, &parse_expiries(blocks), 1_000);
         for (name, text) in [
             ("empty", script(&[])),
             ("rules", include_str!("../../../../deploy/blocks/blocks.nft").to_owned()),
@@ -80,7 +87,7 @@ mod tests {
     }
 
     /// A host publishes the port 5060 of a container. Nothing listens, so a packet that arrives is refused at once.
-    const FORWARDING: &str = r#"
+    const FORWARDING_SCRIPT: &str = r#"
         mount -t tmpfs none /run
         for side in 1 2; do
           ip netns add n$side
@@ -104,11 +111,13 @@ mod tests {
     "#;
 
     #[test]
-    fn a_block_protects_the_host_and_its_containers_and_an_update_without_rules_fails() {
+    fn block_covers_host_and_containers_once_rules_load() {
         let mut command = Command::new("unshare");
-        command.args(["-nm", "sh", "-ec", FORWARDING]).current_dir("../../deploy/blocks");
-        let output =
-            command.env("LIST", write(BlockFormat::Nftables, &ends(&[("10.0.1.2", 600_000)]), 0)).output().unwrap();
+        command.args(["-nm", "sh", "-ec", FORWARDING_SCRIPT]).current_dir("../../deploy/blocks");
+        let output = command
+            .env("LIST", render(BlockFormat::Nftables, &parse_expiries(&[("10.0.1.2", 600_000)]), 0))
+            .output()
+            .unwrap();
         assert_eq!(output.stdout, b"unloaded\n1\n1\n124\n124\n", "root, nftables and iproute2 are needed: {output:?}");
     }
 }

@@ -4,9 +4,9 @@
 //! packet, and no tenant's events change the list of another tenant or of the platform.
 
 mod formats;
+pub(crate) mod records;
 mod requests;
 pub mod routes;
-pub(crate) mod stored;
 mod target;
 pub mod task;
 
@@ -57,19 +57,21 @@ impl Blocks {
     }
 
     async fn resolve(&self, name: &str) {
-        if let Ok(Ok(found)) = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((name, 0))).await {
-            self.resolved.lock().insert(name.to_owned(), found.map(|address| address.ip().to_canonical()).collect());
+        if let Ok(Ok(addresses)) = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((name, 0))).await {
+            self.resolved
+                .lock()
+                .insert(name.to_owned(), addresses.map(|address| address.ip().to_canonical()).collect());
         }
     }
 
     /// Returns whether an address, in its canonical form, must never be blocked.
-    fn is_spared(&self, address: IpAddr) -> bool {
+    fn is_exempt(&self, address: IpAddr) -> bool {
         let cluster = self.node.cluster();
         let mut hosts = cluster.nodes().flat_map(|(_, node)| [&node.link, &node.api, &node.metrics]);
         address.is_loopback()
             || address.is_unspecified()
             || address.is_multicast()
-            || hosts.any(|own| matches!(&own.host, Host::Ip(ip) if ip.to_canonical() == address))
+            || hosts.any(|endpoint| matches!(&endpoint.host, Host::Ip(ip) if ip.to_canonical() == address))
             || self.resolved.lock().values().any(|addresses| addresses.contains(&address))
             || self.config().spare.iter().any(|network| network.contains(address))
     }

@@ -40,8 +40,8 @@ pub(crate) struct BlocksQuery {
 /// List the blocks of a tenant
 #[utoipa::path(get, path = "/v1/blocks", tag = "detection", params(BlocksQuery),
     responses((status = 200, body = BlockList)))]
-async fn blocks(topic: State<Blocks>, who: Requester, Query(query): Query<BlocksQuery>) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.list(&who, query.tenant.as_deref()).await?)
+async fn blocks(topic: State<Blocks>, requester: Requester, Query(query): Query<BlocksQuery>) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list(&requester, query.tenant.as_deref()).await?)
 }
 
 /// Block an address for a while
@@ -49,11 +49,11 @@ async fn blocks(topic: State<Blocks>, who: Requester, Query(query): Query<Blocks
     responses((status = 201, body = BlockView)))]
 async fn add_block(
     topic: State<Blocks>,
-    who: Requester,
+    requester: Requester,
     Query(query): Query<BlocksQuery>,
     request: Json<NewBlock>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.add(&who, query.tenant.as_deref(), request.value).await?)
+    json(StatusCode::CREATED, &topic.add(&requester, query.tenant.as_deref(), request.value).await?)
 }
 
 /// Lift the blocks of an address
@@ -64,18 +64,22 @@ async fn add_block(
     responses((status = 204)))]
 async fn lift_block(
     topic: State<Blocks>,
-    who: Requester,
+    requester: Requester,
     Path(address): Path<String>,
     Query(query): Query<BlocksQuery>,
 ) -> ApiResult<Response> {
-    topic.lift(&who, query.tenant.as_deref(), &address).await?;
+    topic.lift(&requester, query.tenant.as_deref(), &address).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Get the blocked addresses of your tenant for nftables, Kamailio or another program
 #[utoipa::path(get, path = "/v1/blocklist", tag = "detection", params(BlocklistQuery),
     responses((status = 200, body = String, content_type = "text/plain")))]
-async fn blocklist(topic: State<Blocks>, who: Requester, Query(query): Query<BlocklistQuery>) -> ApiResult<Response> {
-    let text = topic.export(&who, query.format.unwrap_or_default()).await?;
+async fn blocklist(
+    topic: State<Blocks>,
+    requester: Requester,
+    Query(query): Query<BlocklistQuery>,
+) -> ApiResult<Response> {
+    let text = topic.export(&requester, query.format.unwrap_or_default()).await?;
     Ok(raw(StatusCode::OK, "text/plain; charset=utf-8", text.into()))
 }

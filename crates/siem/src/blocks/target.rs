@@ -9,42 +9,43 @@ const PLATFORM: &str = "platform";
 
 /// Returns the name of the tenant that owns all events of an alert. Rules of the platform read the events of all
 /// tenants, so the owner of the alert does not tell.
-pub(super) fn owner(alert: &Alert) -> Option<&str> {
+pub(super) fn target_tenant(alert: &Alert) -> Option<&str> {
     if &*alert.tenant != PLATFORM {
         return Some(&*alert.tenant);
     }
     if alert.entities_left_out > 0 {
         return None;
     }
-    let listed = alert.events.iter().map(|event| names(&event.entities, EntityKind::Tenant).next().unwrap_or(PLATFORM));
+    let listed =
+        alert.events.iter().map(|event| entity_names(&event.entities, EntityKind::Tenant).next().unwrap_or(PLATFORM));
     // The alert's own entities also cover the events that it does not list.
-    only(listed.chain(names(&alert.entities, EntityKind::Tenant)))
+    unique(listed.chain(entity_names(&alert.entities, EntityKind::Tenant)))
 }
 
 /// Returns the address by which an alert is grouped, or else the only one, if each of its events has it.
-pub(super) fn address(alert: &Alert) -> Option<IpAddr> {
-    let grouped = fields_for_kind(EntityKind::Address).filter_map(|field| ip(alert.group_key.get(field)?));
-    only(grouped).or_else(|| {
-        let single = only(addresses(&alert.entities)).filter(|_| alert.entities_left_out == 0)?;
-        alert.events.iter().all(|event| addresses(&event.entities).any(|one| one == single)).then_some(single)
+pub(super) fn target_address(alert: &Alert) -> Option<IpAddr> {
+    let grouped = fields_for_kind(EntityKind::Address).filter_map(|field| parse_ip(alert.group_key.get(field)?));
+    unique(grouped).or_else(|| {
+        let single = unique(addresses(&alert.entities)).filter(|_| alert.entities_left_out == 0)?;
+        alert.events.iter().all(|event| addresses(&event.entities).any(|other| other == single)).then_some(single)
     })
 }
 
-fn names(entities: &BTreeSet<Entity>, kind: EntityKind) -> impl Iterator<Item = &str> {
+fn entity_names(entities: &BTreeSet<Entity>, kind: EntityKind) -> impl Iterator<Item = &str> {
     entities.iter().filter(move |entity| entity.kind == kind).map(|entity| &*entity.name)
 }
 
 fn addresses(entities: &BTreeSet<Entity>) -> impl Iterator<Item = IpAddr> {
-    names(entities, EntityKind::Address).filter_map(ip)
+    entity_names(entities, EntityKind::Address).filter_map(parse_ip)
 }
 
 /// Parses an address as it appears in logs. Returns `None` for a host name.
-fn ip(text: &str) -> Option<IpAddr> {
+fn parse_ip(text: &str) -> Option<IpAddr> {
     normalise(EntityKind::Address, text)?.name.parse().ok()
 }
 
 /// Returns the item, if there are some and all are equal.
-fn only<T: PartialEq>(mut items: impl Iterator<Item = T>) -> Option<T> {
+fn unique<T: PartialEq>(mut items: impl Iterator<Item = T>) -> Option<T> {
     let first = items.next()?;
     items.all(|item| item == first).then_some(first)
 }
@@ -71,10 +72,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_grouping_or_single_address_is_blocked() {
+    fn target_is_group_key_or_only_address() {
         let check = |group: &[(&str, &str)], events: &[&str], expected: Option<&str>| {
-            let found = address(&alert(group, EntityKind::Address, events)).map(|ip| ip.to_string());
-            assert_eq!(found.as_deref(), expected, "{group:?} {events:?}");
+            let actual = target_address(&alert(group, EntityKind::Address, events)).map(|ip| ip.to_string());
+            assert_eq!(actual.as_deref(), expected, "{group:?} {events:?}");
         };
         check(&[("src_endpoint.ip", "::ffff:192.0.2.7")], &["192.0.2.7 192.0.2.8"], Some("192.0.2.7"));
         check(&[("src_endpoint.name", "2001:DB8:0::1")], &[""], Some("2001:db8::1"));
@@ -85,15 +86,15 @@ mod tests {
     }
 
     #[test]
-    fn an_alert_with_events_of_two_owners_is_for_no_list() {
-        let of = |events: &[&str]| alert(&[], EntityKind::Tenant, events);
-        assert_eq!(owner(&of(&["", "platform"])), Some("platform"));
-        assert_eq!(owner(&of(&["acme", "acme"])), Some("acme"));
-        assert_eq!(owner(&of(&["acme", ""])), None);
-        assert_eq!(owner(&of(&["acme", "bolt"])), None);
-        let mut shortened = of(&["", "acme"]);
+    fn alert_with_mixed_tenants_has_no_target() {
+        let alert_with_tenants = |events: &[&str]| alert(&[], EntityKind::Tenant, events);
+        assert_eq!(target_tenant(&alert_with_tenants(&["", "platform"])), Some("platform"));
+        assert_eq!(target_tenant(&alert_with_tenants(&["acme", "acme"])), Some("acme"));
+        assert_eq!(target_tenant(&alert_with_tenants(&["acme", ""])), None);
+        assert_eq!(target_tenant(&alert_with_tenants(&["acme", "bolt"])), None);
+        let mut shortened = alert_with_tenants(&["", "acme"]);
         shortened.events.pop();
-        assert_eq!(owner(&shortened), None);
-        assert_eq!(owner(&Alert { entities_left_out: 1, ..of(&[""]) }), None);
+        assert_eq!(target_tenant(&shortened), None);
+        assert_eq!(target_tenant(&Alert { entities_left_out: 1, ..alert_with_tenants(&[""]) }), None);
     }
 }

@@ -4,7 +4,7 @@
 //! over reads those again, and the stored blocks tell which are done.
 
 use super::Blocks;
-use super::stored::{self, BLOCKS_MAX, Block, Cause};
+use super::records::{self, BLOCKS_MAX, Block, BlockCause};
 use super::target;
 use crate::incidents::change_log::{self, ChangeLogEntry};
 use api::problem::Problem;
@@ -34,40 +34,40 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// An alert blocks nothing if its last event is older than this.
 const AGE_MS_MAX: u64 = 10 * MINUTE_MS;
 /// The time for which an ended block is kept. It exceeds [`AGE_MS_MAX`], so its alert cannot set it again.
-const KEPT_MS: u64 = HOUR_MS;
+const RETENTION_MS: u64 = HOUR_MS;
 
 /// The reason why a round ended early.
-enum Stop {
-    Lost,
+enum BlockTaskError {
+    LeaseLost,
     Unreadable(String),
 }
 
-impl From<LeaseLost> for Stop {
+impl From<LeaseLost> for BlockTaskError {
     fn from(_: LeaseLost) -> Self {
-        Self::Lost
+        Self::LeaseLost
     }
 }
 
-impl From<io::Error> for Stop {
+impl From<io::Error> for BlockTaskError {
     fn from(error: io::Error) -> Self {
         Self::Unreadable(error.to_string())
     }
 }
 
-impl From<Problem> for Stop {
+impl From<Problem> for BlockTaskError {
     fn from(problem: Problem) -> Self {
         Self::Unreadable(problem.to_string())
     }
 }
 
-struct Blocker(Arc<Blocks>);
+struct BlockTask(Arc<Blocks>);
 
 pub fn tasks(blocks: &Arc<Blocks>) -> Vec<Arc<dyn LeasedTask>> {
-    vec![Arc::new(Blocker(Arc::clone(blocks)))]
+    vec![Arc::new(BlockTask(Arc::clone(blocks)))]
 }
 
 #[async_trait]
-impl LeasedTask for Blocker {
+impl LeasedTask for BlockTask {
     fn name(&self) -> String {
         "blocks".into()
     }
@@ -79,18 +79,18 @@ impl LeasedTask for Blocker {
             lease.alert_degraded(format!("detection.blocks.rules: no rule has the name or id '{name}'")).await;
         }
         let mut position = None;
-        let mut swept = node.world.clock.monotonic();
+        let mut last_sweep = node.world.clock.monotonic();
         loop {
-            let mut done = topic.follow(&mut lease, &mut position).await;
-            if done.is_ok() && node.world.clock.monotonic() >= swept + SWEEP_INTERVAL {
-                swept = node.world.clock.monotonic();
-                done = topic.sweep(&mut lease).await;
+            let mut result = topic.process_new_alerts(&mut lease, &mut position).await;
+            if result.is_ok() && node.world.clock.monotonic() >= last_sweep + SWEEP_INTERVAL {
+                last_sweep = node.world.clock.monotonic();
+                result = topic.sweep(&mut lease).await;
             }
-            match done {
+            match result {
                 Ok(()) if position.is_none() => tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await,
                 Ok(()) => change_log::wait_for_changes(node, node.world.until_next_tick(POLL_INTERVAL)).await,
-                Err(Stop::Lost) => return LeaseLost,
-                Err(Stop::Unreadable(error)) => {
+                Err(BlockTaskError::LeaseLost) => return LeaseLost,
+                Err(BlockTaskError::Unreadable(error)) => {
                     tracing::error!(%error, "alerts or blocks cannot be read; retrying");
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
@@ -108,19 +108,24 @@ impl Blocks {
 
     /// Sets the blocks for the alerts after a position in the change log. The position is `None` while no rule is
     /// configured to block.
-    async fn follow(&self, lease: &mut LeaseHandle, position: &mut Option<u64>) -> Result<(), Stop> {
+    async fn process_new_alerts(
+        &self,
+        lease: &mut LeaseHandle,
+        position: &mut Option<u64>,
+    ) -> Result<(), BlockTaskError> {
         if self.config().rules.is_empty() {
             *position = None;
             return Ok(());
         }
         loop {
-            let from = position.map_or_else(|| last_old_change(&self.node), Ok)?;
-            let (entries, end) = change_log::after(&self.node, from)?;
-            if entries.iter().any(|entry| self.block_of(entry).is_some()) {
+            let from = position.map_or_else(|| last_expired_position(&self.node), Ok)?;
+            let (entries, end) = change_log::read_after(&self.node, from)?;
+            if entries.iter().any(|entry| self.block_for_alert(entry).is_some()) {
                 self.resolve_nodes().await;
             }
-            let wanted: Vec<(Block, u64)> = entries.iter().filter_map(|entry| self.block_of(entry)).collect();
-            self.set(lease, wanted).await?;
+            let candidates: Vec<(Block, u64)> =
+                entries.iter().filter_map(|entry| self.block_for_alert(entry)).collect();
+            self.store_blocks(lease, candidates).await?;
             *position = Some(end);
             if end == from {
                 return Ok(());
@@ -130,7 +135,7 @@ impl Blocks {
     }
 
     /// Returns the block that a new alert calls for, and the time of the alert's last event.
-    fn block_of(&self, entry: &ChangeLogEntry) -> Option<(Block, u64)> {
+    fn block_for_alert(&self, entry: &ChangeLogEntry) -> Option<(Block, u64)> {
         let alert: Alert = serde_json::from_str(entry.text(JSON_FIELD).filter(|_| entry.table == ALERTS)?).ok()?;
         let rules = Arc::clone(&self.rules.borrow().rules);
         let config = self.config();
@@ -144,39 +149,41 @@ impl Blocks {
             return None;
         }
         let control = self.node.control();
-        let tenant =
-            control.tenant(target::owner(&alert)?).filter(|tenant| tenant.allows_region(self.node.region.id))?.id;
-        let address = target::address(&alert).filter(|address| !self.is_spared(*address))?;
-        let cause = Cause { alert: Some(alert.id.to_string()), by: None, why: Some(rule.clone()) };
+        let tenant = control
+            .tenant(target::target_tenant(&alert)?)
+            .filter(|tenant| tenant.allows_region(self.node.region.id))?
+            .id;
+        let address = target::target_address(&alert).filter(|address| !self.is_exempt(*address))?;
+        let cause = BlockCause { alert: Some(alert.id.to_string()), by: None, why: Some(rule.clone()) };
         Some((Block { tenant, address, id: alert.id.to_string(), until_ms, cause }, last_ms))
     }
 
     /// Stores blocks, except for addresses that are blocked, or were until after the last event of the alert.
-    async fn set(&self, lease: &mut LeaseHandle, wanted: Vec<(Block, u64)>) -> Result<(), Stop> {
+    async fn store_blocks(&self, lease: &mut LeaseHandle, candidates: Vec<(Block, u64)>) -> Result<(), BlockTaskError> {
         let node = &*self.node;
         let now_ms = self.node.world.clock.wall_ms();
         let mut lists = BTreeMap::<TenantId, Vec<Block>>::new();
         let mut writes = Vec::new();
-        let mut full = None;
-        for (block, last_ms) in wanted {
+        let mut full_tenant = None;
+        for (block, last_ms) in candidates {
             let list = match lists.entry(block.tenant) {
                 Entry::Occupied(list) => list.into_mut(),
-                Entry::Vacant(list) => list.insert(stored::read(node, Some(block.tenant))?),
+                Entry::Vacant(list) => list.insert(records::load_all(node, Some(block.tenant))?),
             };
             if list.iter().any(|other| other.address == block.address && other.until_ms >= last_ms) {
                 continue;
             }
             if list.iter().filter(|other| other.until_ms > now_ms).count() >= BLOCKS_MAX {
-                full = node.tenant_name(block.tenant);
+                full_tenant = node.tenant_name(block.tenant);
                 continue;
             }
-            writes.push(audited(node, audit::Action::BlockSet, &block, block.set()));
+            writes.push(audited_transaction(node, audit::Action::BlockSet, &block, block.insert_operation()));
             list.push(block);
         }
         if !writes.is_empty() {
             lease.checkpoint(Vec::new(), writes).await?;
         }
-        if let Some(tenant) = full {
+        if let Some(tenant) = full_tenant {
             lease
                 .alert_degraded(format!("{tenant} has {BLOCKS_MAX} blocks in force: further alerts block nothing"))
                 .await;
@@ -186,18 +193,18 @@ impl Blocks {
 
     /// Lifts the blocks of addresses that have become exempt, and deletes old blocks and those of erased tenants. Their
     /// saved searches go too: they are the only other records that the platform stores for a tenant's analysts.
-    async fn sweep(&self, lease: &mut LeaseHandle) -> Result<(), Stop> {
+    async fn sweep(&self, lease: &mut LeaseHandle) -> Result<(), BlockTaskError> {
         let node = &*self.node;
         let now_ms = self.node.world.clock.wall_ms();
         let mut lifts = Vec::new();
         let mut keys = Vec::new();
-        for block in stored::read(node, None)? {
-            let is_here =
-                || node.control().tenants.get(&block.tenant).is_some_and(|of| of.allows_region(node.region.id));
-            if block.until_ms + KEPT_MS < now_ms || is_erased(node, block.tenant) {
+        for block in records::load_all(node, None)? {
+            let is_resident =
+                || node.control().tenants.get(&block.tenant).is_some_and(|tenant| tenant.allows_region(node.region.id));
+            if block.until_ms + RETENTION_MS < now_ms || is_erased(node, block.tenant) {
                 keys.push(block.key());
-            } else if block.until_ms > now_ms && self.is_spared(block.address) && is_here() {
-                lifts.push(audited(node, audit::Action::BlockLift, &block, block.lift(now_ms)));
+            } else if block.until_ms > now_ms && self.is_exempt(block.address) && is_resident() {
+                lifts.push(audited_transaction(node, audit::Action::BlockLift, &block, block.lift_operation(now_ms)));
             }
         }
         if !lifts.is_empty() {
@@ -205,7 +212,7 @@ impl Blocks {
         }
         purge(node, BLOCKS, &keys, platform_draft(node, audit::Action::BlockPurge, "blocks".to_owned())).await;
         let mut searches = Vec::new();
-        for erasure in node.control().erasures.values().filter(|one| one.subject == ErasureScope::Tenant) {
+        for erasure in node.control().erasures.values().filter(|candidate| candidate.subject == ErasureScope::Tenant) {
             if is_erased(node, erasure.tenant) {
                 node.for_each_record(SEARCHES, &format!("{}/", erasure.tenant.get()), |key, _| searches.push(key))?;
             }
@@ -225,25 +232,30 @@ impl Blocks {
 async fn purge(node: &Node, table: TableId, keys: &[String], draft: AuditDraft) {
     let tenant = TenantId::PLATFORM;
     let before = Hlc::new(node.world.clock.wall_ms(), 0);
-    for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
+    for chunk in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
         let expired =
-            ExpiredRecords { tenant, table, schema_version: 1, keys: some.to_vec(), before, draft: draft.clone() };
+            ExpiredRecords { tenant, table, schema_version: 1, keys: chunk.to_vec(), before, draft: draft.clone() };
         propose_with_retry(node, &Command::Purge(PurgeCommand::Records(expired))).await;
     }
 }
 
 /// Returns the transaction of an operation, whose audit log entry belongs to the tenant of the block.
-fn audited(node: &Node, action: audit::Action, block: &Block, operation: RecordOperation) -> RecordTransaction {
+fn audited_transaction(
+    node: &Node,
+    action: audit::Action,
+    block: &Block,
+    operation: RecordOperation,
+) -> RecordTransaction {
     let entry = AuditDraft { tenant: node.tenant_name(block.tenant), ..platform_draft(node, action, block.resource()) };
     platform_transaction(vec![operation], entry)
 }
 
 /// Returns the position of this region's last change that is too old to block.
-fn last_old_change(node: &Node) -> io::Result<u64> {
+fn last_expired_position(node: &Node) -> io::Result<u64> {
     let partition = node.tenant_partition(TenantId::PLATFORM);
     let origin = node.region.origin();
     let machine = &node.home_group().machine;
-    let head = machine.positions().remove(&partition).and_then(|mut all| all.remove(&origin));
+    let head = machine.positions().remove(&partition).and_then(|mut by_origin| by_origin.remove(&origin));
     let Some(head) = head else { return Ok(0) };
     let time = Hlc::new(node.world.clock.wall_ms().saturating_sub(AGE_MS_MAX), 0);
     Ok(machine.last_change_before(partition, origin, head, time)?.unwrap_or(0))

@@ -2,11 +2,10 @@
 //!
 //! [`reload`] loads changed rules, `rollout` activates them in stages, and `reprocess` evaluates late events.
 
+pub mod backpressure;
 mod examples;
-mod gauge;
-pub mod pace;
-mod probed;
-pub mod record;
+mod metrics;
+mod probe_filter;
 pub mod reload;
 mod replay;
 mod reprocess;
@@ -17,6 +16,7 @@ mod rule_requests;
 pub mod segments;
 pub mod shard;
 mod status;
+pub mod transactions;
 
 use crate::rules::snapshot::RuleSnapshot;
 use replica::Node;

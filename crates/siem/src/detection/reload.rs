@@ -24,7 +24,7 @@ const FILES_MAX: usize = 20_000;
 /// The maximum number of rules whose forecast is logged.
 const FORECASTS_LOGGED_MAX: usize = 10;
 /// The warning about a configuration without rules, which is seldom intended.
-pub const NO_RULES: &str = "there are no rules in detection.rules, so nothing is detected; folders inside a folder are \
+pub const NO_RULES_WARNING: &str = "there are no rules in detection.rules, so nothing is detected; folders inside a folder are \
                             read where a packs.toml says `nested = true`";
 
 pub fn is_empty(rules: &RuleSet) -> bool {
@@ -36,40 +36,41 @@ fn log_errors(rules: &RuleSet, errors: &[RuleError]) {
         tracing::error!(%error, "a rule was refused");
     }
     if is_empty(rules) {
-        tracing::warn!("{NO_RULES}");
+        tracing::warn!("{NO_RULES_WARNING}");
     }
 }
 
 /// Publishes the reason why some files are not in use. Receivers are not woken, because the rules are unchanged.
-fn publish_fault(rules: &watch::Sender<RuleSnapshot>, errors: &[RuleError], refused: Option<&str>) {
+fn publish_error(rules: &watch::Sender<RuleSnapshot>, errors: &[RuleError], rejection: Option<&str>) {
     let skipped = || errors.first().map(|first| format!("{} rules are left out, the first: {first}", errors.len()));
-    let fault = refused.map(|why| format!("the changed rules are not in use: {why}")).or_else(skipped);
-    rules.send_if_modified(|now| {
-        now.fault = fault;
+    let message = rejection.map(|reason| format!("the changed rules are not in use: {reason}")).or_else(skipped);
+    rules.send_if_modified(|snapshot| {
+        snapshot.load_error = message;
         false
     });
 }
 
 /// Returns the reason to reject a new set: it lacks an existing rule, and has an error that the old set did not have.
-fn refusal(before: (&RuleSet, &[RuleError]), now: (&RuleSet, &[RuleError])) -> Option<String> {
+fn rejection_reason(before: (&RuleSet, &[RuleError]), after: (&RuleSet, &[RuleError])) -> Option<String> {
     let ids = |rules: &RuleSet| -> BTreeSet<Arc<str>> {
-        let of_rules = rules.rules().iter().map(|rule| &rule.header.reference.id);
-        of_rules.chain(rules.correlations().iter().map(|plan| &plan.header.reference.id)).cloned().collect()
+        let rule_ids = rules.rules().iter().map(|rule| &rule.header.reference.id);
+        rule_ids.chain(rules.correlations().iter().map(|plan| &plan.header.reference.id)).cloned().collect()
     };
-    let kept = ids(now.0);
-    let lost = ids(before.0).into_iter().find(|id| !kept.contains(id))?;
+    let new_ids = ids(after.0);
+    let lost = ids(before.0).into_iter().find(|id| !new_ids.contains(id))?;
     // An error may have moved to another line, so only its file and reason are compared.
-    let mut known: Vec<(&str, String)> =
+    let mut known_errors: Vec<(&str, String)> =
         before.1.iter().map(|error| (&*error.file, error.reason.to_string())).collect();
     // Each known error excuses only one of the current ones.
     let is_new = |error: &&RuleError| {
-        let index = known.iter().position(|(file, why)| *file == &*error.file && *why == error.reason.to_string());
-        index.map(|index| known.swap_remove(index)).is_none()
+        let index =
+            known_errors.iter().position(|(file, reason)| *file == &*error.file && *reason == error.reason.to_string());
+        index.map(|index| known_errors.swap_remove(index)).is_none()
     };
-    let added: Vec<&RuleError> = now.1.iter().filter(is_new).collect();
-    added
+    let new_errors: Vec<&RuleError> = after.1.iter().filter(is_new).collect();
+    new_errors
         .first()
-        .map(|first| format!("{lost} would be lost, and there are {} new errors, the first: {first}", added.len()))
+        .map(|first| format!("{lost} would be lost, and there are {} new errors, the first: {first}", new_errors.len()))
 }
 
 /// Returns path, size and modification time of each file in the rules' folder and in the folders that its packs name.
@@ -77,30 +78,30 @@ fn scan_files(path: &Path) -> Vec<(PathBuf, u64, Option<std::time::SystemTime>)>
     let folder = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
     let mut folders = packs::source_paths(path);
     folders.push(folder.to_owned());
-    let mut seen = Vec::new();
+    let mut files = Vec::new();
     while let Some(folder) = folders.pop() {
         if let Some(file) = std::fs::metadata(&folder).ok().filter(std::fs::Metadata::is_file) {
-            seen.push((folder.clone(), file.len(), file.modified().ok()));
+            files.push((folder.clone(), file.len(), file.modified().ok()));
         }
         for entry in std::fs::read_dir(&folder).into_iter().flatten().flatten() {
             let Ok(meta) = entry.metadata() else { continue };
-            if seen.len() >= FILES_MAX {
+            if files.len() >= FILES_MAX {
                 break;
             }
             if meta.is_dir() {
                 folders.push(entry.path());
             }
-            seen.push((entry.path(), meta.len(), meta.modified().ok()));
+            files.push((entry.path(), meta.len(), meta.modified().ok()));
         }
     }
-    seen.sort();
+    files.sort();
     // The folders of packs may lie inside each other.
-    seen.dedup();
-    seen
+    files.dedup();
+    files
 }
 
 /// Publishes changed rules in `rules`, until the node stops. `known_errors` are those of the initial load.
-pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>, node: Arc<Node>) {
+pub async fn watch(mut known_errors: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>, node: Arc<Node>) {
     let Some(source) = rules.borrow().source.clone() else { return };
     let Some(path) = source.folder().map(Path::to_owned) else { return };
     let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
@@ -108,35 +109,35 @@ pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>
         let path = path.clone();
         tokio::task::spawn_blocking(move || scan_files(&path)).await.unwrap_or_default()
     };
-    publish_fault(&rules, &known, None);
-    let mut seen = scan().await;
+    publish_error(&rules, &known_errors, None);
+    let mut last_scan = scan().await;
     loop {
         let is_hangup = tokio::select! {
             biased;
             received = hangup.recv() => received.is_some(),
             () = tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)) => false,
         };
-        let now = scan().await;
-        if now == seen && !is_hangup {
+        let current = scan().await;
+        if current == last_scan && !is_hangup {
             continue;
         }
-        seen = now;
+        last_scan = current;
         let source = source.clone();
-        let began = Instant::now();
+        let started = Instant::now();
         // Loading a public pack takes half a second, so it runs on a thread for blocking work.
         let loaded = tokio::task::spawn_blocking(move || source.load()).await;
-        let refused = match loaded {
+        let rejection = match loaded {
             Ok(Ok((set, errors))) => {
-                let refused = refusal((&rules.borrow().rules, &known), (&set, &errors));
-                if refused.is_none() {
+                let rejection = rejection_reason((&rules.borrow().rules, &known_errors), (&set, &errors));
+                if rejection.is_none() {
                     let count = set.rules().len() + set.correlations().len();
-                    let milliseconds = began.elapsed().as_millis() as u64;
+                    let milliseconds = started.elapsed().as_millis() as u64;
                     tracing::info!(count, refused = errors.len(), milliseconds, "the rules were reloaded");
                     log_errors(&set, &errors);
-                    known = errors;
-                    rules.send_modify(|now| (now.rules, now.forecast) = (Arc::new(set), None));
+                    known_errors = errors;
+                    rules.send_modify(|current| (current.rules, current.forecast) = (Arc::new(set), None));
                 }
-                refused
+                rejection
             }
             Ok(Err(error)) => Some(error.to_string()),
             Err(error) => {
@@ -144,15 +145,15 @@ pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>
                 continue;
             }
         };
-        if let Some(why) = &refused {
-            tracing::error!(why, "the new rules were rejected: the old ones stay in use");
+        if let Some(reason) = &rejection {
+            tracing::error!(reason, "the new rules were rejected: the old ones stay in use");
         }
-        publish_fault(&rules, &known, refused.as_deref());
-        node.metrics.rule_reloads.with_label_values(&[if refused.is_some() { "refused" } else { "taken" }]).inc();
+        publish_error(&rules, &known_errors, rejection.as_deref());
+        node.metrics.rule_reloads.with_label_values(&[if rejection.is_some() { "refused" } else { "taken" }]).inc();
         let draft = AuditDraft {
             tenant: Some("platform".into()),
             resource: Some(format!("rules/{}", node.local.name)),
-            refused,
+            refused: rejection,
             node: node.local.id,
             ..AuditDraft::new(audit::Action::ConfigUpdate)
         };
@@ -162,7 +163,7 @@ pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>
 
 /// Estimates how many alerts changed rules raise, with a backtest over the last day of this node's archive. Their
 /// rollout waits for it. Runs one backtest at a time, always of the latest rules, until the node stops.
-pub async fn keep_forecasting(
+pub async fn run_forecasts(
     sender: watch::Sender<RuleSnapshot>,
     mut rules: watch::Receiver<RuleSnapshot>,
     search: Arc<Search>,
@@ -178,9 +179,9 @@ pub async fn keep_forecasting(
 }
 
 /// Adds the forecast, unless newer rules have arrived.
-fn add_forecast(sender: &watch::Sender<RuleSnapshot>, of: &Arc<RuleSet>, forecast: Forecasts) {
+fn add_forecast(sender: &watch::Sender<RuleSnapshot>, rules: &Arc<RuleSet>, forecast: Forecasts) {
     sender.send_if_modified(|snapshot| {
-        let is_current = Arc::ptr_eq(&snapshot.rules, of);
+        let is_current = Arc::ptr_eq(&snapshot.rules, rules);
         if is_current {
             snapshot.forecast = Some(Arc::new(forecast));
         }
@@ -190,9 +191,9 @@ fn add_forecast(sender: &watch::Sender<RuleSnapshot>, of: &Arc<RuleSet>, forecas
 
 /// Logs the rules with the most expected alerts.
 fn log_forecast(forecast: &Forecasts) {
-    let mut most: Vec<_> = forecast.iter().collect();
-    most.sort_by(|one, other| other.1.per_day.total_cmp(&one.1.per_day));
-    for (rule, expected) in most.into_iter().take(FORECASTS_LOGGED_MAX) {
+    let mut sorted: Vec<_> = forecast.iter().collect();
+    sorted.sort_by(|left, right| right.1.per_day.total_cmp(&left.1.per_day));
+    for (rule, expected) in sorted.into_iter().take(FORECASTS_LOGGED_MAX) {
         let per_day = expected.per_day.ceil();
         let at_most = expected.at_most_per_day.ceil();
         tracing::info!(%rule, per_day, at_most, "expected alerts a day, estimated from the last day's events");
@@ -208,39 +209,42 @@ mod tests {
     /// A rule that is refused, because its condition names a missing selection.
     const BAD: &str = "title: B\nname: b\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: t}\n";
 
-    fn set(files: &[(&str, &str)]) -> (RuleSet, Vec<RuleError>) {
+    fn load_rules(files: &[(&str, &str)]) -> (RuleSet, Vec<RuleError>) {
         let files = files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
         detection::rules::load_texts(files.collect())
     }
 
     #[test]
-    fn a_pack_with_a_rule_that_is_not_understood_can_be_read_again() {
-        let pack = set(&[("a.yml", GOOD), ("b.yml", BAD)]);
+    fn reload_is_rejected_only_if_new_error_drops_rule() {
+        let pack = load_rules(&[("a.yml", GOOD), ("b.yml", BAD)]);
         assert_eq!(pack.1.len(), 1);
-        let refused = |before: &(RuleSet, Vec<RuleError>), now: &[(&str, &str)]| {
-            let now = set(now);
-            refusal((&before.0, &before.1), (&now.0, &now.1))
+        let rejection = |before: &(RuleSet, Vec<RuleError>), after: &[(&str, &str)]| {
+            let after = load_rules(after);
+            rejection_reason((&before.0, &before.1), (&after.0, &after.1))
         };
         let other = GOOD.replace("name: a", "name: c");
-        let more = ("c.yml", other.as_str());
-        assert_eq!(refused(&pack, &[("a.yml", GOOD), ("b.yml", BAD), more]), None);
+        let extra_file = ("c.yml", other.as_str());
+        assert_eq!(rejection(&pack, &[("a.yml", GOOD), ("b.yml", BAD), extra_file]), None);
         let moved = format!("# moved\n{BAD}");
-        assert_eq!(refused(&pack, &[("a.yml", GOOD), ("b.yml", &moved)]), None);
-        assert_eq!(refused(&pack, &[("b.yml", BAD), more]), None, "removing a rule is intentional");
+        assert_eq!(rejection(&pack, &[("a.yml", GOOD), ("b.yml", &moved)]), None);
+        assert_eq!(rejection(&pack, &[("b.yml", BAD), extra_file]), None, "removing a rule is intentional");
         // A new error in another rule removes no existing rule.
         let bad = BAD.replace("name: b", "name: d");
-        assert_eq!(refused(&pack, &[("a.yml", GOOD), ("b.yml", BAD), ("d.yml", &bad)]), None);
+        assert_eq!(rejection(&pack, &[("a.yml", GOOD), ("b.yml", BAD), ("d.yml", &bad)]), None);
         // A new error in an existing rule rejects the set.
         let broken = GOOD.replace("condition: s", "condition: t");
-        let why = refused(&pack, &[("a.yml", &broken), ("b.yml", BAD)]).unwrap();
-        assert!(why.contains("a would be lost") && why.contains("1 new errors") && why.contains("a.yml:"), "{why}");
+        let reason = rejection(&pack, &[("a.yml", &broken), ("b.yml", BAD)]).unwrap();
+        assert!(
+            reason.contains("a would be lost") && reason.contains("1 new errors") && reason.contains("a.yml:"),
+            "{reason}"
+        );
     }
 
     #[test]
-    fn a_forecast_is_of_the_rules_it_was_made_for() {
-        let (sender, _rules) = watch::channel(RuleSnapshot::of(set(&[("a.yml", GOOD)]).0));
+    fn forecast_for_outdated_rules_is_dropped() {
+        let (sender, _rules) = watch::channel(RuleSnapshot::new(load_rules(&[("a.yml", GOOD)]).0));
         let first = Arc::clone(&sender.borrow().rules);
-        sender.send_replace(RuleSnapshot::of(set(&[("a.yml", GOOD)]).0));
+        sender.send_replace(RuleSnapshot::new(load_rules(&[("a.yml", GOOD)]).0));
         add_forecast(&sender, &first, Forecasts::new());
         assert!(sender.borrow().forecast.is_none(), "the rules changed during the forecast");
         let second = Arc::clone(&sender.borrow().rules);
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_outside_that_packs_name_are_looked_at() {
+    fn scan_includes_folders_named_by_packs() {
         let root = tempfile::tempdir().unwrap();
         let ours = root.path().join("ours");
         for folder in ["ours", "sigma/linux", "elsewhere"] {
@@ -258,8 +262,8 @@ mod tests {
         let packs = "[[pack]]\nname = \"sigma\"\nfolders = [\"../sigma\"]\nnested = true\npipelines = [\"ocsf\", \"../p.yml\"]\n\n\
                      [[tenant]]\nname = \"acme\"\nrules = \"../acme.yml\"\n";
         fs::write(ours.join("packs.toml"), packs).unwrap();
-        let mut seen = scan_files(&ours);
-        for (path, is_seen) in [
+        let mut last_scan = scan_files(&ours);
+        for (path, is_watched) in [
             ("sigma/linux/a.yml", true),
             ("acme.yml", true),
             ("p.yml", true),
@@ -267,10 +271,10 @@ mod tests {
             ("elsewhere/a.yml", false),
         ] {
             fs::write(root.path().join(path), GOOD).unwrap();
-            let now = scan_files(&ours);
-            assert_eq!(now != seen, is_seen, "{path}");
-            assert_eq!(scan_files(&ours.join("packs.toml")), now, "the file and its folder give the same scan");
-            seen = now;
+            let current = scan_files(&ours);
+            assert_eq!(current != last_scan, is_watched, "{path}");
+            assert_eq!(scan_files(&ours.join("packs.toml")), current, "the file and its folder give the same scan");
+            last_scan = current;
         }
     }
 }

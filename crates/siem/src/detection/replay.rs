@@ -8,7 +8,7 @@
 //! Invariant: an alert is dropped only if one with the same tenant, rule id, group key and events is stored and not
 //! superseded.
 
-use crate::incidents::cache::{Stored, stored_alert};
+use crate::incidents::cache::{StoredAlert, load_alert};
 use detection::engine::Effect;
 use detection::{Alert, AlertId, RuleReference, SemanticHash};
 use machine::command::RowUpdate;
@@ -23,85 +23,87 @@ use std::sync::Arc;
 
 /// The key prefixes of the checkpoint rows for `rule_hashes` and `stored_ids`. The rest of a key is a hash of the
 /// value.
-const MEANING: &[u8] = b"e";
-const ORIGINAL: &[u8] = b"a";
+const RULE_HASH_PREFIX: &[u8] = b"e";
+const STORED_ID_PREFIX: &[u8] = b"a";
 
 /// Maps replayed alerts to their stored duplicates. Its size is bounded by the alerts that were stored when the replay
 /// started.
-pub(super) struct Replay {
+pub(super) struct ReplayDeduplicator {
     /// The id and semantic hash of each rule that raised one of those alerts.
-    meanings: BTreeSet<(Arc<str>, SemanticHash)>,
+    rule_hashes: BTreeSet<(Arc<str>, SemanticHash)>,
     /// The id of each dropped alert, mapped to that of its stored duplicate.
-    originals: BTreeMap<AlertId, AlertId>,
+    stored_ids: BTreeMap<AlertId, AlertId>,
     /// The rows for the next checkpoint, so that the next leaseholder can continue the replay.
-    rows: Vec<RowUpdate>,
+    pending_rows: Vec<RowUpdate>,
 }
 
-impl Replay {
+impl ReplayDeduplicator {
     /// Loads the state of the last checkpoint. A shard without positions starts a replay, and collects the rule hashes
     /// of all stored alerts.
     pub(super) async fn restore(lease: &LeaseHandle, has_positions: bool) -> Self {
-        let meanings = entries(lease.load_rows(MEANING).await);
-        let originals = entries(lease.load_rows(ORIGINAL).await);
-        let mut replay = Self {
-            meanings: BTreeSet::from_iter(meanings),
-            originals: BTreeMap::from_iter(originals),
-            rows: Vec::new(),
+        let rule_hashes = decode_rows(lease.load_rows(RULE_HASH_PREFIX).await);
+        let stored_ids = decode_rows(lease.load_rows(STORED_ID_PREFIX).await);
+        let mut deduplicator = Self {
+            rule_hashes: BTreeSet::from_iter(rule_hashes),
+            stored_ids: BTreeMap::from_iter(stored_ids),
+            pending_rows: Vec::new(),
         };
         if !has_positions {
-            let read = lease.node.for_each_record(platform::ALERTS, "", |_, record| {
-                replay
-                    .meanings
-                    .extend(Stored::of(&record).map(|one| (one.alert.rule.id, one.alert.rule.semantic_hash)));
+            let result = lease.node.for_each_record(platform::ALERTS, "", |_, record| {
+                deduplicator.rule_hashes.extend(
+                    StoredAlert::from_record(&record)
+                        .map(|stored| (stored.alert.rule.id, stored.alert.rule.semantic_hash)),
+                );
             });
-            if let Err(problem) = read {
-                tracing::error!(%problem, "the stored alerts cannot be read; some may be raised again");
+            if let Err(error) = result {
+                tracing::error!(%error, "the stored alerts cannot be read; some may be raised again");
             }
-            replay.rows = replay.meanings.iter().map(|meaning| row(MEANING, meaning)).collect();
+            deduplicator.pending_rows =
+                deduplicator.rule_hashes.iter().map(|hash| encode_row(RULE_HASH_PREFIX, hash)).collect();
         }
-        replay
+        deduplicator
     }
 
     /// Removes the alerts that are stored under another id, and directs later effects to that id.
     pub(super) fn deduplicate(&mut self, node: &Node, effects: &mut Vec<Effect>) {
         effects.retain_mut(|effect| match effect {
             Effect::Alert(alert) => {
-                let Some(original) = self.original_of(node, alert) else { return true };
-                self.originals.insert(alert.id, original);
-                self.rows.push(row(ORIGINAL, &(alert.id, original)));
+                let Some(stored_id) = self.find_stored_duplicate(node, alert) else { return true };
+                self.stored_ids.insert(alert.id, stored_id);
+                self.pending_rows.push(encode_row(STORED_ID_PREFIX, &(alert.id, stored_id)));
                 false
             }
             // A changed rule must not withdraw a finding of the earlier one.
-            Effect::Superseded { old, .. } if self.originals.contains_key(&*old) => false,
+            Effect::Superseded { old, .. } if self.stored_ids.contains_key(&*old) => false,
             Effect::Superseded { by: id, .. } | Effect::Extended { alert: id, .. } => {
-                *id = self.originals.get(&*id).copied().unwrap_or(*id);
+                *id = self.stored_ids.get(&*id).copied().unwrap_or(*id);
                 true
             }
         });
     }
 
     pub(super) fn take_rows(&mut self) -> Vec<RowUpdate> {
-        std::mem::take(&mut self.rows)
+        std::mem::take(&mut self.pending_rows)
     }
 
     /// Returns the id under which an earlier version of the rule stored the same finding.
-    fn original_of(&self, node: &Node, alert: &Alert) -> Option<AlertId> {
+    fn find_stored_duplicate(&self, node: &Node, alert: &Alert) -> Option<AlertId> {
         // The set is sorted by rule id first, so this range covers all hashes of one rule.
         let bound = |byte: u8| (Arc::clone(&alert.rule.id), SemanticHash::from_bytes([byte; 32]));
-        let meanings = self.meanings.range(bound(0)..=bound(u8::MAX)).map(|(_, meaning)| *meaning);
-        meanings.filter(|meaning| *meaning != alert.rule.semantic_hash).find_map(|semantic_hash| {
+        let rule_hashes = self.rule_hashes.range(bound(0)..=bound(u8::MAX)).map(|(_, hash)| *hash);
+        rule_hashes.filter(|hash| *hash != alert.rule.semantic_hash).find_map(|semantic_hash| {
             let Alert { tenant, rule, severity, group_key, events, .. } = alert.clone();
             let id = Alert::new(tenant, RuleReference { semantic_hash, ..rule }, severity, group_key, events).id;
-            stored_alert(node, id).ok()??.superseded_by.is_none().then_some(id)
+            load_alert(node, id).ok()??.superseded_by.is_none().then_some(id)
         })
     }
 }
 
-fn row(prefix: &[u8], entry: &impl Serialize) -> RowUpdate {
+fn encode_row(prefix: &[u8], entry: &impl Serialize) -> RowUpdate {
     let value = encode(entry);
     ([prefix, &blake3::hash(&value).as_bytes()[..16]].concat(), Some(value))
 }
 
-fn entries<T: DeserializeOwned>(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Vec<T> {
+fn decode_rows<T: DeserializeOwned>(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Vec<T> {
     rows.into_iter().filter_map(|(_, value)| decode(&value).ok()).collect()
 }

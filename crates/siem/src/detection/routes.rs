@@ -1,7 +1,7 @@
 //! Routes for the status of detection and for its rules.
 
 use super::Detection;
-use crate::types::{ChargeRule, DetectionStatus, RuleDetail, RuleExceptionList, RuleFilter, RuleList};
+use crate::types::{DetectionStatus, PromoteRule, RuleDetail, RuleExceptionList, RuleFilter, RuleList};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State};
 use api::list::{ListQuery, seal_next_position};
@@ -19,7 +19,7 @@ pub fn router() -> OpenApiRouter<Arc<Detection>> {
         .routes(routes!(detection))
         .routes(routes!(rules))
         .routes(routes!(rule))
-        .routes(routes!(charge))
+        .routes(routes!(promote_rule))
         .routes(routes!(rule_exceptions))
 }
 
@@ -28,8 +28,8 @@ pub fn router() -> OpenApiRouter<Arc<Detection>> {
 /// For every shard: the node that runs it, the active rules and those on trial, counters and backlog. Any node of the
 /// region answers.
 #[utoipa::path(get, path = "/v1/detection", tag = "detection", responses((status = 200, body = DetectionStatus)))]
-async fn detection(topic: State<Detection>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.detection(&who).await?)
+async fn detection(topic: State<Detection>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.get_status(&requester).await?)
 }
 
 /// List the rules that the responding node has loaded
@@ -37,10 +37,10 @@ async fn detection(topic: State<Detection>, who: Requester, _: NoQuery) -> ApiRe
 /// A tenant's own SOC sees the rules that apply to the tenant.
 #[utoipa::path(get, path = "/v1/detection/rules", tag = "detection", params(ListQuery),
     responses((status = 200, body = RuleList)))]
-async fn rules(topic: State<Detection>, who: Requester, Query(query): Query<ListQuery>) -> ApiResult<Response> {
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "detection/rules", &[]);
+async fn rules(topic: State<Detection>, requester: Requester, Query(query): Query<ListQuery>) -> ApiResult<Response> {
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "detection/rules", &[]);
     let filter = RuleFilter { page: query.page(&seal)? };
-    let mut list = topic.rules(&who, &filter).await?;
+    let mut list = topic.list_rules(&requester, &filter).await?;
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
@@ -49,8 +49,13 @@ async fn rules(topic: State<Detection>, who: Requester, Query(query): Query<List
 #[utoipa::path(get, path = "/v1/detection/rules/{id}", tag = "detection",
     params(("id" = String, Path, description = "The rule's id or name.")),
     responses((status = 200, body = RuleDetail)))]
-async fn rule(topic: State<Detection>, who: Requester, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.rule(&who, &id).await?)
+async fn rule(
+    topic: State<Detection>,
+    requester: Requester,
+    Path(id): Path<String>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.get_rule(&requester, &id).await?)
 }
 
 /// List the exceptions that the responding node has loaded
@@ -60,12 +65,12 @@ async fn rule(topic: State<Detection>, who: Requester, Path(id): Path<String>, _
     responses((status = 200, body = RuleExceptionList)))]
 async fn rule_exceptions(
     topic: State<Detection>,
-    who: Requester,
+    requester: Requester,
     Query(query): Query<ListQuery>,
 ) -> ApiResult<Response> {
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "detection/exceptions", &[]);
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "detection/exceptions", &[]);
     let page = query.page(&seal)?;
-    let mut list = topic.exceptions(&who, &page).await?;
+    let mut list = topic.list_exceptions(&requester, &page).await?;
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
@@ -74,16 +79,16 @@ async fn rule_exceptions(
 ///
 /// Ends the shadow phase of the rule, and of the rules it depends on or that depend on it, within seconds. The rule is
 /// still watched: if it raises too many alerts, the previous rules are restored.
-#[utoipa::path(post, path = "/v1/detection/rules/{id}/charge", tag = "detection",
-    params(("id" = String, Path, description = "The rule's id or name.")), request_body = ChargeRule,
+#[utoipa::path(post, path = "/v1/detection/rules/{id}/charge", operation_id = "charge", tag = "detection",
+    params(("id" = String, Path, description = "The rule's id or name.")), request_body = PromoteRule,
     responses((status = 202, body = RuleDetail)))]
-async fn charge(
+async fn promote_rule(
     topic: State<Detection>,
-    who: Requester,
+    requester: Requester,
     Path(id): Path<String>,
     _: NoQuery,
-    request: Json<ChargeRule>,
+    request: Json<PromoteRule>,
 ) -> ApiResult<Response> {
     check_reason_size(request.value.why.as_ref())?;
-    json(StatusCode::ACCEPTED, &topic.promote_now(&who, &id, request.value).await?)
+    json(StatusCode::ACCEPTED, &topic.promote_now(&requester, &id, request.value).await?)
 }

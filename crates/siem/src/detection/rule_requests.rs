@@ -4,17 +4,17 @@
 //! they have loaded.
 
 use super::Detection;
-use super::examples::Example;
-use super::rollout::part::Promotion;
+use super::examples::ShadowExample;
+use super::rollout::rule_group::Promotion;
 use super::shard::{self, PROMOTION_PREFIX};
-use super::status::{InRollout, RULES_LISTED_MAX, Status};
-use crate::incidents::about::other_name;
-use crate::incidents::kinds::severity;
-use crate::list::paged;
+use super::status::{RULES_LISTED_MAX, RolloutStatus, StoredShardStatus};
+use crate::incidents::api_enums::to_api_severity;
+use crate::incidents::summaries::name_if_distinct;
+use crate::list::paginate;
 use crate::rules::snapshot::RuleSnapshot;
 use crate::types::{
-    ChargeRule, Concerned, RuleDetail, RuleException, RuleExceptionList, RuleFilter, RuleList, RuleSource, RuleTrial,
-    RuleView, WouldRaise,
+    BaseRuleView, EntityEventCount, PromoteRule, RuleDetail, RuleException, RuleExceptionList, RuleFilter, RuleList,
+    RuleRolloutProgress, RuleView, ShadowAlertView,
 };
 use api::ApiResult;
 use api::problem::Problem;
@@ -31,7 +31,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The kinds of entities that an exception can be for.
-const EXCEPTED: [(&str, EntityKind); 4] = [
+const EXCEPTION_ENTITY_KINDS: [(&str, EntityKind); 4] = [
     ("user", EntityKind::User),
     ("address", EntityKind::Address),
     ("host", EntityKind::Host),
@@ -40,15 +40,15 @@ const EXCEPTED: [(&str, EntityKind); 4] = [
 
 impl Detection {
     /// Lists all rules, or those that apply to `tenant`.
-    pub fn rules_listed(&self, tenant: Option<&str>, filter: &RuleFilter) -> ApiResult<RuleList> {
+    pub fn rule_list(&self, tenant: Option<&str>, filter: &RuleFilter) -> ApiResult<RuleList> {
         let loaded = self.rules.borrow().clone();
-        list(&loaded, &self.shard_statuses()?, tenant, filter)
+        build_rule_list(&loaded, &self.shard_statuses()?, tenant, filter)
     }
 
     /// Lists the filters of the platform and of all tenants.
-    pub(super) fn exceptions_listed(&self, page: &PageBounds) -> ApiResult<RuleExceptionList> {
+    pub(super) fn exception_list(&self, page: &PageBounds) -> ApiResult<RuleExceptionList> {
         let loaded = self.rules.borrow().clone();
-        let (filters, next) = paged(loaded.rules.filters().iter().collect(), page)?;
+        let (filters, next) = paginate(loaded.rules.filters().iter().collect(), page)?;
         Ok(RuleExceptionList { exceptions: filters.into_iter().map(exception_view).collect(), next })
     }
 
@@ -56,19 +56,21 @@ impl Detection {
     /// of the platform that share their alerts.
     pub(super) fn rule_detail(&self, tenant: Option<&str>, id: &str) -> ApiResult<RuleDetail> {
         let loaded = self.rules.borrow().clone();
-        let own = tenant.map(|tenant| loaded.rules.for_tenant(tenant));
-        let own = own.filter(|own| find(&list_rules(own, tenant), id).is_some());
-        let rules = own.as_ref().unwrap_or(&*loaded.rules);
-        let all = list_rules(rules, tenant.filter(|_| own.is_some()));
+        let tenant_rules = tenant.map(|tenant| loaded.rules.for_tenant(tenant));
+        let tenant_rules =
+            tenant_rules.filter(|tenant_rules| find_rule(&list_rules(tenant_rules, tenant), id).is_some());
+        let rules = tenant_rules.as_ref().unwrap_or(&*loaded.rules);
+        let listed_rules = list_rules(rules, tenant.filter(|_| tenant_rules.is_some()));
         let is_shared = |header: &RuleHeader| header.audience == Audience::Platform && header.reference.is_shared();
-        let one = find(&all, id).filter(|one| tenant.is_none() || own.is_some() || is_shared(one.header));
-        let one = one.ok_or(Problem::not_found("rule"))?;
-        let header = one.header;
+        let listed = find_rule(&listed_rules, id)
+            .filter(|listed| tenant.is_none() || tenant_rules.is_some() || is_shared(listed.header));
+        let listed = listed.ok_or(Problem::not_found("rule"))?;
+        let header = listed.header;
         let source = loaded.source.as_ref();
         // Would-be alerts may name several tenants, so that only the platform sees them.
-        let would_raise = if tenant.is_none() { self.would_raise(&header.reference.id)? } else { Vec::new() };
+        let would_raise = if tenant.is_none() { self.shadow_examples(&header.reference.id)? } else { Vec::new() };
         let base_rules = rules.base_rules(&header.reference.id);
-        let shares = |other: &&Arc<str>| {
+        let shares_events = |other: &&Arc<str>| {
             **other != header.reference.id
                 && rules.base_rules(other).iter().any(|rule| base_rules.iter().any(|base| std::ptr::eq(*base, *rule)))
         };
@@ -78,105 +80,110 @@ impl Detection {
         let pack_folder =
             stored.and_then(|stored| std::path::Path::new(&*header.file).strip_prefix(&stored.folder).ok()?.parent());
         Ok(RuleDetail {
-            shares_events_with: others.iter().filter(shares).map(name).collect(),
+            shares_events_with: others.iter().filter(shares_events).map(name).collect(),
             pack_folder: pack_folder.map(|folder| folder.display().to_string()),
-            rule: rule_view(one, loaded.rules.content_hash(), &self.shard_statuses()?),
+            rule: rule_view(listed, loaded.rules.content_hash(), &self.shard_statuses()?),
             description: header.description.as_deref().map(str::to_owned),
             runbook: header.runbook.as_deref().map(str::to_owned),
             runbook_text: source.and_then(|source| source.runbook(header)),
-            made_of: base_rules.into_iter().map(made_of).collect(),
+            made_of: base_rules.into_iter().map(source_view).collect(),
             would_raise,
-            entity_fields: EXCEPTED
+            entity_fields: EXCEPTION_ENTITY_KINDS
                 .into_iter()
                 .map(|(name, kind)| (name.to_owned(), fields_for_kind(kind).map(str::to_owned).collect()))
                 .collect(),
         })
     }
 
-    fn would_raise(&self, rule: &str) -> ApiResult<Vec<WouldRaise>> {
-        let view = |one: &Example| WouldRaise {
-            first_ms: one.first_ms,
-            last_ms: one.last_ms,
-            events: one.events,
-            concerned: one
-                .whom
+    fn shadow_examples(&self, rule: &str) -> ApiResult<Vec<ShadowAlertView>> {
+        let view = |example: &ShadowExample| ShadowAlertView {
+            first_ms: example.first_ms,
+            last_ms: example.last_ms,
+            events: example.events,
+            concerned: example
+                .entities
                 .iter()
-                .map(|(entity, events)| Concerned { entity: entity.clone(), events: *events })
+                .map(|(entity, events)| EntityEventCount { entity: entity.clone(), events: *events })
                 .collect(),
         };
         for shard in 0..self.node.cluster().detection_shards {
-            let read = |error| internal_problem("the alerts of rules in shadow cannot be read", &error);
-            if let Some(found) = shard::would_raise(&self.node, shard).map_err(read)?.get(rule) {
-                return Ok(found.iter().map(view).collect());
+            let read_error = |error| internal_problem("the alerts of rules in shadow cannot be read", &error);
+            if let Some(examples) = shard::load_examples(&self.node, shard).map_err(read_error)?.get(rule) {
+                return Ok(examples.iter().map(view).collect());
             }
         }
         Ok(Vec::new())
     }
 
     /// Stores a request to promote a rule. The shards poll for such requests.
-    pub(super) async fn promote_rule(&self, who: &Requester, id: &str, request: ChargeRule) -> ApiResult<RuleDetail> {
+    pub(super) async fn promote_rule(
+        &self,
+        requester: &Requester,
+        id: &str,
+        request: PromoteRule,
+    ) -> ApiResult<RuleDetail> {
         let loaded = self.rules.borrow().clone();
         let reference = {
-            let all = list_rules(&loaded.rules, None);
-            find(&all, id).ok_or(Problem::not_found("rule"))?.header.reference.clone()
+            let listed_rules = list_rules(&loaded.rules, None);
+            find_rule(&listed_rules, id).ok_or(Problem::not_found("rule"))?.header.reference.clone()
         };
         let rejected = self.shard_statuses()?.into_iter().flatten().filter_map(|status| status.rejected);
         if let Some(rejected) = rejected.into_iter().find(|rejected| rejected.rules.contains(&reference.id)) {
-            let why = format!("the rule's rollout failed, and is not retried until it changes: {}", rejected.why);
-            return Err(Problem::conflict(why));
+            let message = format!("the rule's rollout failed, and is not retried until it changes: {}", rejected.why);
+            return Err(Problem::conflict(message));
         }
         let promotion = Promotion {
             rule: reference.id.clone(),
-            meaning: reference.semantic_hash,
+            semantic_hash: reference.semantic_hash,
             at_ms: self.node.world.clock.wall_ms(),
-            by: who.session.account().login.as_str().to_owned(),
+            by: requester.session.account().login.as_str().to_owned(),
             why: request.why,
         };
         // There is one record for each rule, so that a new request replaces the previous one.
         let key = format!("{PROMOTION_PREFIX}{}", &blake3::hash(reference.id.as_bytes()).to_hex()[..32]);
         let resource = Some(format!("detection/rules/{}", reference.id));
-        let draft = AuditDraft { resource, ..self.node.caller_draft(who, audit::Action::RulePromote) };
+        let draft = AuditDraft { resource, ..self.node.caller_draft(requester, audit::Action::RulePromote) };
         self.node.store_json(platform::POLICIES, key, WriteCondition::Always, &promotion, draft).await?;
         self.rule_detail(None, &reference.id)
     }
 }
 
-fn list(
+fn build_rule_list(
     loaded: &RuleSnapshot,
-    statuses: &[Option<Status>],
+    statuses: &[Option<StoredShardStatus>],
     tenant: Option<&str>,
     filter: &RuleFilter,
 ) -> ApiResult<RuleList> {
     let identity = loaded.rules.content_hash();
     let rules = tenant.map_or(Cow::Borrowed(&*loaded.rules), |tenant| Cow::Owned(loaded.rules.for_tenant(tenant)));
-    let all = list_rules(&rules, tenant);
-    let total = all.len() as u64;
-    let (page, next) = paged(all, &filter.page)?;
-    let view = |one: ListedRule<'_>| rule_view(&one, identity, statuses);
+    let listed_rules = list_rules(&rules, tenant);
+    let total = listed_rules.len() as u64;
+    let (page, next) = paginate(listed_rules, &filter.page)?;
+    let view = |listed: ListedRule<'_>| rule_view(&listed, identity, statuses);
     Ok(RuleList { rules: page.into_iter().map(view).collect(), total, next })
 }
 
-fn rule_view(one: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<Status>]) -> RuleView {
-    let reference = &one.header.reference;
-    let (audience, tenant) = match &one.header.audience {
+fn rule_view(listed: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<StoredShardStatus>]) -> RuleView {
+    let reference = &listed.header.reference;
+    let (audience, tenant) = match &listed.header.audience {
         Audience::Platform => ("platform", None),
         Audience::Tenants => ("tenants", None),
         Audience::Tenant(tenant) => ("tenant", Some(tenant.to_string())),
     };
     RuleView {
         id: reference.id.to_string(),
-        name: other_name(&one.header.name, &reference.id),
+        name: name_if_distinct(&listed.header.name, &reference.id),
         title: reference.title.to_string(),
-        level: severity(one.header.severity),
-        kind: one.kind.into(),
+        level: to_api_severity(listed.header.severity),
+        kind: listed.kind.into(),
         tags: reference.tags.iter().map(ToString::to_string).collect(),
         audience: audience.into(),
         tenant,
-        alerts: one.raises_alerts,
-        shadow: one.header.is_shadow,
+        alerts: listed.raises_alerts,
+        shadow: listed.header.is_shadow,
         semantic_hash: reference.semantic_hash.to_string(),
-        status: status_text(one, loaded, statuses),
-        trial: on_trial(&reference.id, statuses),
+        status: status_text(listed, loaded, statuses),
+        trial: rollout_view(&reference.id, statuses),
     }
 }
 
@@ -195,9 +202,10 @@ fn exception_view((filter, narrowed): &(SigmaFilter, usize)) -> RuleException {
     }
 }
 
-fn status_text(one: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<Status>]) -> String {
-    let id = &one.header.reference.id;
-    let has_loaded = |status: &Option<Status>| status.as_ref().is_some_and(|status| status.known == Some(loaded));
+fn status_text(listed: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<StoredShardStatus>]) -> String {
+    let id = &listed.header.reference.id;
+    let has_loaded =
+        |status: &Option<StoredShardStatus>| status.as_ref().is_some_and(|status| status.loaded_hash == Some(loaded));
     if !statuses.iter().all(has_loaded) {
         return "not known to all shards yet".into();
     }
@@ -206,17 +214,19 @@ fn status_text(one: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<St
     if let Some(rejected) = rejected {
         return format!("rejected: {}", rejected.why);
     }
-    match on_trial(id, statuses).as_ref().map(|trial| trial.phase.as_str()) {
+    match rollout_view(id, statuses).as_ref().map(|rollout| rollout.phase.as_str()) {
         Some("shadow") => return "on trial in shadow".into(),
         Some(_) => return "in charge, and watched".into(),
         None => {}
     }
     // A status lists only some rules, so a rule that is missing there may be in rollout nevertheless.
-    let is_truncated = |status: &Status| {
-        let of_trial = status.trial.as_ref().is_some_and(|trial| trial.new > trial.first.len() as u64);
-        of_trial || status.rejected.as_ref().is_some_and(|rejected| rejected.rules.len() >= RULES_LISTED_MAX)
+    let is_truncated = |status: &StoredShardStatus| {
+        let is_rollout_truncated =
+            status.rollout.as_ref().is_some_and(|rollout| rollout.rule_count > rollout.top_rules.len() as u64);
+        is_rollout_truncated
+            || status.rejected.as_ref().is_some_and(|rejected| rejected.rules.len() >= RULES_LISTED_MAX)
     };
-    match (one.header.is_shadow, reports().any(is_truncated)) {
+    match (listed.header.is_shadow, reports().any(is_truncated)) {
         (true, _) => "in shadow: it counts what it would raise".into(),
         (false, true) => "in charge, or on trial with many others".into(),
         (false, false) => "in charge".into(),
@@ -224,26 +234,26 @@ fn status_text(one: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<St
 }
 
 /// Returns the progress of a rule's rollout.
-fn on_trial(id: &str, statuses: &[Option<Status>]) -> Option<RuleTrial> {
-    let of = |status: &Status| {
-        let trial: &InRollout = status.trial.as_ref()?;
-        let (_, alerts, allowed) = trial.first.iter().find(|(rule, ..)| **rule == *id)?;
-        let rule_phase = trial.phases.get(id);
-        Some(RuleTrial {
+fn rollout_view(id: &str, statuses: &[Option<StoredShardStatus>]) -> Option<RuleRolloutProgress> {
+    let view_from = |status: &StoredShardStatus| {
+        let rollout: &RolloutStatus = status.rollout.as_ref()?;
+        let (_, alerts, allowed) = rollout.top_rules.iter().find(|(rule, ..)| **rule == *id)?;
+        let rule_phase = rollout.phases.get(id);
+        Some(RuleRolloutProgress {
             phase: rule_phase.map_or(&status.phase, |rule_phase| &rule_phase.phase).clone(),
-            since_ms: rule_phase.map_or(trial.since_ms, |rule_phase| rule_phase.since_ms),
-            until_ms: rule_phase.map_or(trial.since_ms, |rule_phase| rule_phase.until_ms),
+            since_ms: rule_phase.map_or(rollout.since_ms, |rule_phase| rule_phase.since_ms),
+            until_ms: rule_phase.map_or(rollout.since_ms, |rule_phase| rule_phase.until_ms),
             alerts: *alerts,
             allowed: *allowed,
         })
     };
-    statuses.iter().flatten().find_map(of)
+    statuses.iter().flatten().find_map(view_from)
 }
 
-fn made_of(rule: &Rule) -> RuleSource {
+fn source_view(rule: &Rule) -> BaseRuleView {
     let text = |part: &Option<Arc<str>>| part.as_deref().map(str::to_owned);
     let header = &rule.header;
-    RuleSource {
+    BaseRuleView {
         rule: header.name.as_ref().unwrap_or(&header.reference.id).to_string(),
         product: text(&rule.source.product),
         category: text(&rule.source.category),
@@ -252,7 +262,7 @@ fn made_of(rule: &Rule) -> RuleSource {
 }
 
 /// Finds a rule by its id, or else by its name.
-fn find<'a, 'b>(all: &'a [ListedRule<'b>], id: &str) -> Option<&'a ListedRule<'b>> {
-    let by_name = || all.iter().find(|one| one.header.name.as_deref() == Some(id));
-    all.iter().find(|one| &*one.header.reference.id == id).or_else(by_name)
+fn find_rule<'a, 'b>(listed_rules: &'a [ListedRule<'b>], id: &str) -> Option<&'a ListedRule<'b>> {
+    let by_name = || listed_rules.iter().find(|listed| listed.header.name.as_deref() == Some(id));
+    listed_rules.iter().find(|listed| &*listed.header.reference.id == id).or_else(by_name)
 }

@@ -11,16 +11,16 @@ mod read;
 mod restore;
 mod rules;
 
-use super::examples::{self, ExamplePublisher, Examples, WOULD_RAISE};
-use super::gauge::Gauges;
-use super::record::{effect_transaction, match_transaction};
-use super::replay::Replay;
+use super::examples::{self, EXAMPLES_KEY, ExamplePublisher, ShadowExamples};
+use super::metrics::ShardMetrics;
+use super::replay::ReplayDeduplicator;
 use super::reprocess::Reprocessor;
 use super::rollout::Rollouts;
-use super::rollout::memo::{Memo, WATCHED};
-use super::segments::Segments;
-use super::status::{STATUS, Status, StatusPublisher};
-use crate::ingest::follower::Follower;
+use super::rollout::saved::{SavedRollouts, WATCHED_KEY};
+use super::segments::SegmentStore;
+use super::status::{STATUS_KEY, StatusPublisher, StoredShardStatus};
+use super::transactions::{effect_transaction, match_transaction};
+use crate::ingest::follower::LogFollower;
 use crate::ingest::streams;
 use crate::rules::snapshot::RuleSnapshot;
 use async_trait::async_trait;
@@ -41,57 +41,57 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// The interval at which progress is stored if there are no alerts.
-const REPORT_EVERY_MS: u64 = 1_000;
+const CHECKPOINT_INTERVAL_MS: u64 = 1_000;
 /// The number of matches after which a checkpoint is stored early. A large checkpoint is split into parts and written
 /// twice, and its last part delays the commands of clients.
-const REPORT_MATCHES: u64 = 256;
+const CHECKPOINT_MATCHES: u64 = 256;
 /// The maximum interval between two time steps of the detector.
-const TICK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which new events are gathered, since looking at the streams costs more than evaluating a few events.
-const GATHER: Duration = Duration::from_millis(25);
+const BATCH_DELAY: Duration = Duration::from_millis(25);
 
 /// The row with the positions in the streams.
-const CURSOR: &[u8] = b"c";
+const CURSOR_KEY: &[u8] = b"c";
 /// The key prefix of the records with operators' requests to promote rules.
 pub(crate) const PROMOTION_PREFIX: &str = "charge/";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Cursor {
+struct ShardCursor {
     /// The next sequence number of each stream.
     next: BTreeMap<String, u64>,
 }
 
-pub fn task_of(shard: u16) -> String {
+pub fn task_name(shard: u16) -> String {
     format!("detect/{shard}")
 }
 
 /// Returns the next position of a shard in each stream.
-pub(crate) fn positions_of(node: &Node, shard: u16) -> io::Result<BTreeMap<String, u64>> {
-    let row = node.home_group().machine.task_rows(&task_of(shard), CURSOR)?.pop();
-    Ok(row.and_then(|(_, row)| decode::<Cursor>(&row).ok()).unwrap_or_default().next)
+pub(crate) fn load_positions(node: &Node, shard: u16) -> io::Result<BTreeMap<String, u64>> {
+    let row = node.home_group().machine.task_rows(&task_name(shard), CURSOR_KEY)?.pop();
+    Ok(row.and_then(|(_, row)| decode::<ShardCursor>(&row).ok()).unwrap_or_default().next)
 }
 
 /// Returns the lowest position in a stream that some shard of the region has not read yet.
-pub fn next_of_all(node: &Node, stream: &str) -> io::Result<u64> {
-    let next = |shard| Ok(positions_of(node, shard)?.get(stream).copied().unwrap_or(0));
-    (0..node.cluster().detection_shards).map(next).try_fold(u64::MAX, |all, next: io::Result<u64>| Ok(all.min(next?)))
+pub fn min_position(node: &Node, stream: &str) -> io::Result<u64> {
+    let next = |shard| Ok(load_positions(node, shard)?.get(stream).copied().unwrap_or(0));
+    (0..node.cluster().detection_shards).map(next).try_fold(u64::MAX, |min, next: io::Result<u64>| Ok(min.min(next?)))
 }
 
-pub(crate) fn status_of(node: &Node, shard: u16) -> io::Result<Option<Status>> {
-    let row = node.home_group().machine.task_rows(&task_of(shard), STATUS)?.pop();
-    Ok(row.and_then(|(_, row)| Status::read(&row)))
+pub(crate) fn load_status(node: &Node, shard: u16) -> io::Result<Option<StoredShardStatus>> {
+    let row = node.home_group().machine.task_rows(&task_name(shard), STATUS_KEY)?.pop();
+    Ok(row.and_then(|(_, row)| StoredShardStatus::decode(&row)))
 }
 
 /// Returns examples of the alerts that a shard's rules in shadow would have raised.
-pub fn would_raise(node: &Node, shard: u16) -> io::Result<Examples> {
-    let row = node.home_group().machine.task_rows(&task_of(shard), WOULD_RAISE)?.pop();
-    Ok(row.map(|(_, row)| examples::read(&row)).unwrap_or_default())
+pub fn load_examples(node: &Node, shard: u16) -> io::Result<ShadowExamples> {
+    let row = node.home_group().machine.task_rows(&task_name(shard), EXAMPLES_KEY)?.pop();
+    Ok(row.map(|(_, row)| examples::decode_examples(&row)).unwrap_or_default())
 }
 
 pub struct Shard {
     pub number: u16,
     /// The number of shards.
-    pub of: u16,
+    pub shard_count: u16,
     /// The current rules of all shards.
     pub rules: watch::Receiver<RuleSnapshot>,
     /// The list that locates addresses, if one is configured.
@@ -106,7 +106,7 @@ impl LeasedTask for Shard {
     }
 
     fn name(&self) -> String {
-        task_of(self.number)
+        task_name(self.number)
     }
 
     fn runtime<'a>(&self, world: &'a World) -> Option<&'a Handle> {
@@ -114,107 +114,111 @@ impl LeasedTask for Shard {
     }
 
     async fn run(&self, lease: LeaseHandle) -> LeaseLost {
-        let Err(lost) = Runner::run(lease, self).await;
+        let Err(lost) = ShardRunner::run(lease, self).await;
         lost
     }
 }
 
 impl Shard {
     /// Returns the shard's share of a rule set.
-    fn own(&self, rules: &RuleSet, has_match_records: bool) -> Arc<RuleSet> {
-        let own = rules.shard(u32::from(self.number), u32::from(self.of));
-        Arc::new(if has_match_records { own.across_regions() } else { own })
+    fn select_rules(&self, rules: &RuleSet, has_match_records: bool) -> Arc<RuleSet> {
+        let shard_rules = rules.shard(u32::from(self.number), u32::from(self.shard_count));
+        Arc::new(if has_match_records { shard_rules.across_regions() } else { shard_rules })
     }
 }
 
 /// The state of a shard while this node holds its lease.
-struct Runner {
+struct ShardRunner {
     lease: LeaseHandle,
     addresses: Option<Arc<CountryLookup>>,
-    follower: Follower,
+    follower: LogFollower,
     detector: Detector,
-    segments: Segments,
-    cursor: Cursor,
+    segments: SegmentStore,
+    cursor: ShardCursor,
     rollouts: Rollouts,
     /// The state of the rollouts at the last checkpoint.
-    memo: Option<Memo>,
-    late: Reprocessor,
-    replay: Replay,
-    gauges: Gauges,
-    publisher: StatusPublisher,
-    examples: ExamplePublisher,
+    saved_rollouts: Option<SavedRollouts>,
+    reprocessor: Reprocessor,
+    deduplicator: ReplayDeduplicator,
+    metrics: ShardMetrics,
+    status_publisher: StatusPublisher,
+    example_publisher: ExamplePublisher,
     /// The identity of the rules of all shards.
-    known: SemanticHash,
+    loaded_hash: SemanticHash,
     /// Whether the rules are those for several regions.
     has_match_records: bool,
     /// The time of receipt up to which everything has been read.
-    read_ms: u64,
-    reported_ms: u64,
-    reported_matches: u64,
+    watermark_ms: u64,
+    checkpoint_ms: u64,
+    checkpoint_matches: u64,
     /// Whether there is something for the next checkpoint to store.
     is_dirty: bool,
 }
 
-impl Runner {
+impl ShardRunner {
     /// Continues from the last checkpoint until the lease is lost. Each iteration reads events, advances the time once
     /// per [`TICK_INTERVAL`], stores a checkpoint if one is due, and applies changed rules.
     async fn run(lease: LeaseHandle, shard: &Shard) -> Result<std::convert::Infallible, LeaseLost> {
         let mut rules = shard.rules.clone();
-        let first = rules.borrow_and_update().clone();
-        let (mut runner, mut own) = Self::restore(lease, shard, &first).await?;
-        let mut all = first.rules;
-        let mut ticked_ms = 0;
+        let initial = rules.borrow_and_update().clone();
+        let (mut runner, mut shard_rules) = Self::restore(lease, shard, &initial).await?;
+        let mut all_rules = initial.rules;
+        let mut last_tick_ms = 0;
         let mut effects = Vec::new();
         loop {
             // A second region has joined, or only one is left. The rules change without a rollout, during which match
             // records would be missed.
             if runner.has_match_records != streams::has_match_records(&runner.lease.node) {
                 runner.has_match_records = !runner.has_match_records;
-                own = shard.own(&all, runner.has_match_records);
+                shard_rules = shard.select_rules(&all_rules, runner.has_match_records);
                 let keys = runner.detector.counts().keys;
-                runner.rollouts.replace(Arc::clone(&own), &mut runner.detector);
+                runner.rollouts.replace(Arc::clone(&shard_rules), &mut runner.detector);
                 if runner.detector.counts().keys < keys {
                     let text = "correlations across regions restart, because a second region has joined or left";
                     runner.lease.alert_degraded(text.into()).await;
                 }
-                runner.publisher.invalidate();
+                runner.status_publisher.invalidate();
             }
-            let round = runner.read(&mut effects);
+            let round = runner.read_streams(&mut effects);
             // All shards read the same logs, so only one reports gaps.
             if shard.number == 0 {
                 runner.record_gaps(round.gaps).await;
             }
             let now_ms = runner.lease.node.world.clock.wall_ms();
-            if now_ms >= ticked_ms + TICK.as_millis() as u64 {
-                ticked_ms = now_ms;
-                runner.detector.step(runner.read_ms, Input::Tick, &mut effects);
-                runner.rollouts.tick(now_ms, runner.read_ms);
-                runner.promote(now_ms);
-                runner.gauges.update(runner.detector.counts(), runner.late.waiting(), runner.rollouts.phase());
+            if now_ms >= last_tick_ms + TICK_INTERVAL.as_millis() as u64 {
+                last_tick_ms = now_ms;
+                runner.detector.step(runner.watermark_ms, Input::Tick, &mut effects);
+                runner.rollouts.tick(now_ms, runner.watermark_ms);
+                runner.apply_promotions(now_ms);
+                runner.metrics.update(
+                    runner.detector.counts(),
+                    runner.reprocessor.queue_len(),
+                    runner.rollouts.phase(),
+                );
                 runner.publish_status(now_ms);
             }
             runner.rollouts.observe(now_ms, round.count, &effects);
             runner.collect_reprocessed(now_ms, &mut effects).await;
             // Alerts are stored at once; mere progress only after an interval, or after many matches.
-            let is_due = runner.is_dirty && now_ms >= runner.reported_ms + REPORT_EVERY_MS;
-            let has_many_matches = runner.detector.counts().matches >= runner.reported_matches + REPORT_MATCHES;
+            let is_due = runner.is_dirty && now_ms >= runner.checkpoint_ms + CHECKPOINT_INTERVAL_MS;
+            let has_many_matches = runner.detector.counts().matches >= runner.checkpoint_matches + CHECKPOINT_MATCHES;
             if !effects.is_empty() || is_due || has_many_matches {
-                runner.report(now_ms, &mut effects).await?;
+                runner.checkpoint(now_ms, &mut effects).await?;
             }
             if rules.has_changed().unwrap_or(false) {
                 let snapshot = rules.borrow_and_update().clone();
                 // A forecast arrives together with its rules, which may be known already.
-                if !Arc::ptr_eq(&snapshot.rules, &all) {
-                    runner.known = snapshot.rules.content_hash();
-                    own = shard.own(&snapshot.rules, runner.has_match_records);
-                    all = Arc::clone(&snapshot.rules);
+                if !Arc::ptr_eq(&snapshot.rules, &all_rules) {
+                    runner.loaded_hash = snapshot.rules.content_hash();
+                    shard_rules = shard.select_rules(&snapshot.rules, runner.has_match_records);
+                    all_rules = Arc::clone(&snapshot.rules);
                 }
-                runner.propose(now_ms, &own, &snapshot);
+                runner.propose(now_ms, &shard_rules, &snapshot);
             }
-            runner.change_rules(now_ms, &mut effects).await?;
+            runner.apply_rule_changes(now_ms, &mut effects).await?;
             let addresses = runner.addresses.clone();
             let active = runner.rollouts.active();
-            runner.late.start_next(&runner.lease.node, addresses, active, &runner.cursor.next);
+            runner.reprocessor.start_next(&runner.lease.node, addresses, active, &runner.cursor.next);
             if round.has_more {
                 tokio::task::yield_now().await;
                 continue;
@@ -222,28 +226,28 @@ impl Runner {
             if round.count == 0 {
                 runner.wait().await;
             }
-            runner.follower.gather(GATHER).await;
+            runner.follower.gather(BATCH_DELAY).await;
         }
     }
 
     /// Updates the shard's status and examples if they have changed.
     fn publish_status(&mut self, now_ms: u64) {
-        if self.publisher.is_due(now_ms) {
-            let on_trial = self.rollouts.secondary().into_iter().flat_map(Detector::shadows);
-            let on_trial = on_trial.filter(|(rule, _)| self.rollouts.is_in_shadow(rule));
-            self.is_dirty |= self.examples.update(self.detector.shadows().iter().chain(on_trial));
-            let known = Some(self.known);
-            let late_spans = self.late.waiting() as u64;
-            let status = Status { known, late_spans, ..self.rollouts.status(now_ms) };
-            self.is_dirty |= self.publisher.update(now_ms, status.with_counts(&self.detector));
+        if self.status_publisher.is_due(now_ms) {
+            let in_rollout = self.rollouts.shadow_detector().into_iter().flat_map(Detector::shadows);
+            let in_rollout = in_rollout.filter(|(rule, _)| self.rollouts.is_in_shadow(rule));
+            self.is_dirty |= self.example_publisher.update(self.detector.shadows().iter().chain(in_rollout));
+            let loaded_hash = Some(self.loaded_hash);
+            let late_spans = self.reprocessor.queue_len() as u64;
+            let status = StoredShardStatus { loaded_hash, late_spans, ..self.rollouts.status(now_ms) };
+            self.is_dirty |= self.status_publisher.update(now_ms, status.with_counts(&self.detector));
         }
     }
 
     /// Adds the effects of a reprocessed span of late events, if one has finished.
     async fn collect_reprocessed(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        let Some(result) = self.late.take_result().await else { return };
+        let Some(result) = self.reprocessor.take_result().await else { return };
         match result {
-            Ok(found) => effects.extend(found),
+            Ok(late_effects) => effects.extend(late_effects),
             // The span was not evaluated: the detector records its late events as a loss.
             Err((rule, events)) => self.detector.record_skipped_late(now_ms, &rule, events, effects),
         }
@@ -255,30 +259,33 @@ impl Runner {
         tokio::select! {
             biased;
             // Changes between reading and subscribing are found after one tick at the latest.
-            _ = tokio::time::timeout(TICK, self.follower.changed()) => {}
-            () = self.late.wait() => {}
+            _ = tokio::time::timeout(TICK_INTERVAL, self.follower.changed()) => {}
+            () = self.reprocessor.wait() => {}
         }
     }
 
     /// Stores the alerts together with the state and the positions.
-    async fn report(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), LeaseLost> {
+    async fn checkpoint(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), LeaseLost> {
         let node = Arc::clone(&self.lease.node);
-        for (rule, events) in self.late.add(now_ms, self.detector.take_reprocess_spans()) {
+        for (rule, events) in self.reprocessor.add(now_ms, self.detector.take_reprocess_spans()) {
             self.detector.record_skipped_late(now_ms, &rule, events, effects);
         }
-        self.replay.deduplicate(&node, effects);
-        let tuples = self.detector.take_match_records();
+        self.deduplicator.deduplicate(&node, effects);
+        let match_records = self.detector.take_match_records();
         let writes = effects.drain(..).filter_map(|effect| effect_transaction(&node, effect));
-        let writes = writes.chain(tuples.iter().filter_map(|tuple| match_transaction(&node, tuple))).collect();
-        let rows = self.segments.store(self.detector.take_rows()).into_iter();
-        let rows = rows.chain([(CURSOR.to_vec(), Some(encode(&self.cursor)))]);
-        let rows = rows.chain(self.late.take_rows()).chain(self.replay.take_rows()).chain(self.examples.take_row());
-        let watched = self.rollouts.take_watched().map(|all| (WATCHED.to_vec(), Some(encode(&all))));
-        let rows = rows.chain(self.publisher.take_row()).chain(self.take_memo()).chain(watched).collect();
+        let writes = writes.chain(match_records.iter().filter_map(|record| match_transaction(&node, record))).collect();
+        let rows = self.segments.apply_changes(self.detector.take_rows()).into_iter();
+        let rows = rows.chain([(CURSOR_KEY.to_vec(), Some(encode(&self.cursor)))]);
+        let rows = rows
+            .chain(self.reprocessor.take_rows())
+            .chain(self.deduplicator.take_rows())
+            .chain(self.example_publisher.take_row());
+        let watched = self.rollouts.take_watched().map(|groups| (WATCHED_KEY.to_vec(), Some(encode(&groups))));
+        let rows = rows.chain(self.status_publisher.take_row()).chain(self.take_rollout_row()).chain(watched).collect();
         self.lease.checkpoint(rows, writes).await?;
-        self.reported_ms = now_ms;
+        self.checkpoint_ms = now_ms;
         self.is_dirty = false;
-        self.reported_matches = self.detector.counts().matches;
+        self.checkpoint_matches = self.detector.counts().matches;
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! The status of a shard. Its leaseholder stores it in a row of the leased task, where every node can read it.
 
-use super::gauge::counters;
+use super::metrics::counters;
 use detection::SemanticHash;
 use detection::engine::{Detector, DetectorCounts};
 use detection::rollout::RuleSetId;
@@ -10,18 +10,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The key of the row with the status.
-pub(crate) const STATUS: &[u8] = b"h";
+pub(crate) const STATUS_KEY: &[u8] = b"h";
 const UPDATE_INTERVAL_MS: u64 = 10_000;
 /// The maximum number of rules in each list. Those with the most alerts are listed.
 pub(crate) const RULES_LISTED_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Status {
+pub(crate) struct StoredShardStatus {
     /// The time of the status, in milliseconds since 1970.
     pub(crate) at_ms: u64,
     /// The identity of all rules that the node has loaded, for all shards: [`detection::rules::RuleSet::content_hash`].
-    pub(crate) known: Option<SemanticHash>,
+    #[serde(rename = "known")]
+    pub(crate) loaded_hash: Option<SemanticHash>,
     /// The identity of the shard's active rules.
     #[serde(rename = "in_charge")]
     pub(crate) active: Option<RuleSetId>,
@@ -29,8 +30,9 @@ pub(crate) struct Status {
     pub(crate) correlations: u64,
     /// The rollout phase: `steady`, `shadow` or `watched`.
     pub(crate) phase: String,
-    pub(crate) trial: Option<InRollout>,
-    pub(crate) rejected: Option<Rejected>,
+    #[serde(rename = "trial")]
+    pub(crate) rollout: Option<RolloutStatus>,
+    pub(crate) rejected: Option<RolloutFailure>,
     /// The rules in shadow, with the number of alerts that each would have raised.
     pub(crate) shadows: Vec<(Arc<str>, u64)>,
     /// The number of spans of late events that wait for reprocessing.
@@ -44,16 +46,19 @@ pub(crate) struct Status {
 
 /// The rules in rollout.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct InRollout {
+pub(crate) struct RolloutStatus {
     pub(crate) set: Option<RuleSetId>,
     pub(crate) since_ms: u64,
     pub(crate) events: u64,
     /// Whether the backtest has delivered its forecast.
-    pub(crate) is_foretold: bool,
+    #[serde(rename = "is_foretold")]
+    pub(crate) has_forecast: bool,
     /// The number of rules in rollout. The others are active already, or raise no alerts.
-    pub(crate) new: u64,
+    #[serde(rename = "new")]
+    pub(crate) rule_count: u64,
     /// The rules in rollout with the most alerts: id, alerts in this phase, and the number allowed until now.
-    pub(crate) first: Vec<(Arc<str>, u64, Option<u64>)>,
+    #[serde(rename = "first")]
+    pub(crate) top_rules: Vec<(Arc<str>, u64, Option<u64>)>,
     /// The phase of each of these rules.
     #[serde(default, rename = "standing")]
     pub(crate) phases: BTreeMap<Arc<str>, RulePhase>,
@@ -72,22 +77,22 @@ pub(crate) struct RulePhase {
 /// The rules whose rollout has failed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Rejected {
+pub(crate) struct RolloutFailure {
     pub(crate) why: String,
     /// The ids of the first of these rules.
     pub(crate) rules: Vec<Arc<str>>,
 }
 
-impl Rejected {
+impl RolloutFailure {
     /// Combines the failed parts of a rollout, or returns `None` if there are none.
-    pub fn of<'a>(failed: impl Iterator<Item = (&'a str, &'a BTreeSet<Arc<str>>)>) -> Option<Self> {
-        let (why, rules): (Vec<&str>, Vec<&BTreeSet<Arc<str>>>) = failed.take(RULES_LISTED_MAX).unzip();
+    pub fn combine<'a>(failed: impl Iterator<Item = (&'a str, &'a BTreeSet<Arc<str>>)>) -> Option<Self> {
+        let (reasons, rules): (Vec<&str>, Vec<&BTreeSet<Arc<str>>>) = failed.take(RULES_LISTED_MAX).unzip();
         let rules = rules.into_iter().flatten().take(RULES_LISTED_MAX).cloned().collect();
-        (!why.is_empty()).then(|| Self { why: why.join("; "), rules })
+        (!reasons.is_empty()).then(|| Self { why: reasons.join("; "), rules })
     }
 }
 
-impl Status {
+impl StoredShardStatus {
     pub(crate) fn with_counts(mut self, detector: &Detector) -> Self {
         let counts: DetectorCounts = detector.counts();
         self.keys = counts.keys;
@@ -100,7 +105,7 @@ impl Status {
         self
     }
 
-    pub fn read(row: &[u8]) -> Option<Self> {
+    pub fn decode(row: &[u8]) -> Option<Self> {
         serde_json::from_slice(row).inspect_err(|error| tracing::warn!(%error, "a shard's status cannot be read")).ok()
     }
 }
@@ -108,7 +113,7 @@ impl Status {
 /// Returns the rules with the most alerts.
 pub(crate) fn top_rules(rules: impl Iterator<Item = (Arc<str>, u64)>) -> Vec<(Arc<str>, u64)> {
     let mut rules: Vec<_> = rules.collect();
-    rules.sort_by(|one, other| (other.1, &one.0).cmp(&(one.1, &other.0)));
+    rules.sort_by(|left, right| (right.1, &left.0).cmp(&(left.1, &right.0)));
     rules.truncate(RULES_LISTED_MAX);
     rules
 }
@@ -116,7 +121,7 @@ pub(crate) fn top_rules(rules: impl Iterator<Item = (Arc<str>, u64)>) -> Vec<(Ar
 /// Detects changes of the status, and holds its row until the shard's next checkpoint takes it.
 #[derive(Default)]
 pub(crate) struct StatusPublisher {
-    published: Status,
+    published: StoredShardStatus,
     checked_ms: Option<u64>,
     row: Option<RowUpdate>,
 }
@@ -132,13 +137,13 @@ impl StatusPublisher {
     }
 
     /// Prepares the row if the status has changed. Returns whether there is something to store.
-    pub fn update(&mut self, now_ms: u64, status: Status) -> bool {
+    pub fn update(&mut self, now_ms: u64, status: StoredShardStatus) -> bool {
         self.checked_ms = Some(now_ms);
-        if (Status { at_ms: self.published.at_ms, ..status.clone() }) == self.published {
+        if (StoredShardStatus { at_ms: self.published.at_ms, ..status.clone() }) == self.published {
             return false;
         }
-        self.published = Status { at_ms: now_ms, ..status };
-        self.row = serde_json::to_vec(&self.published).ok().map(|row| (STATUS.to_vec(), Some(row)));
+        self.published = StoredShardStatus { at_ms: now_ms, ..status };
+        self.row = serde_json::to_vec(&self.published).ok().map(|row| (STATUS_KEY.to_vec(), Some(row)));
         true
     }
 
@@ -152,31 +157,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_as_it_was_is_not_stored_again() {
+    fn unchanged_status_is_not_stored_again() {
         let mut publisher = StatusPublisher::default();
         assert!(publisher.is_due(0));
-        let status = Status { phase: "steady".into(), ..Status::default() };
+        let status = StoredShardStatus { phase: "steady".into(), ..StoredShardStatus::default() };
         assert!(publisher.update(1, status.clone()) && publisher.take_row().is_some());
         assert!(!publisher.is_due(10_000) && publisher.is_due(10_001));
         publisher.invalidate();
         assert!(publisher.is_due(2));
         assert!(!publisher.update(10_001, status.clone()) && publisher.take_row().is_none());
-        assert!(publisher.update(20_001, Status { late_spans: 1, ..status }));
+        assert!(publisher.update(20_001, StoredShardStatus { late_spans: 1, ..status }));
         let (key, row) = publisher.take_row().unwrap();
-        let read = Status::read(&row.unwrap()).unwrap();
-        assert_eq!((key.as_slice(), read.at_ms, read.late_spans), (STATUS, 20_001, 1));
+        let decoded = StoredShardStatus::decode(&row.unwrap()).unwrap();
+        assert_eq!((key.as_slice(), decoded.at_ms, decoded.late_spans), (STATUS_KEY, 20_001, 1));
     }
 
     #[test]
-    fn a_row_of_another_version_says_what_it_says() {
-        assert_eq!(Status::read(b"{\"at_ms\":7,\"news\":true}"), Some(Status { at_ms: 7, ..Status::default() }));
-        assert_eq!(Status::read(b"?"), None);
+    fn decoding_ignores_unknown_fields() {
+        assert_eq!(
+            StoredShardStatus::decode(b"{\"at_ms\":7,\"news\":true}"),
+            Some(StoredShardStatus { at_ms: 7, ..StoredShardStatus::default() })
+        );
+        assert_eq!(StoredShardStatus::decode(b"?"), None);
     }
 
     #[test]
-    fn those_with_most_alerts_are_told_first() {
+    fn top_rules_sorts_by_alert_count() {
         let rules = (0..200_u64).map(|number| (Arc::from(format!("r{number:03}")), number % 150));
-        let most = top_rules(rules);
-        assert_eq!((most.len(), &*most[0].0, most[0].1), (RULES_LISTED_MAX, "r149", 149));
+        let top = top_rules(rules);
+        assert_eq!((top.len(), &*top[0].0, top[0].1), (RULES_LISTED_MAX, "r149", 149));
     }
 }

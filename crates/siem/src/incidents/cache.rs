@@ -5,8 +5,10 @@
 //! Invariant: readers never see a change that is not stored. A writer holds the lock from applying a change in memory
 //! until it is stored; if storing fails or is interrupted, the cache is left empty and is read again.
 
-use super::escalation::policy::policy_document;
-use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities, is_of_control};
+use super::escalation::policy::load_policy;
+use crate::detection::transactions::{
+    COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities, is_control_plane_alert,
+};
 use api::ApiResult;
 use api::problem::Problem;
 use detection::rules::TENANT_FIELD;
@@ -32,19 +34,19 @@ pub struct CacheState {
     /// The incidents that are not evicted; `None` until the first refresh.
     engine: Option<IncidentEngine>,
     /// The keys of the stored changes that were applied, including those of evicted incidents.
-    known: BTreeSet<String>,
+    known_keys: BTreeSet<String>,
     /// The platform's version vector at the last refresh. While it is current, there is nothing new to read.
     read_at: Option<VersionVector>,
     /// The revision of the policy document that configures how alerts join incidents.
-    policy: Option<u64>,
+    policy_revision: Option<u64>,
     /// The tenants that, under this policy, own the incidents of the alerts shared with them.
-    by_tenant: BTreeSet<Arc<str>>,
+    owning_tenants: BTreeSet<Arc<str>>,
     /// The maximum number of settled incidents in memory, if a test sets it.
     settled_max: Option<usize>,
 }
 
 /// The changes that follow from some inputs. They are applied in memory, but not stored yet.
-pub(crate) struct Decided {
+pub(crate) struct PendingChanges {
     /// One transaction for each input that changes something.
     pub(crate) writes: Vec<RecordTransaction>,
     pub(crate) effects: Vec<IncidentEffect>,
@@ -57,18 +59,18 @@ impl CacheState {
     pub(crate) fn refresh(&mut self, node: &Node) -> ApiResult<&mut IncidentEngine> {
         let machine = &node.home_group().machine;
         // Read before the records, which are therefore at least as new.
-        let now = machine.vector(node.tenant_partition(TenantId::PLATFORM));
+        let vector = machine.vector(node.tenant_partition(TenantId::PLATFORM));
         let options = self.options(node);
         let engine = self.engine.get_or_insert_with(|| IncidentEngine::new(options));
-        if self.read_at.as_ref() != Some(&now) {
-            let unknown = changes(node, |key| !self.known.contains(key))?;
+        if self.read_at.as_ref() != Some(&vector) {
+            let unknown = load_changes(node, |key| !self.known_keys.contains(key))?;
             let (keys, changes): (Vec<String>, Vec<Change>) = unknown.into_iter().unzip();
-            let missing = changes.iter().flat_map(concerns).filter(|id| engine.get(*id).is_none());
+            let missing = changes.iter().flat_map(affected_incidents).filter(|id| engine.get(*id).is_none());
             // Another node may have changed an evicted incident. The new changes then need the earlier ones.
-            let is_evicted = missing.into_iter().any(|id| has_known(&self.known, id));
+            let is_evicted = missing.into_iter().any(|id| has_known_changes(&self.known_keys, id));
             engine.restore(changes);
-            self.known.extend(keys);
-            self.read_at = Some(now);
+            self.known_keys.extend(keys);
+            self.read_at = Some(vector);
             if is_evicted {
                 self.reload(node)?;
             }
@@ -84,13 +86,13 @@ impl CacheState {
 
     /// Applies the current policy document's settings for joining alerts.
     fn apply_policy(&mut self, node: &Node) -> ApiResult<()> {
-        let Some(document) = policy_document(node)? else { return Ok(()) };
-        if self.policy != Some(document.revision) {
-            self.policy = Some(document.revision);
-            if let Ok(config) = document.config() {
+        let Some(document) = load_policy(node)? else { return Ok(()) };
+        if self.policy_revision != Some(document.revision) {
+            self.policy_revision = Some(document.revision);
+            if let Ok(config) = document.parse() {
                 let window_ms = config.join_window_ms.unwrap_or(incidents::JOIN_WINDOW_MS);
                 self.refresh(node)?.set_join_options(config.join_stop_list, window_ms);
-                self.by_tenant = config.join_by_tenant;
+                self.owning_tenants = config.join_by_tenant;
             }
         }
         Ok(())
@@ -99,41 +101,41 @@ impl CacheState {
     /// Reads all changes again, including those of incidents that were settled long ago.
     fn reload(&mut self, node: &Node) -> ApiResult<&mut IncidentEngine> {
         let options = self.options(node);
-        let (keys, changes): (Vec<String>, Vec<Change>) = changes(node, |_| true)?.into_iter().unzip();
-        self.policy = None;
+        let (keys, changes): (Vec<String>, Vec<Change>) = load_changes(node, |_| true)?.into_iter().unzip();
+        self.policy_revision = None;
         let engine = self.engine.insert(IncidentEngine::new(options));
         engine.restore(changes);
-        self.known.extend(keys);
+        self.known_keys.extend(keys);
         Ok(engine)
     }
 
     /// Like [`CacheState::refresh`], but also loads the given incident if it is no longer in memory.
-    pub(crate) fn refresh_with(&mut self, node: &Node, id: IncidentId) -> ApiResult<&mut IncidentEngine> {
+    pub(crate) fn refresh_including(&mut self, node: &Node, id: IncidentId) -> ApiResult<&mut IncidentEngine> {
         let is_missing = self.refresh(node)?.get(id).is_none();
-        if is_missing && has_known(&self.known, id) {
+        if is_missing && has_known_changes(&self.known_keys, id) {
             return self.reload(node);
         }
         self.refresh(node)
     }
 
     /// Gives a shared alert to its tenant if the policy says so. No incident has alerts of two owners.
-    fn with_owner(&mut self, node: &Node, mut input: IncidentInput) -> ApiResult<IncidentInput> {
+    fn assign_owner(&mut self, node: &Node, mut input: IncidentInput) -> ApiResult<IncidentInput> {
         match &mut input {
             IncidentInput::Alert(alert) => {
                 let shared = shared_with(alert, alert.events.len() as u64 + alert.events_left_out);
-                if let Some(tenant) = shared.and_then(|tenant| self.by_tenant.get(tenant)) {
+                if let Some(tenant) = shared.and_then(|tenant| self.owning_tenants.get(tenant)) {
                     alert.tenant = Arc::clone(tenant);
                 }
             }
             // The burst of a rule that does not group by tenant may continue with other tenants' events. Their entities
             // must not appear in this tenant's incident.
-            IncidentInput::Extended { alert, entities: whom, .. } => {
+            IncidentInput::Extended { alert, entities: entity_counts, .. } => {
                 let incidents = self.refresh(node)?.incidents();
-                if let Some(home) = incidents.incident_of_alert(*alert).and_then(|id| incidents.get(id))
-                    && &*home.tenant != "platform"
-                    && stored_alert(node, *alert)?.is_some_and(|stored| !stored.is_for(&home.tenant))
+                if let Some(incident) = incidents.incident_of_alert(*alert).and_then(|id| incidents.get(id))
+                    && &*incident.tenant != "platform"
+                    && load_alert(node, *alert)?.is_some_and(|stored| !stored.is_visible_to(&incident.tenant))
                 {
-                    *whom = EntityCounts::default();
+                    *entity_counts = EntityCounts::default();
                 }
             }
             _ => {}
@@ -143,28 +145,33 @@ impl CacheState {
 
     /// Applies inputs to the incidents in memory, as if the results were stored already. A caller that cannot store
     /// them must discard this cache.
-    pub(crate) fn decide(&mut self, node: &Node, inputs: &[IncidentInput], draft: &AuditDraft) -> ApiResult<Decided> {
+    pub(crate) fn evaluate(
+        &mut self,
+        node: &Node,
+        inputs: &[IncidentInput],
+        draft: &AuditDraft,
+    ) -> ApiResult<PendingChanges> {
         let now_ms = node.now_ms();
-        let mut decided = Decided { writes: Vec::new(), effects: Vec::new(), oversized: Vec::new() };
+        let mut pending = PendingChanges { writes: Vec::new(), effects: Vec::new(), oversized: Vec::new() };
         if inputs.iter().any(|input| matches!(input, IncidentInput::Alert(_))) {
             self.apply_policy(node)?;
         }
         for input in inputs {
             let mut effects = Vec::new();
-            let owned = self.with_owner(node, input.clone())?;
+            let owned_input = self.assign_owner(node, input.clone())?;
             let engine = match input {
                 IncidentInput::Command { incident, command: incidents::IncidentCommand::Merge { from }, .. } => {
-                    self.refresh_with(node, *incident)?;
-                    self.refresh_with(node, *from)?
+                    self.refresh_including(node, *incident)?;
+                    self.refresh_including(node, *from)?
                 }
-                IncidentInput::Command { incident, .. } => self.refresh_with(node, *incident)?,
+                IncidentInput::Command { incident, .. } => self.refresh_including(node, *incident)?,
                 _ => self.refresh(node)?,
             };
-            engine.step(now_ms, owned, &mut effects);
+            engine.step(now_ms, owned_input, &mut effects);
             if let (IncidentInput::Alert(alert), [IncidentEffect::Refused { .. }]) = (input, effects.as_slice()) {
-                decided.oversized.push(alert.id);
+                pending.oversized.push(alert.id);
             }
-            let mut operations = Vec::from_iter(repeated(node, engine, input));
+            let mut operations = Vec::from_iter(copy_remote_change(node, engine, input));
             for effect in &effects {
                 let IncidentEffect::Changed { incident, change } = effect else { continue };
                 let json = change
@@ -180,25 +187,25 @@ impl CacheState {
                     json,
                     resource,
                 ));
-                self.known.insert(key);
+                self.known_keys.insert(key);
             }
             if !operations.is_empty() {
-                decided.writes.push(platform_transaction(operations, draft.clone()));
+                pending.writes.push(platform_transaction(operations, draft.clone()));
             }
-            decided.effects.extend(effects);
+            pending.effects.extend(effects);
         }
-        Ok(decided)
+        Ok(pending)
     }
 }
 
 /// If another region has already grouped this alert about the control plane, returns the operation that stores that
 /// change again, unchanged: this region's sinks get only what is in its own change log.
-fn repeated(node: &Node, engine: &IncidentEngine, input: &IncidentInput) -> Option<RecordOperation> {
-    let IncidentInput::Alert(raised) = input else { return None };
-    let incident =
-        engine.get(engine.incidents().incident_of_alert(raised.id).filter(|_| is_of_control(node, raised))?)?;
+fn copy_remote_change(node: &Node, engine: &IncidentEngine, input: &IncidentInput) -> Option<RecordOperation> {
+    let IncidentInput::Alert(new_alert) = input else { return None };
+    let incident = engine
+        .get(engine.incidents().incident_of_alert(new_alert.id).filter(|_| is_control_plane_alert(node, new_alert))?)?;
     let entry = incident.history.iter().rfind(|entry| match &entry.change.kind {
-        ChangeKind::Opened { alert, .. } | ChangeKind::AlertJoined { alert, .. } => *alert == raised.id,
+        ChangeKind::Opened { alert, .. } | ChangeKind::AlertJoined { alert, .. } => *alert == new_alert.id,
         _ => false,
     })?;
     // A change from a clock that was ahead is ordered by the time of its record, which must stay.
@@ -208,7 +215,7 @@ fn repeated(node: &Node, engine: &IncidentEngine, input: &IncidentInput) -> Opti
     Some(put_json_operation(platform::INCIDENTS, change.key(), WriteCondition::Always, change.encode().ok()?, resource))
 }
 
-fn concerns(change: &Change) -> Vec<IncidentId> {
+fn affected_incidents(change: &Change) -> Vec<IncidentId> {
     match &change.kind {
         ChangeKind::Merged { from } => vec![change.incident, *from],
         _ => vec![change.incident],
@@ -216,40 +223,40 @@ fn concerns(change: &Change) -> Vec<IncidentId> {
 }
 
 /// Returns whether any stored change of an incident is known. Their keys start with the incident's id.
-fn has_known(known: &BTreeSet<String>, id: IncidentId) -> bool {
+fn has_known_changes(known_keys: &BTreeSet<String>, id: IncidentId) -> bool {
     let prefix = format!("{id}/");
-    known.range(prefix.clone()..).next().is_some_and(|key| key.starts_with(&prefix))
+    known_keys.range(prefix.clone()..).next().is_some_and(|key| key.starts_with(&prefix))
 }
 
 /// Returns the changes of incidents whose keys are wanted. Each is a record whose content never changes.
-fn changes(node: &Node, wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<(String, Change)>> {
-    let mut all = Vec::new();
+fn load_changes(node: &Node, is_wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<(String, Change)>> {
+    let mut loaded = Vec::new();
     node.for_each_record(platform::INCIDENTS, "", |key, record| {
-        if !wanted(&key) {
+        if !is_wanted(&key) {
             return;
         }
         let Some(Value::Text(json)) = record.fields.get(&JSON_FIELD).map(FieldState::value) else { return };
         match Change::decode(json.as_bytes()) {
-            Ok(change) => all.push((key, change.with_commit_time(record.version().hlc))),
+            Ok(change) => loaded.push((key, change.with_commit_time(record.version().hlc))),
             Err(error) => tracing::error!(%error, key, "a change of an incident cannot be read"),
         }
     })?;
-    Ok(all)
+    Ok(loaded)
 }
 
 /// Returns all incidents, built from the changes of all regions.
-pub fn incidents(node: &Node) -> ApiResult<Vec<Incident>> {
-    Ok(index(node)?.iter().cloned().collect())
+pub fn load_incidents(node: &Node) -> ApiResult<Vec<Incident>> {
+    Ok(load_index(node)?.iter().cloned().collect())
 }
 
-fn index(node: &Node) -> ApiResult<IncidentIndex> {
+fn load_index(node: &Node) -> ApiResult<IncidentIndex> {
     let mut index = IncidentIndex::new();
-    index.extend(changes(node, |_| true)?.into_iter().map(|(_, change)| change));
+    index.extend(load_changes(node, |_| true)?.into_iter().map(|(_, change)| change));
     Ok(index)
 }
 
 /// A stored alert with its later updates.
-pub struct Stored {
+pub struct StoredAlert {
     pub alert: Alert,
     /// The alert that covers its events, if this one was superseded.
     pub superseded_by: Option<String>,
@@ -258,31 +265,31 @@ pub struct Stored {
     /// The time of the burst's last event, in milliseconds since 1970.
     pub last_ms: Option<u64>,
     /// The entities that its events concern, including those of the burst, with the number of events for each.
-    pub whom: EntityCounts,
+    pub entity_counts: EntityCounts,
 }
 
-impl Stored {
+impl StoredAlert {
     /// Returns the number of events so far, including those that continued the burst.
-    pub fn events(&self) -> u64 {
+    pub fn event_count(&self) -> u64 {
         let listed = self.alert.events.len() as u64 + self.alert.events_left_out;
         self.count.unwrap_or(0).max(listed)
     }
 
     /// Returns all entities that the events concern, as far as they are named.
-    pub fn concerned(&self) -> BTreeSet<Entity> {
+    pub fn entities(&self) -> BTreeSet<Entity> {
         let listed = self.alert.entities.iter().filter_map(entity::normalise_entity);
-        listed.chain(self.whom.iter().map(|(entity, _)| entity.clone())).collect()
+        listed.chain(self.entity_counts.iter().map(|(entity, _)| entity.clone())).collect()
     }
 
     /// Returns the names of the tenants that own the alert or its events.
     pub fn tenants(&self) -> BTreeSet<String> {
-        let named = self.concerned().into_iter().filter(|entity| entity.kind == EntityKind::Tenant);
-        named.map(|entity| entity.name.to_string()).chain([self.alert.tenant.to_string()]).collect()
+        let tenants = self.entities().into_iter().filter(|entity| entity.kind == EntityKind::Tenant);
+        tenants.map(|entity| entity.name.to_string()).chain([self.alert.tenant.to_string()]).collect()
     }
 
     /// Returns whether a tenant's own SOC may see the alert: it is the tenant's, or shared with it.
-    pub fn is_for(&self, tenant: &str) -> bool {
-        *self.alert.tenant == *tenant || shared_with(&self.alert, self.events()) == Some(tenant)
+    pub fn is_visible_to(&self, tenant: &str) -> bool {
+        *self.alert.tenant == *tenant || shared_with(&self.alert, self.event_count()) == Some(tenant)
     }
 
     /// Returns the time of the last event, in milliseconds since 1970.
@@ -290,7 +297,7 @@ impl Stored {
         self.last_ms.unwrap_or(0).max(self.alert.last_ms)
     }
 
-    pub fn of(record: &Record) -> Option<Self> {
+    pub fn from_record(record: &Record) -> Option<Self> {
         let value = |field| record.fields.get(field).map(FieldState::value);
         let number = |field| match value(field) {
             Some(Value::Int(number)) => u64::try_from(number).ok(),
@@ -302,11 +309,11 @@ impl Stored {
             _ => None,
         };
         let alert: Alert = serde_json::from_str(&json).ok()?;
-        let mut whom = alert.entity_counts();
+        let mut entity_counts = alert.entity_counts();
         if let Some(Value::Text(text)) = value(&ENTITIES) {
-            whom.merge_max(&decode_entities(Some(&text)));
+            entity_counts.merge_max(&decode_entities(Some(&text)));
         }
-        Some(Self { alert, superseded_by, count: number(&COUNT), last_ms: number(&LAST_MS), whom })
+        Some(Self { alert, superseded_by, count: number(&COUNT), last_ms: number(&LAST_MS), entity_counts })
     }
 }
 
@@ -323,41 +330,41 @@ pub(super) fn shared_with(alert: &Alert, events: u64) -> Option<&str> {
     (&*alert.tenant == "platform" && alert.rule.is_shared() && tenant != "platform").then_some(tenant)
 }
 
-pub(crate) fn stored_alert(node: &Node, id: AlertId) -> ApiResult<Option<Stored>> {
-    let found = node.platform_records(platform::ALERTS, &RecordSelection::Key(id.to_string()))?;
-    Ok(found.records.first().and_then(|(_, record)| Stored::of(record)))
+pub(crate) fn load_alert(node: &Node, id: AlertId) -> ApiResult<Option<StoredAlert>> {
+    let selected = node.platform_records(platform::ALERTS, &RecordSelection::Key(id.to_string()))?;
+    Ok(selected.records.first().and_then(|(_, record)| StoredAlert::from_record(record)))
 }
 
 /// Returns the wanted alerts, including superseded ones.
-pub fn stored_alerts(node: &Node, is_wanted: impl Fn(&Stored) -> bool) -> ApiResult<Vec<Stored>> {
-    let mut all = Vec::new();
+pub fn load_alerts(node: &Node, is_wanted: impl Fn(&StoredAlert) -> bool) -> ApiResult<Vec<StoredAlert>> {
+    let mut alerts = Vec::new();
     node.for_each_record(platform::ALERTS, "", |_, record| {
-        all.extend(Stored::of(&record).filter(|stored| is_wanted(stored)));
+        alerts.extend(StoredAlert::from_record(&record).filter(|stored| is_wanted(stored)));
     })?;
-    Ok(all)
+    Ok(alerts)
 }
 
 /// The incident cache that the handlers and tasks of a node share.
-pub struct Cache {
+pub struct IncidentCache {
     pub(super) node: Arc<Node>,
     pub(super) state: tokio::sync::Mutex<CacheState>,
     /// Admits one list of all stored incidents at a time, since each has them in memory.
-    rebuilding: tokio::sync::Mutex<()>,
+    rebuild_lock: tokio::sync::Mutex<()>,
 }
 
-impl Cache {
+impl IncidentCache {
     /// Empties the cache, and limits the number of settled incidents that it keeps from now on.
     pub async fn reset(&self, settled_max: usize) {
         *self.state.lock().await = CacheState { settled_max: Some(settled_max), ..CacheState::default() };
     }
 
     pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { node, state: Default::default(), rebuilding: Default::default() }
+        Self { node, state: Default::default(), rebuild_lock: Default::default() }
     }
 
     /// Stores the results of a leased task atomically with the incident changes that follow from `inputs`. Stores
     /// nothing and returns `false` if the incidents cannot be read or fail the `precondition`.
-    pub(crate) async fn report(
+    pub(crate) async fn checkpoint(
         &self,
         lease: &mut LeaseHandle,
         rows: Vec<RowUpdate>,
@@ -375,18 +382,18 @@ impl Cache {
                 return Ok(false);
             }
             Ok(_) => {}
-            Err(problem) => {
-                tracing::error!(%problem, "the incidents cannot be read");
+            Err(error) => {
+                tracing::error!(%error, "the incidents cannot be read");
                 return Ok(false);
             }
         }
-        let oversized = match cache.decide(&self.node, inputs, draft) {
-            Ok(decided) => {
-                writes.extend(decided.writes);
-                decided.oversized
+        let oversized = match cache.evaluate(&self.node, inputs, draft) {
+            Ok(pending) => {
+                writes.extend(pending.writes);
+                pending.oversized
             }
-            Err(problem) => {
-                tracing::error!(%problem, "the incidents cannot be read");
+            Err(error) => {
+                tracing::error!(%error, "the incidents cannot be read");
                 return Ok(false);
             }
         };
@@ -402,19 +409,20 @@ impl Cache {
     }
 
     /// Reads the incidents in memory: those that may still change, and those that were settled last.
-    pub async fn look<T>(&self, read: impl FnOnce(&IncidentEngine) -> T) -> ApiResult<T> {
+    pub async fn read<T>(&self, read: impl FnOnce(&IncidentEngine) -> T) -> ApiResult<T> {
         Ok(read(self.state.lock().await.refresh(&self.node)?))
     }
 
     /// Like [`Self::read`]. With `include_evicted`, it reads from the stored changes if some incidents were evicted.
-    pub(crate) async fn read_all<T>(&self, with_old: bool, read: impl Fn(&IncidentIndex) -> T) -> ApiResult<T> {
-        let in_memory = self.look(|engine| (!with_old || !engine.has_evicted()).then(|| read(engine.incidents())));
-        if let Some(found) = in_memory.await? {
-            return Ok(found);
+    pub(crate) async fn read_all<T>(&self, include_evicted: bool, read: impl Fn(&IncidentIndex) -> T) -> ApiResult<T> {
+        let in_memory =
+            self.read(|engine| (!include_evicted || !engine.has_evicted()).then(|| read(engine.incidents())));
+        if let Some(result) = in_memory.await? {
+            return Ok(result);
         }
-        let _turn = self.rebuilding.lock().await;
+        let _guard = self.rebuild_lock.lock().await;
         let node = Arc::clone(&self.node);
-        let rebuilt = self.node.world.background.spawn_blocking(move || index(&node)).await;
+        let rebuilt = self.node.world.background.spawn_blocking(move || load_index(&node)).await;
         Ok(read(&rebuilt.map_err(|error| internal_problem("the incidents cannot be read", &error))??))
     }
 
@@ -426,23 +434,23 @@ impl Cache {
         let mut cache = std::mem::take(&mut *state);
         let version = match input {
             IncidentInput::Command { incident, expected_versions: Some(_), .. } => {
-                cache.refresh_with(&self.node, *incident)?.incidents().version(*incident)
+                cache.refresh_including(&self.node, *incident)?.incidents().version(*incident)
             }
             _ => None,
         };
-        let decided = cache.decide(&self.node, std::slice::from_ref(input), draft)?;
-        for write in decided.writes {
+        let pending = cache.evaluate(&self.node, std::slice::from_ref(input), draft)?;
+        for write in pending.writes {
             match version {
-                Some(version) => self.store_successor(version, write).await?,
+                Some(version) => self.store_if_unchanged(version, write).await?,
                 None => self.node.store_records(write.operations, write.draft).await?,
             }
         }
         *state = cache;
-        Ok(decided.effects)
+        Ok(pending.effects)
     }
 
     /// Stores a change with the version that it follows as the idempotency key, so the log accepts only one successor.
-    async fn store_successor(&self, version: VersionId, write: RecordTransaction) -> ApiResult<()> {
+    async fn store_if_unchanged(&self, version: VersionId, write: RecordTransaction) -> ApiResult<()> {
         let keys: Vec<&str> = write.operations.iter().map(|operation| operation.key.as_str()).collect();
         let digest = *blake3::hash(keys.concat().as_bytes()).as_bytes();
         let idempotency = Some(IdempotencyToken { key: format!("incident/{version}"), digest });
@@ -457,16 +465,16 @@ impl Cache {
     }
 
     /// Reads one incident, from the stored changes if it is no longer in memory.
-    pub(crate) async fn read_one<T>(
+    pub(crate) async fn read_incident<T>(
         &self,
         id: IncidentId,
         read: impl Fn(&IncidentIndex, &Incident) -> ApiResult<T>,
     ) -> ApiResult<T> {
-        let found = self.look(|engine| engine.get(id).map(|incident| read(engine.incidents(), incident))).await?;
-        if let Some(found) = found {
-            return found;
+        let result = self.read(|engine| engine.get(id).map(|incident| read(engine.incidents(), incident))).await?;
+        if let Some(result) = result {
+            return result;
         }
-        let index = index(&self.node)?;
+        let index = load_index(&self.node)?;
         index.get(id).map_or(Err(Problem::not_found("incident")), |incident| read(&index, incident))
     }
 }

@@ -12,12 +12,12 @@ use std::io;
 use std::ops::Bound;
 
 /// The key of a leased task's row with its position in the change log.
-pub const POSITION: &[u8] = b"c";
+pub const POSITION_KEY: &[u8] = b"c";
 /// The number of changes after which a task stores its position even if none concerned it, so that they can be purged.
-pub const STORE_EVERY: u64 = 1_000;
+pub const CHECKPOINT_CHANGES: u64 = 1_000;
 /// The pause after a disk error.
-const RETRY_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
-const CHANGES_AT_ONCE: usize = 256;
+const RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
+const BATCH_CHANGES_MAX: usize = 256;
 
 /// A change log entry: one record that was written.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,9 +49,9 @@ impl ChangeLogEntry {
 
 /// Returns the position that a leased task has stored, or `None` if there is none or it is invalid. Retries after a
 /// disk error, since starting from the beginning would repeat everything.
-pub async fn position(lease: &LeaseHandle, row: &[u8]) -> Option<u64> {
+pub async fn load_position(lease: &LeaseHandle, key: &[u8]) -> Option<u64> {
     loop {
-        match lease.row(row) {
+        match lease.row(key) {
             Ok(None) => return None,
             Ok(Some(bytes)) => {
                 let position = decode(&bytes);
@@ -62,21 +62,21 @@ pub async fn position(lease: &LeaseHandle, row: &[u8]) -> Option<u64> {
             }
             Err(error) => {
                 tracing::error!(%error, task = lease.task(), "the position in the change log cannot be read");
-                tokio::time::sleep(RETRY_AFTER).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
 /// Returns the entries after a position, and the position to continue from, which is unchanged if nothing is new.
-pub fn after(node: &Node, position: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> {
+pub fn read_after(node: &Node, position: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> {
     let partition: PartitionId = node.tenant_partition(TenantId::PLATFORM);
     let from = Bound::Excluded(position);
     let origin = node.region.origin();
-    let (changes, _) = node.home_group().machine.changes_from(partition, origin, from, false, CHANGES_AT_ONCE)?;
+    let (changes, _) = node.home_group().machine.changes_from(partition, origin, from, false, BATCH_CHANGES_MAX)?;
     let end = changes.last().map_or(position, |change| change.header.sequence);
-    let of_platform = changes.iter().filter(|change| change.header.tenant == TenantId::PLATFORM);
-    let entries = of_platform.flat_map(|change| {
+    let platform_changes = changes.iter().filter(|change| change.header.tenant == TenantId::PLATFORM);
+    let entries = platform_changes.flat_map(|change| {
         let at_ms = change.header.hlc.wall_ms();
         let ops = change.body().into_iter().flat_map(|body| &body.ops);
         ops.filter_map(move |op| {

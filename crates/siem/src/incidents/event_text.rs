@@ -7,11 +7,11 @@ pub(super) fn event_text(event: &EventSummary) -> String {
     if !event.text.is_empty() {
         return event.text.clone();
     }
-    format!("{} (the text of a tenant's event is withheld)", kind(event.class_uid, event.activity_id))
+    format!("{} (the text of a tenant's event is withheld)", activity_name(event.class_uid, event.activity_id))
 }
 
 /// Names an OCSF class and activity.
-const fn kind(class_uid: u32, activity_id: u32) -> &'static str {
+const fn activity_name(class_uid: u32, activity_id: u32) -> &'static str {
     match (class_uid, activity_id) {
         (1007, _) => "Process activity",
         (3001, 1) => "Account created",

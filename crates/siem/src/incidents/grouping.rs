@@ -3,9 +3,9 @@
 //! Invariant: the changes of incidents are stored atomically with the position in this region's change log, from which
 //! the alerts are read.
 
-use super::cache::Cache;
-use super::change_log::{self, ChangeLogEntry, POSITION, STORE_EVERY};
-use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities};
+use super::cache::IncidentCache;
+use super::change_log::{self, CHECKPOINT_CHANGES, ChangeLogEntry, POSITION_KEY};
+use crate::detection::transactions::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities};
 use async_trait::async_trait;
 use detection::AlertId;
 use incidents::IncidentInput;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct AlertGrouping(pub(super) Arc<Cache>);
+pub struct AlertGrouping(pub(super) Arc<IncidentCache>);
 
 #[async_trait]
 impl LeasedTask for AlertGrouping {
@@ -28,11 +28,11 @@ impl LeasedTask for AlertGrouping {
 
     async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         // If reading starts from the beginning again, alerts that are already grouped change nothing.
-        let mut position = change_log::position(&lease, POSITION).await.unwrap_or(0);
-        let mut stored = position;
+        let mut position = change_log::load_position(&lease, POSITION_KEY).await.unwrap_or(0);
+        let mut checkpointed = position;
         loop {
-            let (entries, end) = match change_log::after(&lease.node, position) {
-                Ok(read) => read,
+            let (entries, end) = match change_log::read_after(&lease.node, position) {
+                Ok(batch) => batch,
                 Err(error) => {
                     tracing::error!(%error, "the change log cannot be read");
                     (Vec::new(), position)
@@ -42,13 +42,13 @@ impl LeasedTask for AlertGrouping {
                 change_log::wait_for_changes(&lease.node, lease.node.world.until_next_tick(POLL_INTERVAL)).await;
                 continue;
             }
-            let inputs: Vec<IncidentInput> = entries.iter().flat_map(inputs_of).collect();
+            let inputs: Vec<IncidentInput> = entries.iter().flat_map(engine_inputs).collect();
             // If there were no alerts, the position is stored later, together with the next ones.
-            if !inputs.is_empty() || end >= stored + STORE_EVERY {
-                if store(&self.0, &mut lease, &inputs, end).await.is_err() {
+            if !inputs.is_empty() || end >= checkpointed + CHECKPOINT_CHANGES {
+                if store_checkpoint(&self.0, &mut lease, &inputs, end).await.is_err() {
                     return LeaseLost;
                 }
-                stored = end;
+                checkpointed = end;
             }
             position = end;
         }
@@ -56,16 +56,16 @@ impl LeasedTask for AlertGrouping {
 }
 
 /// Stores the changes that follow from alerts, and the position. Retries while the incidents cannot be read.
-async fn store(
-    cache: &Cache,
+async fn store_checkpoint(
+    cache: &IncidentCache,
     lease: &mut LeaseHandle,
     inputs: &[IncidentInput],
     position: u64,
 ) -> Result<(), LeaseLost> {
     let draft = platform_draft(&lease.node, audit::Action::IncidentUpdate, String::new());
     loop {
-        let row = (POSITION.to_vec(), Some(encode(&position)));
-        if cache.report(lease, vec![row], Vec::new(), inputs, &draft, |_| true).await? {
+        let row = (POSITION_KEY.to_vec(), Some(encode(&position)));
+        if cache.checkpoint(lease, vec![row], Vec::new(), inputs, &draft, |_| true).await? {
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -73,7 +73,7 @@ async fn store(
 }
 
 /// Returns the engine's inputs from an alert's record: it is new (`JSON_FIELD` has its JSON), superseded or extended.
-fn inputs_of(entry: &ChangeLogEntry) -> Vec<IncidentInput> {
+fn engine_inputs(entry: &ChangeLogEntry) -> Vec<IncidentInput> {
     let Some(alert) = entry.key.parse::<AlertId>().ok().filter(|_| entry.table == platform::ALERTS) else {
         return Vec::new();
     };

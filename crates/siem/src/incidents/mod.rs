@@ -2,28 +2,28 @@
 //!
 //! Each of the three is a leased task. They share the incidents in memory with the handlers: start with [`cache`].
 
-pub(crate) mod about;
-mod act;
 mod alerts;
+pub(crate) mod api_enums;
 pub mod cache;
 pub(crate) mod change_log;
+mod commands;
 pub mod escalation;
 mod event_text;
 pub mod grouping;
-pub(crate) mod kinds;
 mod mutes;
 pub mod outbox;
 pub mod readiness;
 mod requests;
 pub mod routes;
+pub(crate) mod summaries;
 mod tasks;
 mod tickets;
 mod view;
 
-use crate::rules::canary::Canaries;
+use crate::rules::canary::CanaryResults;
 use crate::rules::snapshot::RuleSnapshot;
 use crate::search::Search;
-use cache::Cache;
+use cache::IncidentCache;
 use pipeline::sink::Sink;
 use pipeline::switch::NotificationSinks;
 use replica::Node;
@@ -36,8 +36,8 @@ pub struct Incidents {
     rules: watch::Receiver<RuleSnapshot>,
     search: Arc<Search>,
     pub sinks: NotificationSinks,
-    pub cache: Arc<Cache>,
-    canaries: tokio::sync::Mutex<Canaries>,
+    pub cache: Arc<IncidentCache>,
+    canaries: tokio::sync::Mutex<CanaryResults>,
 }
 
 impl Incidents {
@@ -48,7 +48,7 @@ impl Incidents {
         sinks: Vec<Arc<dyn Sink>>,
     ) -> Self {
         Self {
-            cache: Arc::new(Cache::new(Arc::clone(&node))),
+            cache: Arc::new(IncidentCache::new(Arc::clone(&node))),
             node,
             rules,
             search,

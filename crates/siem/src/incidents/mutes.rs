@@ -3,7 +3,7 @@
 use super::Incidents;
 use super::escalation::policy::active_mutes;
 use crate::list::resource;
-use crate::permission::{may_manage, may_see};
+use crate::permission::{authorise_manage, authorise_read};
 use crate::types::{MuteList, MuteView, NewMute};
 use api::ApiResult;
 use api::problem::Problem;
@@ -21,43 +21,43 @@ const BUILT_IN_PREFIX: &str = "holdfast-";
 
 impl Incidents {
     /// Lists the entities and rules whose notifications are muted.
-    pub async fn mutes(&self, who: &Requester) -> ApiResult<MuteList> {
-        may_see(&self.node, who, "mutes").await?;
+    pub async fn list_mutes(&self, requester: &Requester) -> ApiResult<MuteList> {
+        authorise_read(&self.node, requester, "mutes").await?;
         let mut mutes = active_mutes(&self.node)?;
         mutes.sort_by_key(|mute| (mute.until_ms, mute.id()));
-        Ok(MuteList { mutes: mutes.iter().map(view).collect() })
+        Ok(MuteList { mutes: mutes.iter().map(mute_view).collect() })
     }
 
     /// Mutes notifications about an entity or a rule. A later mute of the same entity or rule replaces it.
-    pub async fn mute(&self, who: &Requester, request: NewMute) -> ApiResult<MuteView> {
-        may_manage(&self.node, who, "mutes").await?;
-        let done = self.new_mute(who, request).await;
-        self.node.audit_if_rejected(who, audit::Action::IncidentMute, "mutes".to_owned(), done).await
+    pub async fn mute(&self, requester: &Requester, request: NewMute) -> ApiResult<MuteView> {
+        authorise_manage(&self.node, requester, "mutes").await?;
+        let result = self.create_mute(requester, request).await;
+        self.node.audit_if_rejected(requester, audit::Action::IncidentMute, "mutes".to_owned(), result).await
     }
 
     /// Ends a mute by storing it as expired.
-    pub async fn unmute(&self, who: &Requester, id: &str) -> ApiResult<()> {
-        may_manage(&self.node, who, &resource("mutes", id)).await?;
+    pub async fn unmute(&self, requester: &Requester, id: &str) -> ApiResult<()> {
+        authorise_manage(&self.node, requester, &resource("mutes", id)).await?;
         let mutes = active_mutes(&self.node)?;
         let mute = mutes.into_iter().find(|mute| mute.id().to_string() == id).ok_or(Problem::not_found("mute"))?;
-        let ended = Mute { until_ms: 0, by: who.session.account().login.as_str().into(), ..mute };
-        self.store_mute(who, audit::Action::IncidentUnmute, &ended).await
+        let expired = Mute { until_ms: 0, by: requester.session.account().login.as_str().into(), ..mute };
+        self.store_mute(requester, audit::Action::IncidentUnmute, &expired).await
     }
 
-    async fn new_mute(&self, who: &Requester, request: NewMute) -> ApiResult<MuteView> {
+    async fn create_mute(&self, requester: &Requester, request: NewMute) -> ApiResult<MuteView> {
         if let Some(name) = &request.tenant
             && self.node.control().tenant(name).is_none()
         {
             return Err(Problem::invalid("tenant", "there is no such tenant"));
         }
-        let subject = self.subject(&request).await?;
+        let subject = self.mute_subject(&request).await?;
         let mute = Mute {
             version: VERSION,
-            seen: self.cache.look(|engine| seen_entities(&subject, engine.iter())).await?,
+            seen: self.cache.read(|engine| seen_entities(&subject, engine.iter())).await?,
             subject,
             tenant: request.tenant.map(Into::into),
             until_ms: request.until_ms,
-            by: who.session.account().login.as_str().into(),
+            by: requester.session.account().login.as_str().into(),
             reason: request.why.into(),
         };
         mute.validate(self.node.world.clock.wall_ms()).map_err(|error| match error {
@@ -68,17 +68,17 @@ impl Incidents {
         if active_mutes(&self.node)?.len() >= MUTES_MAX {
             return Err(Problem::conflict(format!("{MUTES_MAX} entities and rules are muted already")));
         }
-        self.store_mute(who, audit::Action::IncidentMute, &mute).await?;
-        Ok(view(&mute))
+        self.store_mute(requester, audit::Action::IncidentMute, &mute).await?;
+        Ok(mute_view(&mute))
     }
 
-    async fn store_mute(&self, who: &Requester, action: audit::Action, mute: &Mute) -> ApiResult<()> {
+    async fn store_mute(&self, requester: &Requester, action: audit::Action, mute: &Mute) -> ApiResult<()> {
         let id = mute.id().to_string();
-        let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.caller_draft(who, action) };
+        let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.caller_draft(requester, action) };
         self.node.store_json(platform::MUTES, id, WriteCondition::Always, mute, draft).await
     }
 
-    async fn subject(&self, request: &NewMute) -> ApiResult<MuteSubject> {
+    async fn mute_subject(&self, request: &NewMute) -> ApiResult<MuteSubject> {
         match (&request.entity, &request.rule) {
             (Some(text), None) => {
                 let entity = text.split_once(':').and_then(|(kind, name)| entity::parse(kind, name));
@@ -100,14 +100,14 @@ impl Incidents {
         let has_raised = |engine: &IncidentEngine| {
             engine.iter().flat_map(|incident| incident.alerts.values()).any(|line| *line.rule == *name)
         };
-        if name.starts_with(BUILT_IN_PREFIX) || self.cache.look(has_raised).await? {
+        if name.starts_with(BUILT_IN_PREFIX) || self.cache.read(has_raised).await? {
             return Ok(name.into());
         }
         Err(Problem::invalid("rule", "no rule has this id or name, and no alert came from one"))
     }
 }
 
-fn view(mute: &Mute) -> MuteView {
+fn mute_view(mute: &Mute) -> MuteView {
     let (entity, rule) = match &mute.subject {
         MuteSubject::Entity(entity) => (Some(entity::qualified_name(entity)), None),
         MuteSubject::Rule(rule) => (None, Some(rule.to_string())),

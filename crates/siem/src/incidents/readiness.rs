@@ -1,10 +1,10 @@
 //! Checks that incidents would be noticed, reach people, and be reported in time. Findings name nobody.
 
 use super::Incidents;
-use super::escalation::policy::{active_mutes, policy_document};
-use super::escalation::reach::{served, unreached};
-use super::outbox::page::PAGE;
-use crate::rules::canary::required;
+use super::escalation::policy::{active_mutes, load_policy};
+use super::escalation::reachability::{paged_addresses, unreachable_contacts};
+use super::outbox::page::PAGE_KEY_PREFIX;
+use crate::rules::canary::required_rules;
 use api::ApiResult;
 use detection::Severity;
 use incidents::escalation::{Policy, Target};
@@ -17,7 +17,7 @@ use pipeline::sink::{Notification, Topic};
 const WAITING_MS_MAX: u64 = MINUTE_MS;
 
 /// The observation that lists the ids of the tenants for which a required rule is silent. No tenant reads it.
-pub const SILENCED: &str = "silenced-tenants";
+pub const SILENCED_OBSERVATION: &str = "silenced-tenants";
 /// The number of ids that fit into it. More fail the check for all tenants.
 const SILENCED_MAX: usize = 80;
 
@@ -25,20 +25,23 @@ const SILENCED_MAX: usize = 80;
 pub type CheckResult = Result<String, String>;
 
 impl Incidents {
-    /// Checks that each required rule alerts on canary events, and is not muted. Also returns the text of [`SILENCED`].
+    /// Checks that each required rule alerts on canary events, and is not muted. Also returns the text of [`SILENCED_OBSERVATION`].
     pub async fn check_rules(&self, is_shadowed: bool) -> ApiResult<(CheckResult, String)> {
         let rules = self.rules.borrow().rules.clone();
         let control = self.node.control();
-        let mut silent = self.canaries.lock().await.silent(&self.node, rules.clone(), is_shadowed).await?;
+        let mut silent =
+            self.canaries.lock().await.silent_rules_by_tenant(&self.node, rules.clone(), is_shadowed).await?;
         for mute in active_mutes(&self.node)? {
             let is_muted = |name: &&str| {
-                rules.built_in(name).is_some_and(|one| mute.subject == MuteSubject::Rule(one.reference.id.clone()))
+                rules
+                    .built_in(name)
+                    .is_some_and(|header| mute.subject == MuteSubject::Rule(header.reference.id.clone()))
             };
             let tenant = mute.tenant.as_ref().and_then(|name| control.tenant_ids.get(&**name).copied());
             silent
                 .entry(tenant.unwrap_or(TenantId::PLATFORM))
                 .or_default()
-                .extend(required(&self.node).filter(is_muted));
+                .extend(required_rules(&self.node).filter(is_muted));
         }
         silent.retain(|_, names| !names.is_empty());
         let finding = match silent.get(&TenantId::PLATFORM).or(silent.values().nth(SILENCED_MAX)) {
@@ -50,7 +53,7 @@ impl Incidents {
 
     /// Sends a test page through each sink that the policy needs. Returns whether all have taken it.
     async fn send_test_pages(&self) -> ApiResult<bool> {
-        let config = policy_document(&self.node)?.and_then(|document| document.config().ok()).unwrap_or_default();
+        let config = load_policy(&self.node)?.and_then(|document| document.parse().ok()).unwrap_or_default();
         let at_ms = self.node.now_ms();
         let page = Notification {
             key: format!("test/{}/{at_ms}", self.node.region.name),
@@ -63,7 +66,7 @@ impl Incidents {
             body: r#"{"test":true}"#.into(),
         };
         for sink in self.sinks.current().iter() {
-            let Some(to) = served(&config, &**sink) else { continue };
+            let Some(to) = paged_addresses(&config, &**sink) else { continue };
             let page = Notification { to, ..page.clone() };
             // Retry once: a single failed request should not fail the measure.
             if sink.send_test_page(&page).await.is_err()
@@ -82,9 +85,11 @@ impl Incidents {
             return Ok(Err("pages were not delivered, and nobody has replayed or deleted them".into()));
         }
         for sink in self.sinks.current().iter().filter(|sink| sink.can_page()) {
-            let waiting = self.waiting_notices(Some(sink.name()))?;
-            if waiting.iter().any(|one| one.key.starts_with(PAGE) && one.since_ms + WAITING_MS_MAX < self.node.now_ms())
-            {
+            let waiting = self.waiting_notifications(Some(sink.name()))?;
+            if waiting.iter().any(|notification| {
+                notification.key.starts_with(PAGE_KEY_PREFIX)
+                    && notification.since_ms + WAITING_MS_MAX < self.node.now_ms()
+            }) {
                 return Ok(Err("pages have been waiting for their sink for more than a minute".into()));
             }
         }
@@ -96,10 +101,10 @@ impl Incidents {
 
     /// Checks that a policy escalates the severe incidents of all tenants, and that this node can page its contacts.
     pub fn check_escalation(&self) -> ApiResult<CheckResult> {
-        let Some(document) = policy_document(&self.node)? else {
+        let Some(document) = load_policy(&self.node)? else {
             return Ok(Err("there is no escalation policy".into()));
         };
-        let config = document.config().unwrap_or_default();
+        let config = document.parse().unwrap_or_default();
         if !config.always_pages("", Severity::High) {
             return Ok(Err(
                 "no policy covers the incidents of high severity of all tenants, whatever their risk".into()
@@ -108,38 +113,45 @@ impl Incidents {
         // A policy for some tenants, or for critical incidents only, comes before the general one.
         let severe = Vec::from_iter(config.policies.iter().filter(|policy| {
             let mut tenants = policy.tenants.iter().map(|name| &**name).chain([""]);
-            let is_first =
-                |tenant, severity| config.policy(tenant, severity).is_some_and(|one| one.name == policy.name);
+            let is_first = |tenant, severity| {
+                config.policy(tenant, severity).is_some_and(|candidate| candidate.name == policy.name)
+            };
             tenants.any(|tenant| is_first(tenant, Severity::High) || is_first(tenant, Severity::Critical))
         }));
         let control = self.node.control();
         let now_ms = self.node.now_ms();
         let has_left = |login: &str| control.user(login).is_some_and(|account| account.disabled);
-        let is_manned = |targets: &[Target]| {
+        let is_staffed = |targets: &[Target]| {
             let mut recipients = targets.iter().flat_map(|target| config.resolve(target, now_ms));
-            recipients.any(|one| !one.channels.is_empty() && !one.person.as_deref().is_some_and(has_left))
+            recipients
+                .any(|candidate| !candidate.channels.is_empty() && !candidate.person.as_deref().is_some_and(has_left))
         };
-        let levels = |policy: &Policy| {
-            let all = policy.steps.iter().map(|step| &step.notify).chain([&policy.fallback]);
-            all.filter(|targets| is_manned(targets)).count()
+        let staffed_steps = |policy: &Policy| {
+            let step_targets = policy.steps.iter().map(|step| &step.notify).chain([&policy.fallback]);
+            step_targets.filter(|targets| is_staffed(targets)).count()
         };
-        Ok(match (severe.into_iter().map(levels).min(), unreached(&config, &self.sinks.current()).len()) {
-            (None | Some(0), _) => {
-                Err("a policy would page nobody now: its people have left, or none is on call".into())
-            }
-            (Some(1), _) => Err("nobody else is paged if the first step is not acknowledged".into()),
-            (_, 0) => Ok(format!("revision {} of the policy has a sink for each contact", document.revision)),
-            (_, count) => Err(format!("contacts that no sink can page: {count}")),
-        })
+        Ok(
+            match (
+                severe.into_iter().map(staffed_steps).min(),
+                unreachable_contacts(&config, &self.sinks.current()).len(),
+            ) {
+                (None | Some(0), _) => {
+                    Err("a policy would page nobody now: its people have left, or none is on call".into())
+                }
+                (Some(1), _) => Err("nobody else is paged if the first step is not acknowledged".into()),
+                (_, 0) => Ok(format!("revision {} of the policy has a sink for each contact", document.revision)),
+                (_, count) => Err(format!("contacts that no sink can page: {count}")),
+            },
+        )
     }
 
     /// Returns the number of reporting deadlines that have passed without a report.
     pub async fn overdue_reports(&self, now_ms: u64) -> ApiResult<usize> {
         let count = |engine: &incidents::IncidentEngine| {
-            let clocks =
+            let deadlines =
                 engine.iter().filter(|incident| !incident.is_settled()).flat_map(|incident| &incident.deadlines);
-            clocks.filter(|clock| clock.is_open() && clock.due_ms < now_ms).count()
+            deadlines.filter(|deadline| deadline.is_open() && deadline.due_ms < now_ms).count()
         };
-        self.cache.look(count).await
+        self.cache.read(count).await
     }
 }

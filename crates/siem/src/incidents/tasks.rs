@@ -1,7 +1,7 @@
 //! The leased tasks of incidents.
 
 use super::Incidents;
-use super::escalation::task::Escalation;
+use super::escalation::task::EscalationTask;
 use super::grouping::AlertGrouping;
 use super::outbox::task::Outbox;
 use replica::leases::handle::LeasedTask;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 impl Incidents {
     pub fn tasks(&self) -> Vec<Arc<dyn LeasedTask>> {
         let mut tasks = self.consumers();
-        tasks.push(Arc::new(Escalation { cache: Arc::clone(&self.cache), sinks: self.sinks.clone() }));
+        tasks.push(Arc::new(EscalationTask { cache: Arc::clone(&self.cache), sinks: self.sinks.clone() }));
         tasks
     }
 

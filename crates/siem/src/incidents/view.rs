@@ -1,12 +1,12 @@
 //! Conversion of incidents and alerts to API views, and the filters and sort orders of lists.
 
-use super::about::{about, other_name, related, rule_notes};
-use super::cache::Stored;
+use super::api_enums::{to_api_deadline, to_api_priority, to_api_severity, to_api_status};
+use super::cache::StoredAlert;
 use super::event_text::event_text;
-use super::kinds::{clock_kind, priority, severity, status};
+use super::summaries::{name_if_distinct, related_incidents, rule_notes, summarise_entities};
 use crate::types::{
-    AlertView, AttackView, BlockView, ClockView, EntityEdge, EntityGraph, EntityView, IncidentFilter, IncidentNote,
-    IncidentSort, IncidentStatus, IncidentSummary, IncidentView, Moment, RenamedTechnique, RiskView, Timeline,
+    AlertView, AttackView, BlockView, DeadlineView, EntityEdge, EntityGraph, EntityView, IncidentFilter, IncidentNote,
+    IncidentSort, IncidentStatus, IncidentSummary, IncidentView, RenamedTechnique, RiskView, Timeline, TimelineEntry,
 };
 use api::ApiResult;
 use api::problem::Problem;
@@ -26,14 +26,14 @@ use std::collections::{BTreeMap, BTreeSet};
 const ENTITIES_WITH_RISK_MAX: usize = 32;
 
 /// The data that a view depends on besides the incident.
-pub(super) struct Context {
+pub(super) struct ViewContext {
     pub(super) now_ms: u64,
     pub(super) mutes: Vec<Mute>,
     pub(super) weights: RiskWeights,
 }
 
 /// A filter with its texts prepared for comparison.
-pub(super) struct Matcher<'a> {
+pub(super) struct IncidentMatcher<'a> {
     filter: &'a IncidentFilter,
     entity: Option<Entity>,
     text: Option<String>,
@@ -41,7 +41,7 @@ pub(super) struct Matcher<'a> {
     shared: BTreeSet<AlertId>,
 }
 
-impl<'a> Matcher<'a> {
+impl<'a> IncidentMatcher<'a> {
     pub fn new(filter: &'a IncidentFilter, shared: BTreeSet<AlertId>) -> ApiResult<Self> {
         let entity = match &filter.entity {
             Some((kind, name)) => {
@@ -56,40 +56,42 @@ impl<'a> Matcher<'a> {
     /// Applies all criteria except the priority, which depends on the risk.
     pub fn matches(&self, incident: &Incident) -> bool {
         let filter = self.filter;
-        let of_assignee = |wanted: &String| incident.assignee.as_deref().unwrap_or_default() == wanted;
+        let has_assignee = |wanted: &String| incident.assignee.as_deref().unwrap_or_default() == wanted;
         let has_shared = || incident.alerts.keys().any(|alert| self.shared.contains(alert));
-        (filter.statuses.is_empty() || filter.statuses.contains(&status(incident.status)))
-            && filter.severity.is_none_or(|least| severity(incident.severity) >= least)
-            && filter.assignee.as_ref().is_none_or(of_assignee)
+        (filter.statuses.is_empty() || filter.statuses.contains(&to_api_status(incident.status)))
+            && filter.severity.is_none_or(|min| to_api_severity(incident.severity) >= min)
+            && filter.assignee.as_ref().is_none_or(has_assignee)
             && filter.tenant.as_ref().is_none_or(|tenant| *tenant == *incident.tenant || has_shared())
             && self.entity.as_ref().is_none_or(|entity| incident.entities.contains(entity))
-            && self.text.as_ref().is_none_or(|text| mentions(incident, text))
+            && self.text.as_ref().is_none_or(|text| contains_text(incident, text))
     }
 
     /// Returns whether the filter asks for closed incidents of any age, which may have been evicted from the cache. The
     /// everyday lists are read too often to rebuild those.
-    pub(super) fn asks_for_old(&self) -> bool {
+    pub(super) fn needs_evicted(&self) -> bool {
         let is_search = self.entity.is_some() || self.text.is_some();
         self.filter.statuses.contains(&IncidentStatus::Closed) || is_search && self.filter.statuses.is_empty()
     }
 
     pub(super) fn matches_priority(&self, summary: &IncidentSummary) -> bool {
-        self.filter.priority.is_none_or(|least| summary.priority >= least)
+        self.filter.priority.is_none_or(|min| summary.priority >= min)
     }
 }
 
 /// Returns whether an incident contains a text, which must be in lower case.
-fn mentions(incident: &Incident, text: &str) -> bool {
-    let has = |hay: &str| hay.to_lowercase().contains(text);
-    let in_comment = |entry: &HistoryEntry| matches!(&entry.change.kind, ChangeKind::Commented { text } if has(text));
+fn contains_text(incident: &Incident, text: &str) -> bool {
+    let contains = |haystack: &str| haystack.to_lowercase().contains(text);
+    let in_comment =
+        |entry: &HistoryEntry| matches!(&entry.change.kind, ChangeKind::Commented { text } if contains(text));
     // Entities can also be searched in their usual form, such as `host:web-1`.
     let has_kind = text.contains(':');
-    let names =
-        |one: &Entity| has(&one.name) || (has_kind && entity::qualified_name(one).to_lowercase().starts_with(text));
-    has(&incident.title)
+    let matches_entity = |candidate: &Entity| {
+        contains(&candidate.name) || (has_kind && entity::qualified_name(candidate).to_lowercase().starts_with(text))
+    };
+    contains(&incident.title)
         || incident.id.to_string().starts_with(text)
-        || incident.entities.iter().any(names)
-        || incident.alerts.values().any(|line| has(&line.rule) || has(&line.title))
+        || incident.entities.iter().any(matches_entity)
+        || incident.alerts.values().any(|line| contains(&line.rule) || contains(&line.title))
         || incident.history.iter().any(in_comment)
 }
 
@@ -98,74 +100,74 @@ pub(super) fn sort(incidents: &mut [IncidentSummary], by: IncidentSort) {
     incidents.sort_by(|left, right| (right.opened_ms, &right.id).cmp(&(left.opened_ms, &left.id)));
     match by {
         IncidentSort::Newest => {}
-        IncidentSort::Updated => incidents.sort_by_key(|one| std::cmp::Reverse(one.updated_ms)),
-        IncidentSort::Risk => incidents.sort_by_key(|one| std::cmp::Reverse(one.risk)),
-        IncidentSort::Priority => incidents.sort_by_key(|one| std::cmp::Reverse((one.priority, one.risk))),
-        IncidentSort::Severity => incidents.sort_by_key(|one| std::cmp::Reverse((one.severity, one.risk))),
-        IncidentSort::Due => incidents.sort_by_key(|one| one.due_ms.unwrap_or(u64::MAX)),
+        IncidentSort::Updated => incidents.sort_by_key(|row| std::cmp::Reverse(row.updated_ms)),
+        IncidentSort::Risk => incidents.sort_by_key(|row| std::cmp::Reverse(row.risk)),
+        IncidentSort::Priority => incidents.sort_by_key(|row| std::cmp::Reverse((row.priority, row.risk))),
+        IncidentSort::Severity => incidents.sort_by_key(|row| std::cmp::Reverse((row.severity, row.risk))),
+        IncidentSort::Due => incidents.sort_by_key(|row| row.due_ms.unwrap_or(u64::MAX)),
     }
 }
 
-pub(crate) fn alert(stored: &Stored, incident: Option<String>, rules: &RuleSet) -> AlertView {
+pub(crate) fn alert_view(stored: &StoredAlert, incident: Option<String>, rules: &RuleSet) -> AlertView {
     let alert = &stored.alert;
     let header = rules.header(&alert.rule.id);
     AlertView {
         id: alert.id.to_string(),
         rule: alert.rule.id.to_string(),
-        name: header.and_then(|header| other_name(&header.name, &alert.rule.id)),
+        name: header.and_then(|header| name_if_distinct(&header.name, &alert.rule.id)),
         title: alert.rule.title.to_string(),
-        severity: severity(alert.severity),
+        severity: to_api_severity(alert.severity),
         time_ms: alert.last_ms,
         tenant: Some(alert.tenant.to_string()),
         group: serde_json::to_value(&alert.group_key).unwrap_or_default(),
         incident,
-        count: Some(stored.events()),
+        count: Some(stored.event_count()),
         last_event_ms: stored.last_ms(),
-        about: about(&stored.whom),
+        about: summarise_entities(&stored.entity_counts),
         superseded_by: stored.superseded_by.clone(),
     }
 }
 
-pub(super) fn summary(incident: &Incident, context: &Context) -> IncidentSummary {
+pub(super) fn summary_view(incident: &Incident, context: &ViewContext) -> IncidentSummary {
     let risk = risk::incident_risk(incident, &context.weights, context.now_ms);
-    summary_with(incident, &risk, context)
+    summary_with_risk(incident, &risk, context)
 }
 
-fn summary_with(incident: &Incident, risk: &Risk, context: &Context) -> IncidentSummary {
-    let done_ms = incident.history.iter().map(|entry| entry.change.at_ms()).max();
+fn summary_with_risk(incident: &Incident, risk: &Risk, context: &ViewContext) -> IncidentSummary {
+    let last_change_ms = incident.history.iter().map(|entry| entry.change.at_ms()).max();
     IncidentSummary {
         id: incident.id.to_string(),
         title: incident.title.to_string(),
-        severity: severity(incident.severity),
-        priority: priority(risk::priority(incident, risk)),
+        severity: to_api_severity(incident.severity),
+        priority: to_api_priority(risk::priority(incident, risk)),
         risk: risk.score,
-        status: status(incident.status),
+        status: to_api_status(incident.status),
         tenant: Some(incident.tenant.to_string()),
         assignee: incident.assignee.clone(),
-        acknowledged_by: incident.alarm.acknowledged.as_ref().map(|seen| seen.by.clone()),
+        acknowledged_by: incident.alarm.acknowledged.as_ref().map(|acknowledgement| acknowledgement.by.clone()),
         first_ms: incident.first_ms,
         last_ms: incident.last_ms,
         opened_ms: incident.opened_ms,
         widened_ms: incident.last_widened_ms(),
-        updated_ms: done_ms.unwrap_or(incident.opened_ms),
+        updated_ms: last_change_ms.unwrap_or(incident.opened_ms),
         closed_ms: incident.closed_ms,
         alert_count: incident.alerts.len() as u64,
         // Filled in only for the rows of the returned page: see `add_entity_summary`.
         about: Vec::new(),
         alike: Vec::new(),
-        due_ms: incident.deadlines.iter().filter(|clock| clock.is_open()).map(|clock| clock.due_ms).min(),
+        due_ms: incident.deadlines.iter().filter(|deadline| deadline.is_open()).map(|deadline| deadline.due_ms).min(),
         quiet_until_ms: muted_until_ms(incident, &context.mutes, context.now_ms),
         merged_into: incident.merged_into.map(|id| id.to_string()),
     }
 }
 
-pub(super) fn incident(
+pub(super) fn incident_view(
     incidents: &IncidentIndex,
     incident: &Incident,
-    alerts: &[Stored],
+    alerts: &[StoredAlert],
     rules: &RuleSet,
     version: VersionId,
-    context: &Context,
+    context: &ViewContext,
 ) -> ApiResult<IncidentView> {
     let risk = risk::incident_risk(incident, &context.weights, context.now_ms);
     let json = |event| serde_json::to_value(event).unwrap_or_default();
@@ -173,24 +175,24 @@ pub(super) fn incident(
     let mut events: Vec<_> = alerts.iter().flat_map(|stored| &stored.alert.events).collect();
     events.sort_by_key(|event| (event.time_ms, event.id));
     events.dedup_by_key(|event| event.id);
-    let of = |one: &Stored| alert(one, Some(incident.id.to_string()), rules);
+    let to_view = |stored_alert: &StoredAlert| alert_view(stored_alert, Some(incident.id.to_string()), rules);
     let counts = incident.entity_counts();
     Ok(IncidentView {
-        summary: IncidentSummary { about: about(&counts), ..summary_with(incident, &risk, context) },
-        severity_set: incident.severity_set.map(severity),
-        priority_set: incident.priority_set.map(priority),
-        attack: attack(incident),
+        summary: IncidentSummary { about: summarise_entities(&counts), ..summary_with_risk(incident, &risk, context) },
+        severity_set: incident.severity_set.map(to_api_severity),
+        priority_set: incident.priority_set.map(to_api_priority),
+        attack: attack_view(incident),
         graph: graph_view(incidents, incident, &counts, context),
-        concerned: crate::incidents::about::concerned(&counts),
-        clocks: incident.deadlines.iter().map(|clock| clock_view(clock, context.now_ms)).collect(),
+        concerned: crate::incidents::summaries::entity_count_views(&counts),
+        clocks: incident.deadlines.iter().map(|deadline| deadline_view(deadline, context.now_ms)).collect(),
         post_mortem: incident.post_mortem.clone(),
         absorbed: incident.absorbed.iter().map(ToString::to_string).collect(),
-        alerts: alerts.iter().map(of).collect(),
+        alerts: alerts.iter().map(to_view).collect(),
         rules: rule_notes(rules, incident.alerts.values().map(|line| (&*line.rule, &*line.title))),
-        related: related(incidents, incident),
+        related: related_incidents(incidents, incident),
         blocks: Vec::new(),
         events: events.into_iter().take(EVENTS_MAX).map(json).collect(),
-        history: incident.history.iter().map(note).collect(),
+        history: incident.history.iter().map(history_note).collect(),
         etag: Etag::new(version.to_string()).ok_or(Problem::Internal)?,
         risk_parts: risk_view(risk),
     })
@@ -206,7 +208,7 @@ fn risk_view(risk: Risk) -> RiskView {
     }
 }
 
-fn attack(incident: &Incident) -> AttackView {
+fn attack_view(incident: &Incident) -> AttackView {
     let tags: BTreeSet<&str> = incident.alerts.values().flat_map(|line| &line.tags).map(|tag| tag.as_ref()).collect();
     let mapping = AttackMapping::from_tags(tags);
     AttackView {
@@ -226,15 +228,20 @@ fn attack(incident: &Incident) -> AttackView {
     }
 }
 
-fn graph_view(incidents: &IncidentIndex, incident: &Incident, counts: &EntityCounts, context: &Context) -> EntityGraph {
-    let found = graph::entity_graph(incident);
+fn graph_view(
+    incidents: &IncidentIndex,
+    incident: &Incident,
+    counts: &EntityCounts,
+    context: &ViewContext,
+) -> EntityGraph {
+    let entity_graph = graph::entity_graph(incident);
     let events: BTreeMap<&Entity, u64> = counts.iter().collect();
-    let mut entities: Vec<EntityView> = Vec::with_capacity(found.entities.len());
-    for (index, (entity, alerts)) in found.entities.iter().enumerate() {
+    let mut entities: Vec<EntityView> = Vec::with_capacity(entity_graph.entities.len());
+    for (index, (entity, alerts)) in entity_graph.entities.iter().enumerate() {
         let risk = match index < ENTITIES_WITH_RISK_MAX {
             true => {
-                let concerned = incidents.iter().filter(|one| one.entities.contains(entity));
-                risk::entity_risk(concerned, entity, &context.weights, context.now_ms).score
+                let involving = incidents.iter().filter(|item| item.entities.contains(entity));
+                risk::entity_risk(involving, entity, &context.weights, context.now_ms).score
             }
             false => 0,
         };
@@ -247,67 +254,67 @@ fn graph_view(incidents: &IncidentIndex, incident: &Incident, counts: &EntityCou
         other: entity::qualified_name(right),
         alerts: *alerts,
     };
-    EntityGraph { entities, edges: found.edges.iter().map(edge).collect(), left_out: found.omitted }
+    EntityGraph { entities, edges: entity_graph.edges.iter().map(edge).collect(), left_out: entity_graph.omitted }
 }
 
-fn clock_view(clock: &ReportingDeadline, now_ms: u64) -> ClockView {
+fn deadline_view(deadline: &ReportingDeadline, now_ms: u64) -> DeadlineView {
     let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-    let (state, left_ms) = match clock.state(now_ms) {
+    let (state, left_ms) = match deadline.state(now_ms) {
         DeadlineState::Running { remaining_ms: left_ms } => ("running", Some(signed(left_ms))),
         DeadlineState::Overdue { overdue_ms: over_ms } => ("overdue", Some(-signed(over_ms))),
         DeadlineState::Met => ("met", None),
         DeadlineState::MetLate { overdue_ms: over_ms } => ("met_late", Some(-signed(over_ms))),
         DeadlineState::Stopped => ("stopped", None),
     };
-    ClockView {
-        clock: clock_kind(clock.kind),
-        subject: clock.subject.clone(),
-        aware_ms: clock.aware_ms,
-        due_ms: clock.due_ms,
+    DeadlineView {
+        clock: to_api_deadline(deadline.kind),
+        subject: deadline.subject.clone(),
+        aware_ms: deadline.aware_ms,
+        due_ms: deadline.due_ms,
         state: state.to_owned(),
         left_ms,
-        met_ms: clock.met.as_ref().map(|(at_ms, _)| *at_ms),
-        reference: clock.met.as_ref().map(|(_, reference)| reference.clone()),
+        met_ms: deadline.met.as_ref().map(|(at_ms, _)| *at_ms),
+        reference: deadline.met.as_ref().map(|(_, reference)| reference.clone()),
     }
 }
 
-pub(super) fn timeline(
+pub(super) fn timeline_view(
     timeline: line::Timeline,
     incident: &Incident,
     blocks: Vec<(u64, BlockView)>,
     now_ms: u64,
 ) -> Timeline {
     let view = |line::TimelineItem { time_ms, content: what }| match what {
-        TimelineContent::Event { event, alerts } => Moment::Event {
+        TimelineContent::Event { event, alerts } => TimelineEntry::Event {
             time_ms,
             text: event_text(&event),
             entities: event.entities.iter().map(entity::qualified_name).collect(),
             alerts: alerts.iter().map(ToString::to_string).collect(),
         },
-        TimelineContent::Alert { alert, summary: line } => Moment::Alert {
+        TimelineContent::Alert { alert, summary: line } => TimelineEntry::Alert {
             time_ms,
             alert: alert.to_string(),
             rule: line.rule.to_string(),
             title: line.title.to_string(),
-            severity: severity(line.severity),
+            severity: to_api_severity(line.severity),
         },
         TimelineContent::Change { entry } => {
-            Moment::Act { time_ms, incident: entry.change.incident.to_string(), note: note(&entry) }
+            TimelineEntry::Act { time_ms, incident: entry.change.incident.to_string(), note: history_note(&entry) }
         }
     };
-    let mut moments: Vec<Moment> = timeline.items.into_iter().map(view).collect();
+    let mut items: Vec<TimelineEntry> = timeline.items.into_iter().map(view).collect();
     for note in blocks.into_iter().flat_map(|(since_ms, block)| block_notes(since_ms, block, now_ms)) {
         let time_ms = note.time_ms;
-        let later = moments.iter().position(|moment| moment.time_ms() > time_ms).unwrap_or(moments.len());
-        moments.insert(later, Moment::Act { time_ms, incident: incident.id.to_string(), note });
+        let insert_index = items.iter().position(|item| item.time_ms() > time_ms).unwrap_or(items.len());
+        items.insert(insert_index, TimelineEntry::Act { time_ms, incident: incident.id.to_string(), note });
     }
-    Timeline { moments, left_out: timeline.left_out }
+    Timeline { moments: items, left_out: timeline.left_out }
 }
 
 /// Returns the start of a block, and its end if that has passed, as actions. They are not changes of the incident, so
 /// their id cannot be undone.
 fn block_notes(time_ms: u64, block: BlockView, now_ms: u64) -> Vec<IncidentNote> {
-    let begun = IncidentNote {
+    let started = IncidentNote {
         id: format!("block/{}", block.address),
         time_ms,
         actor: block.by.unwrap_or_else(|| "detector".into()),
@@ -321,12 +328,13 @@ fn block_notes(time_ms: u64, block: BlockView, now_ms: u64) -> Vec<IncidentNote>
     let time_ms = block.until_ms;
     let actor = "blocklist".into();
     let act = "dropped".into();
-    let ended = IncidentNote { time_ms, actor, act, why: None, ..begun.clone() };
-    [begun, ended].into_iter().filter(|note| note.time_ms <= now_ms || note.act == "blocked").collect()
+    let ended = IncidentNote { time_ms, actor, act, why: None, ..started.clone() };
+    [started, ended].into_iter().filter(|note| note.time_ms <= now_ms || note.act == "blocked").collect()
 }
 
-fn note(entry: &HistoryEntry) -> IncidentNote {
-    let about = |kind: &breach::DeadlineKind, rest: &str| format!("{}: {rest}", clock_kind(*kind).name());
+fn history_note(entry: &HistoryEntry) -> IncidentNote {
+    let describe_deadline =
+        |kind: &breach::DeadlineKind, rest: &str| format!("{}: {rest}", to_api_deadline(*kind).name());
     let (act, text) = match &entry.change.kind {
         ChangeKind::Opened { alert, summary: line, .. } => ("opened", format!("{} ({alert})", line.title)),
         ChangeKind::AlertJoined { alert, shared, summary: line, .. } => {
@@ -338,7 +346,7 @@ fn note(entry: &HistoryEntry) -> IncidentNote {
         ChangeKind::Assigned { to } => ("assigned", to.clone()),
         ChangeKind::Unassigned => ("unassigned", String::new()),
         ChangeKind::Commented { text } => ("commented", text.clone()),
-        ChangeKind::StatusSet { to } => ("status_set", status(*to).name().to_owned()),
+        ChangeKind::StatusSet { to } => ("status_set", to_api_status(*to).name().to_owned()),
         ChangeKind::SeveritySet { to } => ("severity_set", to.map_or("", detection::Severity::name).to_owned()),
         ChangeKind::PrioritySet { to } => ("priority_set", to.map_or(String::new(), |to| variant_name(&to))),
         ChangeKind::PostMortemWritten { text } => ("post_mortem_written", text.clone()),
@@ -348,11 +356,13 @@ fn note(entry: &HistoryEntry) -> IncidentNote {
         ChangeKind::Undone { change } => ("undone", change.to_string()),
         ChangeKind::Muted { until_ms } => ("suppressed", until_ms.to_string()),
         ChangeKind::Unmuted => ("unsuppressed", String::new()),
-        ChangeKind::DeadlineStarted { deadline: clock, subject, .. } => ("clock_started", about(clock, subject)),
-        ChangeKind::DeadlineMet { deadline: clock, subject, reference, .. } => {
-            ("clock_met", about(clock, &format!("{subject} ({reference})")))
+        ChangeKind::DeadlineStarted { deadline, subject, .. } => {
+            ("clock_started", describe_deadline(deadline, subject))
         }
-        ChangeKind::DeadlineStopped { deadline: clock, subject } => ("clock_stopped", about(clock, subject)),
+        ChangeKind::DeadlineMet { deadline, subject, reference, .. } => {
+            ("clock_met", describe_deadline(deadline, &format!("{subject} ({reference})")))
+        }
+        ChangeKind::DeadlineStopped { deadline, subject } => ("clock_stopped", describe_deadline(deadline, subject)),
         ChangeKind::Notified { target, .. } => ("notified", target.clone()),
         ChangeKind::NotNotified { target, reason } => ("not_notified", format!("{target}: {reason}")),
     };
@@ -363,7 +373,7 @@ fn note(entry: &HistoryEntry) -> IncidentNote {
         act: act.into(),
         text,
         why: entry.change.reason.clone(),
-        void: entry.void.map(|why| why.to_string()),
+        void: entry.void.map(|void_reason| void_reason.to_string()),
         reopened: entry.reopens,
         outcome: None,
     }

@@ -6,8 +6,8 @@
 //! Invariant: a position advances only after the pipeline has stored the preceding entries durably. The next
 //! leaseholder may send entries again, with the same ids, but omits none.
 
-use super::follower::Follower;
-use super::streams::{self, Turn};
+use super::follower::LogFollower;
+use super::streams::{self, StreamBatch};
 use async_trait::async_trait;
 use detection::RawEvent;
 use futures::future::BoxFuture;
@@ -24,26 +24,26 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The key of the row with the positions.
-const POSITIONS: &[u8] = b"p";
+const POSITIONS_KEY: &[u8] = b"p";
 
 /// The channel to the pipeline; `None` while the pipeline is not running.
-type Channel = watch::Receiver<Option<mpsc::Sender<SourceBatch>>>;
+type PipelineChannel = watch::Receiver<Option<mpsc::Sender<SourceBatch>>>;
 
 /// Creates the source and the leased task that feeds it.
-pub(super) fn open(addresses: Option<Arc<CountryLookup>>) -> (AuditStream, AuditReader) {
-    let (publish, channel) = watch::channel(None);
+pub(super) fn open(addresses: Option<Arc<CountryLookup>>) -> (AuditSource, AuditReader) {
+    let (channel_sender, channel) = watch::channel(None);
     let counters = Arc::<SourceCounters>::default();
-    (AuditStream { publish, counters: Arc::clone(&counters) }, AuditReader { channel, addresses, counters })
+    (AuditSource { channel_sender, counters: Arc::clone(&counters) }, AuditReader { channel, addresses, counters })
 }
 
 /// The source in the pipeline. It only hands the pipeline's channel to the [`AuditReader`].
 #[derive(Clone)]
-pub(super) struct AuditStream {
-    publish: watch::Sender<Option<mpsc::Sender<SourceBatch>>>,
+pub(super) struct AuditSource {
+    channel_sender: watch::Sender<Option<mpsc::Sender<SourceBatch>>>,
     counters: Arc<SourceCounters>,
 }
 
-impl Source for AuditStream {
+impl Source for AuditSource {
     fn counters(&self) -> Arc<SourceCounters> {
         Arc::clone(&self.counters)
     }
@@ -52,23 +52,23 @@ impl Source for AuditStream {
     }
     fn run(self: Box<Self>, out: mpsc::Sender<SourceBatch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            self.publish.send_replace(Some(out.clone()));
+            self.channel_sender.send_replace(Some(out.clone()));
             out.closed().await;
             Ok(())
         })
     }
 }
 
-impl Drop for AuditStream {
+impl Drop for AuditSource {
     fn drop(&mut self) {
         // The pipeline ends when all senders of batches are dropped.
-        self.publish.send_replace(None);
+        self.channel_sender.send_replace(None);
     }
 }
 
 /// The leased task that reads the audit logs of a region.
 pub(super) struct AuditReader {
-    channel: Channel,
+    channel: PipelineChannel,
     addresses: Option<Arc<CountryLookup>>,
     counters: Arc<SourceCounters>,
 }
@@ -80,10 +80,10 @@ impl LeasedTask for AuditReader {
     }
 
     async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let stored = lease.load_rows(POSITIONS).await.pop().and_then(|(_, row)| decode(&row).ok());
+        let stored = lease.load_rows(POSITIONS_KEY).await.pop().and_then(|(_, row)| decode(&row).ok());
         let mut positions: BTreeMap<String, u64> = stored.unwrap_or_default();
         let mut channel = self.channel.clone();
-        let follower = Follower::new(Arc::clone(&lease.node));
+        let follower = LogFollower::new(Arc::clone(&lease.node));
         loop {
             // The source was dropped, so that the pipeline will not run again. Wait until the node stops.
             if channel.wait_for(Option::is_some).await.is_err() {
@@ -91,12 +91,16 @@ impl LeasedTask for AuditReader {
             }
             let mut has_published = false;
             for log in streams::names(&lease.node).into_iter().filter(|stream| streams::is_audit(stream)) {
-                let turn = follower.turn(self.addresses.as_deref(), &log, positions.get(&log).copied().unwrap_or(0));
-                has_published |= self.publish(turn, &channel, log, &mut positions).await;
+                let entries =
+                    follower.next_batch(self.addresses.as_deref(), &log, positions.get(&log).copied().unwrap_or(0));
+                has_published |= self.publish(entries, &channel, log, &mut positions).await;
             }
             if !has_published {
                 let _ = tokio::time::timeout(lease.node.world.until_next_tick(POLL_INTERVAL), follower.changed()).await;
-            } else if lease.checkpoint(vec![(POSITIONS.to_vec(), Some(encode(&positions)))], Vec::new()).await.is_err()
+            } else if lease
+                .checkpoint(vec![(POSITIONS_KEY.to_vec(), Some(encode(&positions)))], Vec::new())
+                .await
+                .is_err()
             {
                 return LeaseLost;
             }
@@ -106,10 +110,16 @@ impl LeasedTask for AuditReader {
 
 impl AuditReader {
     /// Sends the next entries of a log to the pipeline. Returns whether its position has advanced.
-    async fn publish(&self, turn: Turn, channel: &Channel, log: String, positions: &mut BTreeMap<String, u64>) -> bool {
-        let Some(last) = turn.last else { return false };
+    async fn publish(
+        &self,
+        entries: StreamBatch,
+        channel: &PipelineChannel,
+        log: String,
+        positions: &mut BTreeMap<String, u64>,
+    ) -> bool {
+        let Some(last) = entries.last else { return false };
         let next = last + 1;
-        let events: Vec<RawEvent> = turn.events.into_iter().filter_map(|(_, event)| Some(event?.raw)).collect();
+        let events: Vec<RawEvent> = entries.events.into_iter().filter_map(|(_, event)| Some(event?.raw)).collect();
         let add = |counter: &AtomicU64, count: u64| counter.fetch_add(count, Ordering::Relaxed);
         add(&self.counters.events, events.len() as u64);
         add(&self.counters.bytes, events.iter().map(|event| event.bytes.len() as u64).sum());

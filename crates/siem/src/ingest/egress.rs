@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
 /// The members of a page's body that say who is paged for which incident, and nothing about the tenant.
-const PAGE_MEMBERS: [&str; 11] = [
+const CONTENT_FREE_MEMBERS: [&str; 11] = [
     "incident",
     "key",
     "severity",
@@ -48,9 +48,9 @@ impl Default for Egress {
 
 impl Egress {
     /// Returns a sink that delivers only what its recipient may get.
-    pub fn check(&self, sink: Arc<dyn Sink>, recipient: Option<String>) -> Arc<dyn Sink> {
+    pub fn wrap(&self, sink: Arc<dyn Sink>, recipient: Option<String>) -> Arc<dyn Sink> {
         Arc::new(CheckedSink {
-            way: format!("{SINK_CHANNEL_PREFIX}{}", sink.name()),
+            ledger_name: format!("{SINK_CHANNEL_PREFIX}{}", sink.name()),
             sink,
             recipient,
             node: self.node.subscribe(),
@@ -66,12 +66,12 @@ struct CheckedSink {
     sink: Arc<dyn Sink>,
     recipient: Option<String>,
     /// Its name in the log of deliveries.
-    way: String,
+    ledger_name: String,
     node: watch::Receiver<Option<Weak<Node>>>,
 }
 
 /// One record on its way to the sink.
-struct Outgoing {
+struct OutgoingRecord {
     tenant: TenantId,
     bytes: usize,
     /// The kinds of numbers that were masked; empty if none was.
@@ -91,9 +91,9 @@ impl Sink for CheckedSink {
     }
     fn check_tenant(&self, tenant: &str) -> Result<(), String> {
         // Without a node, the delivery itself waits or fails.
-        let Some(node) = self.node_now() else { return Ok(()) };
-        let Some(reason) = self.refusal(&node, tenant) else { return Ok(()) };
-        self.note_refusal(&node, tenant, &reason);
+        let Some(node) = self.try_node() else { return Ok(()) };
+        let Some(reason) = self.refusal_reason(&node, tenant) else { return Ok(()) };
+        self.record_refusal(&node, tenant, &reason);
         Err(reason)
     }
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
@@ -104,40 +104,45 @@ impl Sink for CheckedSink {
         owners: &[String],
         notifications: &[Notification],
     ) -> (usize, Result<(), SinkError>) {
-        let Some(node) = self.node().await else { return (0, Err(SinkError::Temporary(NOT_RUNNING.into()))) };
+        let Some(node) = self.wait_for_node().await else { return (0, Err(SinkError::Temporary(NOT_RUNNING.into()))) };
         let mut ready = Vec::new();
         let mut outgoing = Vec::new();
         let mut refusal = None;
         for (index, notification) in notifications.iter().enumerate() {
             let owner = owners.get(index);
             let is_page = notification.topic == Topic::Page && self.sink.can_page();
-            let mut tenants = also_about(notification);
+            let mut tenants = combined_tenants(notification);
             tenants.insert(owner.unwrap_or(&notification.tenant).clone());
-            let mut one = match tenants.iter().find_map(|tenant| Some((tenant, self.refusal(&node, tenant)?))) {
-                None => notification.clone(),
-                Some((tenant, reason)) if is_page => {
-                    self.note_unsent(&node, tenant, &reason);
-                    without_content(notification)
-                }
-                Some((tenant, reason)) => {
-                    refusal = Some((tenant.clone(), reason));
-                    break;
-                }
-            };
-            let (tenant, mut inspection) = self.inspection(&node.control(), owner.unwrap_or(&one.tenant));
-            inspect::mask_notification(&mut one, &mut inspection);
-            outgoing.push(Outgoing { tenant, bytes: one.subject.len() + one.body.len(), masked: inspection.summary() });
-            ready.push(one);
+            let mut prepared =
+                match tenants.iter().find_map(|tenant| Some((tenant, self.refusal_reason(&node, tenant)?))) {
+                    None => notification.clone(),
+                    Some((tenant, reason)) if is_page => {
+                        self.record_unsent(&node, tenant, &reason);
+                        without_content(notification)
+                    }
+                    Some((tenant, reason)) => {
+                        refusal = Some((tenant.clone(), reason));
+                        break;
+                    }
+                };
+            let (tenant, mut inspection) = self.inspection(&node.control(), owner.unwrap_or(&prepared.tenant));
+            inspect::mask_notification(&mut prepared, &mut inspection);
+            outgoing.push(OutgoingRecord {
+                tenant,
+                bytes: prepared.subject.len() + prepared.body.len(),
+                masked: inspection.summary(),
+            });
+            ready.push(prepared);
         }
-        let (taken, outcome) = if ready.is_empty() { (0, Ok(())) } else { self.sink.deliver(&ready).await };
-        outgoing.truncate(taken);
-        self.count(&node, outgoing);
+        let (accepted, outcome) = if ready.is_empty() { (0, Ok(())) } else { self.sink.deliver(&ready).await };
+        outgoing.truncate(accepted);
+        self.record_deliveries(&node, outgoing);
         match refusal {
-            Some((tenant, reason)) if outcome.is_ok() && taken == ready.len() => {
-                self.note_unsent(&node, &tenant, &reason);
-                (taken, Err(SinkError::Permanent(reason)))
+            Some((tenant, reason)) if outcome.is_ok() && accepted == ready.len() => {
+                self.record_unsent(&node, &tenant, &reason);
+                (accepted, Err(SinkError::Permanent(reason)))
             }
-            _ => (taken, outcome),
+            _ => (accepted, outcome),
         }
     }
     async fn send_test_page(&self, page: &Notification) -> Result<(), SinkError> {
@@ -156,7 +161,7 @@ impl BulkSink for CheckedSink {
         self.sink.as_bulk().map(|bulk| bulk.limits()).unwrap_or_default()
     }
     async fn put(&self, owners: &[String], mut rows: Arc<Vec<ExportRow>>) -> Result<(), SinkError> {
-        let node = self.node().await;
+        let node = self.wait_for_node().await;
         let (Some(node), Some(bulk)) = (node, self.sink.as_bulk()) else {
             return Err(SinkError::Temporary(NOT_RUNNING.into()));
         };
@@ -168,28 +173,32 @@ impl BulkSink for CheckedSink {
             if !inspection.is_disabled() {
                 inspect::mask_row(&mut Arc::make_mut(&mut rows)[index], &mut inspection);
             }
-            outgoing.push(Outgoing { tenant, bytes: rows[index].entry.event.raw.len(), masked: inspection.summary() });
+            outgoing.push(OutgoingRecord {
+                tenant,
+                bytes: rows[index].entry.event.raw.len(),
+                masked: inspection.summary(),
+            });
         }
         bulk.put(owners, rows).await?;
-        self.count(&node, outgoing);
+        self.record_deliveries(&node, outgoing);
         Ok(())
     }
 }
 
 impl CheckedSink {
-    fn node_now(&self) -> Option<Arc<Node>> {
+    fn try_node(&self) -> Option<Arc<Node>> {
         self.node.borrow().as_ref().and_then(Weak::upgrade)
     }
 
-    async fn node(&self) -> Option<Arc<Node>> {
+    async fn wait_for_node(&self) -> Option<Arc<Node>> {
         let _ = self.node.clone().wait_for(Option::is_some).await;
-        self.node_now()
+        self.try_node()
     }
 
     /// Returns the reason why a tenant's events may not go to this sink, if there is one.
-    fn refusal(&self, node: &Node, tenant: &str) -> Option<String> {
+    fn refusal_reason(&self, node: &Node, tenant: &str) -> Option<String> {
         let control = node.control();
-        let tenant = owner(&control, tenant);
+        let tenant = governing_tenant(&control, tenant);
         match &self.recipient {
             Some(id) => control.check_delivery(tenant, id, &[SECURITY_EVENTS], node.world.clock.wall_ms()).err(),
             None => {
@@ -199,37 +208,42 @@ impl CheckedSink {
     }
 
     /// Records a refused notification, unless its tenant is being set up: it cannot have an agreement yet.
-    fn note_unsent(&self, node: &Node, tenant: &str, reason: &str) {
+    fn record_unsent(&self, node: &Node, tenant: &str, reason: &str) {
         let control = node.control();
         if control.tenant(tenant).is_none_or(|tenant| !node.is_being_set_up(&control, tenant)) {
-            self.note_refusal(node, tenant, reason);
+            self.record_refusal(node, tenant, reason);
         }
     }
 
-    fn note_refusal(&self, node: &Node, tenant: &str, reason: &str) {
+    fn record_refusal(&self, node: &Node, tenant: &str, reason: &str) {
         let amount = DeliveryAmount { refused: 1, ..DeliveryAmount::default() };
-        node.count_delivery(owner(&node.control(), tenant), &self.way, self.recipient.as_deref(), amount);
+        node.count_delivery(
+            governing_tenant(&node.control(), tenant),
+            &self.ledger_name,
+            self.recipient.as_deref(),
+            amount,
+        );
         node.warn_of_transfer(audit::Action::TransferRefuse, self.resource(), format!("tenant {tenant}: {reason}"));
     }
 
     fn inspection(&self, control: &ControlState, tenant: &str) -> (TenantId, Masker) {
-        let tenant = owner(control, tenant);
+        let tenant = governing_tenant(control, tenant);
         let Some(id) = &self.recipient else { return (tenant, Masker::disabled()) };
-        let found = control.configured_recipient(tenant, id);
-        let categories = found.into_iter().flat_map(|found| found.entry.list("categories"));
+        let recipient = control.configured_recipient(tenant, id);
+        let categories = recipient.into_iter().flat_map(|recipient| recipient.entry.list("categories"));
         (tenant, Masker::except(categories))
     }
 
-    fn count(&self, node: &Node, delivered: Vec<Outgoing>) {
+    fn record_deliveries(&self, node: &Node, delivered: Vec<OutgoingRecord>) {
         let mut amounts = BTreeMap::<TenantId, DeliveryAmount>::new();
-        for Outgoing { tenant, bytes, masked } in delivered {
-            let one = DeliveryAmount {
+        for OutgoingRecord { tenant, bytes, masked } in delivered {
+            let record_amount = DeliveryAmount {
                 records: 1,
                 bytes: bytes as u64,
                 masked: u64::from(!masked.is_empty()),
                 ..DeliveryAmount::default()
             };
-            amounts.entry(tenant).or_default().add(one);
+            amounts.entry(tenant).or_default().add(record_amount);
             if !masked.is_empty() {
                 let reason = format!("tenant {}: masked: {masked}", node.tenant_name(tenant).unwrap_or_default());
                 node.warn_of_transfer(audit::Action::TransferMask, self.resource(), reason);
@@ -237,7 +251,12 @@ impl CheckedSink {
         }
         for (tenant, amount) in amounts {
             let categories = BTreeSet::from([SECURITY_EVENTS.to_owned()]);
-            node.count_delivery(tenant, &self.way, self.recipient.as_deref(), DeliveryAmount { categories, ..amount });
+            node.count_delivery(
+                tenant,
+                &self.ledger_name,
+                self.recipient.as_deref(),
+                DeliveryAmount { categories, ..amount },
+            );
         }
     }
 
@@ -247,13 +266,13 @@ impl CheckedSink {
 }
 
 /// Returns the tenant whose rules apply. Events of the probes, and about names that no tenant has, are the platform's.
-fn owner(control: &ControlState, tenant: &str) -> TenantId {
+fn governing_tenant(control: &ControlState, tenant: &str) -> TenantId {
     let id = control.tenant_ids.get(tenant).copied();
     id.filter(|id| Some(*id) != control.probe_tenant).unwrap_or(TenantId::PLATFORM)
 }
 
 /// Returns the tenants of the further incidents in a combined page.
-fn also_about(notification: &Notification) -> BTreeSet<String> {
+fn combined_tenants(notification: &Notification) -> BTreeSet<String> {
     if notification.topic != Topic::Page {
         return BTreeSet::new();
     }
@@ -264,15 +283,15 @@ fn also_about(notification: &Notification) -> BTreeSet<String> {
 
 /// Returns a page that only names its incidents, as one of the platform.
 fn without_content(page: &Notification) -> Notification {
-    let kept = |body: &Value| -> Value {
-        PAGE_MEMBERS.into_iter().filter_map(|name| Some((name, body.get(name)?.clone()))).collect()
+    let strip = |body: &Value| -> Value {
+        CONTENT_FREE_MEMBERS.into_iter().filter_map(|name| Some((name, body.get(name)?.clone()))).collect()
     };
-    let whole: Value = serde_json::from_str(&page.body).unwrap_or_default();
-    let mut body = kept(&whole);
-    if let Some(others) = whole["also"].as_array() {
-        body["also"] = others.iter().map(kept).collect();
+    let original: Value = serde_json::from_str(&page.body).unwrap_or_default();
+    let mut body = strip(&original);
+    if let Some(others) = original["also"].as_array() {
+        body["also"] = others.iter().map(strip).collect();
     }
-    let incident = whole["incident"].as_str().unwrap_or_default();
+    let incident = original["incident"].as_str().unwrap_or_default();
     let subject = format!("[{}] See `holdfast incidents show {incident}`", page.severity.name());
     Notification { tenant: "platform".into(), subject, body: body.to_string(), ..page.clone() }
 }

@@ -15,23 +15,23 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// A command takes no further event once it has this many bytes.
-const PART_BYTES_MAX: usize = 512 * 1024;
+const CHUNK_BYTES_MAX: usize = 512 * 1024;
 /// The approximate overhead of an event, in bytes.
-const EVENT_BYTES: usize = 32;
+const EVENT_OVERHEAD_BYTES: usize = 32;
 /// The name of the platform's own tenant. For detection, its events belong to no tenant.
 pub(crate) const PLATFORM: &str = "platform";
 
 /// An event in the region's event log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Taken {
+pub struct LoggedEvent {
     pub raw: RawEvent,
     /// The tenant that owns the event, determined by the authenticated sender and not by the event's content.
     pub tenant: Option<String>,
 }
 
-impl Taken {
+impl LoggedEvent {
     /// Decodes a row of the event log.
-    pub fn read(bytes: &[u8]) -> Result<Self, CodecError> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         // Earlier versions did not store the tenant.
         decode(bytes).or_else(|_| decode(bytes).map(|raw| Self { raw, tenant: None }))
     }
@@ -47,17 +47,22 @@ impl Taken {
 }
 
 /// The way in which events that are delivered twice are recognised.
-pub(crate) enum Dedup<'a> {
+pub(crate) enum DedupMode<'a> {
     /// By position in this stream. Events are delivered in order.
     Position(&'a str),
     /// By an identity for each event. Events without one are not deduplicated.
-    Each(Vec<Option<EventIdentity>>),
+    Identities(Vec<Option<EventIdentity>>),
     /// By the idempotency key of the request.
     Request(IdempotencyToken),
 }
 
 /// Writes events to the region's event log, except those that were stored before. Returns the number of new ones.
-pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, draft: &AuditDraft) -> ApiResult<u64> {
+pub(crate) async fn append(
+    node: &Node,
+    events: Vec<LoggedEvent>,
+    dedup: DedupMode<'_>,
+    draft: &AuditDraft,
+) -> ApiResult<u64> {
     let count = events.len() as u64;
     let mut new_count = 0;
     let owners = events.iter().filter_map(|event| match event.owner() {
@@ -65,15 +70,15 @@ pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, dr
         _ => None,
     });
     BTreeSet::from_iter(owners).into_iter().for_each(|tenant| node.record_event_use(tenant));
-    for (number, (part, indexes)) in parts(events).into_iter().enumerate() {
+    for (number, (chunk, indexes)) in split_into_chunks(events).into_iter().enumerate() {
         let key = match &dedup {
-            Dedup::Position(stream) => DedupKey::Positions((*stream).to_owned(), part.sequences),
-            Dedup::Each(identities) => DedupKey::Identities(identities[indexes].to_vec()),
-            Dedup::Request(IdempotencyToken { key, digest }) => {
+            DedupMode::Position(stream) => DedupKey::Positions((*stream).to_owned(), chunk.sequences),
+            DedupMode::Identities(identities) => DedupKey::Identities(identities[indexes].to_vec()),
+            DedupMode::Request(IdempotencyToken { key, digest }) => {
                 DedupKey::Request(IdempotencyToken { key: format!("{key}/{number}"), digest: *digest })
             }
         };
-        let command = Command::Ingest(IngestCommand { events: part.encoded, dedup: key, draft: draft.clone() });
+        let command = Command::Ingest(IngestCommand { events: chunk.encoded, dedup: key, draft: draft.clone() });
         match node.propose(node.home_group_id(), &command).await.map_err(submit_problem)? {
             Outcome::Applied { count: applied, .. } => new_count += u64::from(applied),
             Outcome::Refused(TransactionRefusal::IdempotencyReuse) => return Err(Problem::IdempotencyReuse),
@@ -86,7 +91,7 @@ pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, dr
 
 /// The encoded events of one command.
 #[derive(Default)]
-struct Part {
+struct EventChunk {
     encoded: Vec<Vec<u8>>,
     /// The sequence numbers of events with a position.
     sequences: Vec<u64>,
@@ -95,20 +100,20 @@ struct Part {
 
 /// Splits events into commands, each with the range of its events. The split depends only on the events, so that a
 /// repeated request is split in the same way.
-fn parts(events: Vec<Taken>) -> Vec<(Part, Range<usize>)> {
-    let mut parts: Vec<(Part, Range<usize>)> = Vec::new();
-    for (index, Taken { raw, tenant }) in events.into_iter().enumerate() {
-        if parts.last().is_none_or(|(part, _)| part.size_bytes >= PART_BYTES_MAX) {
-            parts.push((Part::default(), index..index));
+fn split_into_chunks(events: Vec<LoggedEvent>) -> Vec<(EventChunk, Range<usize>)> {
+    let mut chunks: Vec<(EventChunk, Range<usize>)> = Vec::new();
+    for (index, LoggedEvent { raw, tenant }) in events.into_iter().enumerate() {
+        if chunks.last().is_none_or(|(chunk, _)| chunk.size_bytes >= CHUNK_BYTES_MAX) {
+            chunks.push((EventChunk::default(), index..index));
         }
-        let Some((part, indexes)) = parts.last_mut() else { continue };
+        let Some((chunk, indexes)) = chunks.last_mut() else { continue };
         indexes.end = index + 1;
-        part.size_bytes += raw.bytes.len() + EVENT_BYTES;
-        part.sequences.extend(raw.position.as_ref().map(|position| position.sequence));
+        chunk.size_bytes += raw.bytes.len() + EVENT_OVERHEAD_BYTES;
+        chunk.sequences.extend(raw.position.as_ref().map(|position| position.sequence));
         // The position in the source is not stored, because the event gets a new one in the region's event log.
-        part.encoded.push(encode(&Taken { raw: RawEvent { position: None, ..raw }, tenant }));
+        chunk.encoded.push(encode(&LoggedEvent { raw: RawEvent { position: None, ..raw }, tenant }));
     }
-    parts
+    chunks
 }
 
 #[cfg(test)]
@@ -118,8 +123,8 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_request_that_comes_again_later_is_cut_in_the_same_places() {
-        let event = |received_ms| Taken {
+    fn repeated_request_splits_into_same_chunks() {
+        let event = |received_ms| LoggedEvent {
             raw: RawEvent {
                 source: SourceKind::Ndjson,
                 received_ms,
@@ -128,36 +133,40 @@ mod tests {
             },
             tenant: None,
         };
-        let cuts = |received_ms| -> Vec<Range<usize>> {
-            parts(vec![event(received_ms); 13]).into_iter().map(|(_, indexes)| indexes).collect()
+        let ranges = |received_ms| -> Vec<Range<usize>> {
+            split_into_chunks(vec![event(received_ms); 13]).into_iter().map(|(_, indexes)| indexes).collect()
         };
-        assert_eq!(cuts(1), [0..6, 6..12, 12..13]);
-        assert_eq!(cuts(1), cuts(u64::MAX));
+        assert_eq!(ranges(1), [0..6, 6..12, 12..13]);
+        assert_eq!(ranges(1), ranges(u64::MAX));
     }
 
     #[test]
-    fn rows_of_earlier_versions_are_read() {
+    fn rows_without_tenant_still_decode() {
         let raw =
             RawEvent { source: SourceKind::Ndjson, received_ms: 7, position: None, bytes: Bytes::from_static(b"{}") };
-        assert_eq!(Taken::read(&encode(&raw)), Ok(Taken { raw: raw.clone(), tenant: None }));
-        let taken = Taken { raw, tenant: Some("acme".into()) };
-        assert_eq!(Taken::read(&encode(&taken)), Ok(taken));
+        assert_eq!(LoggedEvent::decode(&encode(&raw)), Ok(LoggedEvent { raw: raw.clone(), tenant: None }));
+        let event = LoggedEvent { raw, tenant: Some("acme".into()) };
+        assert_eq!(LoggedEvent::decode(&encode(&event)), Ok(event));
     }
 
     #[test]
-    fn detection_believes_who_brought_an_event_and_not_the_event() {
+    fn owner_comes_from_authenticated_sender() {
         let raw = |source| RawEvent { source, received_ms: 7, position: None, bytes: Bytes::from_static(b"{}") };
-        let of = |source, tenant: Option<&str>| Taken { raw: raw(source), tenant: tenant.map(str::to_owned) };
-        assert_eq!(of(SourceKind::Ndjson, Some("acme")).owner(), EventOwner::Tenant("acme"));
-        assert_eq!(of(SourceKind::Syslog, Some("platform")).owner(), EventOwner::NoTenant);
-        assert_eq!(of(SourceKind::Syslog, None).owner(), EventOwner::NoTenant);
-        assert_eq!(of(SourceKind::Audit, None).owner(), EventOwner::FromEvent, "an audit entry names its own tenant");
+        let event = |source, tenant: Option<&str>| LoggedEvent { raw: raw(source), tenant: tenant.map(str::to_owned) };
+        assert_eq!(event(SourceKind::Ndjson, Some("acme")).owner(), EventOwner::Tenant("acme"));
+        assert_eq!(event(SourceKind::Syslog, Some("platform")).owner(), EventOwner::NoTenant);
+        assert_eq!(event(SourceKind::Syslog, None).owner(), EventOwner::NoTenant);
+        assert_eq!(
+            event(SourceKind::Audit, None).owner(),
+            EventOwner::FromEvent,
+            "an audit entry names its own tenant"
+        );
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..128)) {
-            let _ = Taken::read(&bytes);
+            let _ = LoggedEvent::decode(&bytes);
         }
     }
 }

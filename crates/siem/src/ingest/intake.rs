@@ -6,8 +6,8 @@
 
 use super::Ingestion;
 use super::audit_source;
-use super::loader::{Loaded, Loader, check_is_whole, check_new_lists};
-use super::topology::{self, DeadLetterAudit, RegionLog, RunningPipeline, TENANT};
+use super::loader::{LoadedTopology, TopologyLoader, check_new_lists, check_not_truncated};
+use super::topology::{self, DEFAULT_TENANT, DeadLetterAudit, EventLogInlet, RunningPipeline};
 use crate::config::DetectionConfig;
 use anyhow::Context as _;
 use encryption::FileCipher;
@@ -37,25 +37,25 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(120);
 /// The maximum length of an error in the audit log and the status, in characters.
-const FAULT_CHARACTERS_MAX: usize = 1_000;
+const ERROR_CHARACTERS_MAX: usize = 1_000;
 /// The name of the topology among the files that are audited.
-const TOPOLOGY: &str = "topology";
+const TOPOLOGY_AUDIT_NAME: &str = "topology";
 
 /// The text of the topology's file, or the reason why it cannot be read.
-type Text = Result<String, String>;
+type TopologyText = Result<String, String>;
 
 /// New settings for a running pipeline, and the channel for their outcome.
-pub type Reconfigure = (DetectionConfig, oneshot::Sender<anyhow::Result<()>>);
+pub type ReconfigureRequest = (DetectionConfig, oneshot::Sender<anyhow::Result<()>>);
 
 /// A pipeline that has its lists and sinks, and does not run yet.
 pub struct Intake {
-    loader: Arc<Loader>,
+    loader: Arc<TopologyLoader>,
     folder: PathBuf,
     files: FileCipher,
-    text: Text,
+    text: TopologyText,
     /// The topology of the file. If that has an `error`, its last good copy, or else one without components.
-    loaded: Arc<Loaded>,
-    fault: Option<String>,
+    loaded: Arc<LoadedTopology>,
+    error: Option<String>,
     topologies: watch::Sender<Topology>,
 }
 
@@ -68,19 +68,27 @@ impl Intake {
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
-        let loader = Arc::new(Loader::new(config, (data, files), addresses, clock, gate)?);
-        let text = loader.text();
-        let kept = loader.kept_text();
-        let nothing = loader.nothing();
-        let of_file = text.clone().map_err(anyhow::Error::msg).and_then(|text| {
-            check_is_whole(&text, kept.as_deref().unwrap_or_default())?;
-            loader.load(&text, &nothing, false)
+        let loader = Arc::new(TopologyLoader::new(config, (data, files), addresses, clock, gate)?);
+        let text = loader.read_text();
+        let last_good = loader.last_good_text();
+        let empty = loader.empty_topology();
+        let from_file = text.clone().map_err(anyhow::Error::msg).and_then(|text| {
+            check_not_truncated(&text, last_good.as_deref().unwrap_or_default())?;
+            loader.load(&text, &empty, false)
         });
-        let fault = of_file.as_ref().err().map(|error| format!("{error:#}"));
-        let loaded = of_file.ok().or_else(|| loader.load(&kept?, &nothing, false).ok()).unwrap_or(nothing);
+        let fault = from_file.as_ref().err().map(|error| format!("{error:#}"));
+        let loaded = from_file.ok().or_else(|| loader.load(&last_good?, &empty, false).ok()).unwrap_or(empty);
         let topologies = watch::Sender::new(loaded.topology.clone());
         let loaded = Arc::new(loaded);
-        Ok(Self { loader, folder: topology::folder(data), files: files.clone(), text, loaded, fault, topologies })
+        Ok(Self {
+            loader,
+            folder: topology::folder(data),
+            files: files.clone(),
+            text,
+            loaded,
+            error: fault,
+            topologies,
+        })
     }
 
     /// Returns a channel with the topology in use.
@@ -90,10 +98,10 @@ impl Intake {
 
     /// Starts the pipeline, and keeps `outlets` at its sinks. Fails only if its folder cannot be used.
     pub async fn start(self, ingestion: &Arc<Ingestion>, outlets: &NotificationSinks) -> anyhow::Result<RunningIntake> {
-        let Self { loader, folder, files, text, loaded, fault, topologies } = self;
+        let Self { loader, folder, files, text, loaded, error: fault, topologies } = self;
         let node = &ingestion.node;
         loader.egress.open(node);
-        let log = Arc::new(RegionLog::new(node, &ingestion.sources));
+        let log = Arc::new(EventLogInlet::new(node, &ingestion.sources));
         let (stream, reader) = audit_source::open(Some(Arc::clone(&loader.addresses)));
         let dead_letters = dead_letters_folder(&folder);
         let host = PipelineHost {
@@ -101,7 +109,7 @@ impl Intake {
             folder,
             files: files.clone(),
             node: node.local.name.as_str().into(),
-            default_tenant: TENANT.into(),
+            default_tenant: DEFAULT_TENANT.into(),
             dead_letters_bytes_max: loader.config.dead_letters_bytes_max,
             builtin_sinks: BTreeMap::from([(DETECTOR.into(), Arc::clone(&log) as Arc<dyn BuiltinSink>)]),
             builtin_sources: BTreeMap::from([(AUDIT.into(), Box::new(stream) as Box<dyn Source>)]),
@@ -111,10 +119,10 @@ impl Intake {
         };
         let pipeline = Pipeline::start(&Topology::default(), host).await.context("the pipeline")?;
         let monitor = pipeline.monitor();
-        ingestion.piped.get_or_init(|| RunningPipeline { monitor, dead_letters, files, lock: Arc::default() });
+        ingestion.pipeline.get_or_init(|| RunningPipeline { monitor, dead_letters, files, lock: Arc::default() });
         let mut running = RunningIntake {
-            current: Arc::new(loader.nothing()),
-            is_whole: false,
+            current: Arc::new(loader.empty_topology()),
+            is_complete: false,
             loader,
             pipeline,
             log,
@@ -122,39 +130,39 @@ impl Intake {
             ingestion: Arc::clone(ingestion),
             outlets: outlets.clone(),
             topologies,
-            seen: text.clone(),
-            tried: text,
-            fault,
+            last_read: text.clone(),
+            last_tried: text,
+            error: fault,
             retry: (Instant::now() + RETRY_MIN, RETRY_MIN),
-            recorded: BTreeMap::new(),
+            audited_versions: BTreeMap::new(),
             abandoned: BTreeMap::new(),
         };
-        running.begin(loaded).await;
+        running.start_best_topology(loaded).await;
         Ok(running)
     }
 }
 
 /// A running pipeline. Dropping it stops it immediately.
 pub struct RunningIntake {
-    loader: Arc<Loader>,
+    loader: Arc<TopologyLoader>,
     pipeline: Pipeline,
-    current: Arc<Loaded>,
+    current: Arc<LoadedTopology>,
     /// Whether `current` is a topology of the operator's, and all its sources have opened.
-    is_whole: bool,
-    log: Arc<RegionLog>,
+    is_complete: bool,
+    log: Arc<EventLogInlet>,
     audit_reader: Arc<dyn LeasedTask>,
     ingestion: Arc<Ingestion>,
     outlets: NotificationSinks,
     topologies: watch::Sender<Topology>,
     /// The file at the last poll.
-    seen: Text,
+    last_read: TopologyText,
     /// The file when it was last loaded, and the reason why that version does not run.
-    tried: Text,
-    fault: Option<String>,
+    last_tried: TopologyText,
+    error: Option<String>,
     /// The time of the next attempt after an error, and the backoff before it.
     retry: (Instant, Duration),
     /// The version of each file that the audit log knows, and whether it was bad.
-    recorded: BTreeMap<String, (String, bool)>,
+    audited_versions: BTreeMap<String, (String, bool)>,
     /// The number of events in each buffer whose component was removed.
     abandoned: BTreeMap<String, u64>,
 }
@@ -170,14 +178,14 @@ impl RunningIntake {
     }
 
     /// Follows the files and the settings, and never returns.
-    pub async fn keep_current(&mut self, mut hangup: Signal, mut settings: mpsc::Receiver<Reconfigure>) {
+    pub async fn watch_for_changes(&mut self, mut hangup: Signal, mut settings: mpsc::Receiver<ReconfigureRequest>) {
         let node = Arc::clone(&self.ingestion.node);
         let mut epochs = node.known_topology.subscribe();
         loop {
             self.pause_while_removed().await;
-            self.report().await;
+            self.audit_new_versions().await;
             let config = &self.loader.config;
-            let is_watching = config.pipeline.is_some() || config.addresses.is_some() || self.fault.is_some();
+            let is_watching = config.pipeline.is_some() || config.addresses.is_some() || self.error.is_some();
             let is_hangup = tokio::select! {
                 biased;
                 Some(()) = hangup.recv() => true,
@@ -189,18 +197,18 @@ impl RunningIntake {
                 Ok(()) = epochs.changed() => continue,
                 else => std::future::pending().await,
             };
-            self.look(is_hangup).await;
+            self.poll_files(is_hangup).await;
         }
     }
 
     async fn reconfigure(&mut self, config: DetectionConfig) -> anyhow::Result<()> {
-        self.loader = Arc::new(self.blocking(move |loader| loader.with(&config)).await??);
-        let text = self.blocking(Loader::text).await?;
-        self.fault = self.reload(text.clone(), false).await.err().map(|error| format!("{error:#}"));
-        self.seen = text.clone();
-        self.tried = text;
+        self.loader = Arc::new(self.spawn_with_loader(move |loader| loader.with_config(&config)).await??);
+        let text = self.spawn_with_loader(TopologyLoader::read_text).await?;
+        self.error = self.reload(text.clone(), false).await.err().map(|error| format!("{error:#}"));
+        self.last_read = text.clone();
+        self.last_tried = text;
         self.retry = (Instant::now() + RETRY_MIN, RETRY_MIN);
-        self.publish_faults();
+        self.publish_errors();
         Ok(())
     }
 
@@ -219,64 +227,65 @@ impl RunningIntake {
         while is_removed() && epochs.changed().await.is_ok() {}
         self.ingestion.buffers.lock().abandoned = None;
         if let Err(error) = self.pipeline.resume().await {
-            self.fault = Some(error.to_string());
+            self.error = Some(error.to_string());
         }
     }
 
     /// Runs the first topology that starts: `loaded`, the last good copy, or else the working parts of `loaded`.
-    async fn begin(&mut self, loaded: Arc<Loaded>) {
-        let Err(error) = self.switch_to(Arc::clone(&loaded)).await else { return self.note_start() };
-        self.fault.get_or_insert(format!("{error:#}"));
+    async fn start_best_topology(&mut self, loaded: Arc<LoadedTopology>) {
+        let Err(error) = self.switch_to(Arc::clone(&loaded)).await else { return self.record_initial_versions() };
+        self.error.get_or_insert(format!("{error:#}"));
         let failed = Arc::clone(&loaded);
-        let kept = self.blocking(move |loader| loader.load(&loader.kept_text()?, &failed, false).ok()).await;
-        let has_started = match kept.ok().flatten() {
-            Some(kept) => self.switch_to(Arc::new(kept)).await.is_ok(),
+        let last_good =
+            self.spawn_with_loader(move |loader| loader.load(&loader.last_good_text()?, &failed, false).ok()).await;
+        let has_started = match last_good.ok().flatten() {
+            Some(last_good) => self.switch_to(Arc::new(last_good)).await.is_ok(),
             None => false,
         };
         if !has_started {
             self.switch_partly(loaded).await;
         }
-        self.note_start();
+        self.record_initial_versions();
     }
 
     /// Marks the valid files as audited: loading them at a start is not a change.
-    fn note_start(&mut self) {
+    fn record_initial_versions(&mut self) {
         let good = self.verdicts().into_iter().filter(|(_, verdict)| verdict.error.is_none());
-        self.recorded = good.map(|(name, verdict)| (name, (verdict.version, false))).collect();
-        self.publish_faults();
+        self.audited_versions = good.map(|(name, verdict)| (name, (verdict.version, false))).collect();
+        self.publish_errors();
     }
 
-    async fn look(&mut self, is_hangup: bool) {
+    async fn poll_files(&mut self, is_hangup: bool) {
         let lists = self.loader.lists(&self.current);
-        let looked = self.blocking(move |loader| {
+        let polled = self.spawn_with_loader(move |loader| {
             lists.iter().for_each(|list| if is_hangup { list.reload() } else { list.poll() });
-            loader.text()
+            loader.read_text()
         });
-        let Ok(text) = looked.await else { return };
-        let is_settled = std::mem::replace(&mut self.seen, text.clone()) == text;
-        let is_new = text != self.tried;
-        let is_retry = self.fault.is_some() && self.retry.0 <= Instant::now();
+        let Ok(text) = polled.await else { return };
+        let is_settled = std::mem::replace(&mut self.last_read, text.clone()) == text;
+        let is_new = text != self.last_tried;
+        let is_retry = self.error.is_some() && self.retry.0 <= Instant::now();
         if !(is_hangup || (is_settled && (is_new || is_retry))) {
             return;
         }
-        self.fault = self.reload(text.clone(), is_hangup).await.err().map(|error| format!("{error:#}"));
-        self.tried = text;
-        let pause = if is_new { RETRY_MIN } else { (self.retry.1 * 2).min(RETRY_MAX) };
-        self.retry = (Instant::now() + pause, pause);
-        if is_hangup && self.fault.is_none() && self.loader.config.pipeline.is_some() {
+        self.error = self.reload(text.clone(), is_hangup).await.err().map(|error| format!("{error:#}"));
+        self.last_tried = text;
+        let backoff = if is_new { RETRY_MIN } else { (self.retry.1 * 2).min(RETRY_MAX) };
+        self.retry = (Instant::now() + backoff, backoff);
+        if is_hangup && self.error.is_none() && self.loader.config.pipeline.is_some() {
             // The same text may have brought new secrets.
-            self.recorded.remove(TOPOLOGY);
+            self.audited_versions.remove(TOPOLOGY_AUDIT_NAME);
         }
     }
 
-    async fn reload(&mut self, text: Text, reopens: bool) -> anyhow::Result<()> {
+    async fn reload(&mut self, text: TopologyText, reopen_sinks: bool) -> anyhow::Result<()> {
         let text = text.map_err(anyhow::Error::msg)?;
         let before = Arc::clone(&self.current);
-        let is_whole = self.is_whole;
-        let loading = self.blocking(move |loader| {
-            check_is_whole(&text, &before.text)?;
-            let loaded = loader.load(&text, &before, reopens)?;
-            if is_whole {
+        let is_complete = self.is_complete;
+        let loading = self.spawn_with_loader(move |loader| {
+            check_not_truncated(&text, &before.text)?;
+            let loaded = loader.load(&text, &before, reopen_sinks)?;
+            if is_complete {
                 check_new_lists(&loaded, &before)?;
             }
             anyhow::Ok(Arc::new(loaded))
@@ -289,78 +298,81 @@ impl RunningIntake {
         switched
     }
 
-    async fn switch_to(&mut self, loaded: Arc<Loaded>) -> anyhow::Result<()> {
-        self.log.follow(&[&self.current.topology, &loaded.topology]);
+    async fn switch_to(&mut self, loaded: Arc<LoadedTopology>) -> anyhow::Result<()> {
+        self.log.set_topologies(&[&self.current.topology, &loaded.topology]);
         if let Err(error) = self.pipeline.reload(&loaded.topology, loaded.sinks.clone()).await {
-            self.log.follow(&[&self.current.topology]);
+            self.log.set_topologies(&[&self.current.topology]);
             return Err(error.into());
         }
-        self.is_whole = !loaded.text.is_empty();
+        self.is_complete = !loaded.text.is_empty();
         self.publish(Arc::clone(&loaded));
         // A node without any topology leaves the copies alone: they may serve again.
-        if self.is_whole {
+        if self.is_complete {
             self.abandoned = self.pipeline.abandoned_events().unwrap_or_default();
-            let _ = self.blocking(move |loader| loader.keep(&loaded)).await;
+            let _ = self.spawn_with_loader(move |loader| loader.save_last_good(&loaded)).await;
         }
         Ok(())
     }
 
-    async fn switch_partly(&mut self, loaded: Arc<Loaded>) {
-        self.log.follow(&[&loaded.topology]);
+    async fn switch_partly(&mut self, loaded: Arc<LoadedTopology>) {
+        self.log.set_topologies(&[&loaded.topology]);
         let switched = self.pipeline.reload_best_effort(&loaded.topology, loaded.sinks.clone()).await;
         self.publish(if switched.is_ok() { loaded } else { Arc::clone(&self.current) });
     }
 
     /// Publishes the running topology to the rest of the node.
-    fn publish(&mut self, loaded: Arc<Loaded>) {
-        self.log.follow(&[&loaded.topology]);
-        *self.ingestion.node.ledger.sinks.lock() = Some(loaded.summaries());
+    fn publish(&mut self, loaded: Arc<LoadedTopology>) {
+        self.log.set_topologies(&[&loaded.topology]);
+        *self.ingestion.node.ledger.sinks.lock() = Some(loaded.sink_summaries());
         // The node looks at its leased tasks again when the outlets are replaced.
         *self.ingestion.tasks.lock() = loaded.reads_audit.then(|| Arc::clone(&self.audit_reader)).into_iter().collect();
         self.outlets.replace(loaded.outbound.clone());
         let Topology { sources, sinks, .. } = &loaded.topology;
         self.ingestion.buffers.lock().are_configured =
             sources.iter().any(|source| source.buffer.is_some()) || sinks.iter().any(|sink| sink.buffer.is_some());
-        self.ingestion.sources.follow(self.pipeline.monitor(), &loaded.topology);
+        self.ingestion.sources.set_pipeline(self.pipeline.monitor(), &loaded.topology);
         self.topologies.send_replace(loaded.topology.clone());
         self.current = loaded;
     }
 
     /// Returns the verdict on each file, by its name in the audit log.
     fn verdicts(&self) -> BTreeMap<String, LoadStatus> {
-        let version = self.tried.as_ref().map(|text| LoadStatus::hash_content(text.as_bytes())).unwrap_or_default();
-        let mut all = BTreeMap::from([(TOPOLOGY.to_owned(), LoadStatus { version, error: self.fault.clone() })]);
+        let version =
+            self.last_tried.as_ref().map(|text| LoadStatus::hash_content(text.as_bytes())).unwrap_or_default();
+        let mut verdicts =
+            BTreeMap::from([(TOPOLOGY_AUDIT_NAME.to_owned(), LoadStatus { version, error: self.error.clone() })]);
         for list in self.loader.lists(&self.current) {
             let name = format!("lists/{}", list.path().to_string_lossy().trim_start_matches('/'));
             // Several transforms may read one file, each in its own way.
-            if all.get(&name).is_none_or(|other| other.error.is_none()) {
-                all.insert(name, list.load_status());
+            if verdicts.get(&name).is_none_or(|other| other.error.is_none()) {
+                verdicts.insert(name, list.load_status());
             }
         }
         for (name, count) in self.abandoned.iter().filter(|(_, count)| **count > 0) {
             let advice = format!("add it again, or delete pipeline/buffers/{name} in the data folder and send SIGHUP");
             let fault = Some(format!("{count} events wait in the buffer of the removed component {name}: {advice}"));
-            all.insert(format!("buffers/{name}"), LoadStatus { version: String::new(), error: fault });
+            verdicts.insert(format!("buffers/{name}"), LoadStatus { version: String::new(), error: fault });
         }
-        for fault in all.values_mut().filter_map(|verdict| verdict.error.as_mut()) {
-            *fault = fault.replace('\n', "; ").chars().take(FAULT_CHARACTERS_MAX).collect();
+        for fault in verdicts.values_mut().filter_map(|verdict| verdict.error.as_mut()) {
+            *fault = fault.replace('\n', "; ").chars().take(ERROR_CHARACTERS_MAX).collect();
         }
-        all
+        verdicts
     }
 
-    fn publish_faults(&self) {
-        *self.ingestion.faults.lock() = self.verdicts().into_values().filter_map(|verdict| verdict.error).collect();
+    fn publish_errors(&self) {
+        *self.ingestion.config_errors.lock() =
+            self.verdicts().into_values().filter_map(|verdict| verdict.error).collect();
     }
 
     /// Audits each version that is new.
-    async fn report(&mut self) {
-        self.publish_faults();
+    async fn audit_new_versions(&mut self) {
+        self.publish_errors();
         let node = Arc::clone(&self.ingestion.node);
         let verdicts = self.verdicts();
-        self.recorded.retain(|name, _| verdicts.contains_key(name));
+        self.audited_versions.retain(|name, _| verdicts.contains_key(name));
         for (name, LoadStatus { version, error: fault }) in verdicts {
-            let known = (version.clone(), fault.is_some());
-            if self.recorded.insert(name.clone(), known.clone()) == Some(known) {
+            let audited = (version.clone(), fault.is_some());
+            if self.audited_versions.insert(name.clone(), audited.clone()) == Some(audited) {
                 continue;
             }
             match &fault {
@@ -368,7 +380,7 @@ impl RunningIntake {
                 None => tracing::info!(name, "a file of the pipeline was reloaded"),
             }
             let draft = AuditDraft {
-                tenant: Some(TENANT.into()),
+                tenant: Some(DEFAULT_TENANT.into()),
                 resource: Some(format!("pipeline/{}/{name}", node.local.name)),
                 values: Some((None, Some(serde_json::json!({"version": version}).to_string()))),
                 refused: fault,
@@ -380,9 +392,9 @@ impl RunningIntake {
     }
 
     /// Runs `work` with the loader on a thread for blocking work, since it reads files.
-    fn blocking<T: Send + 'static>(
+    fn spawn_with_loader<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Loader) -> T + Send + 'static,
+        work: impl FnOnce(&TopologyLoader) -> T + Send + 'static,
     ) -> tokio::task::JoinHandle<T> {
         let loader = Arc::clone(&self.loader);
         tokio::task::spawn_blocking(move || work(&loader))

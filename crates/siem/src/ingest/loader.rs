@@ -23,11 +23,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The name of the topology's copy. Those of lists start with their paths, and end with their settings.
-const COPY: &str = "topology";
+const TOPOLOGY_COPY_NAME: &str = "topology";
 
 /// One version of the topology, ready to run. The default has no components.
 #[derive(Default)]
-pub(super) struct Loaded {
+pub(super) struct LoadedTopology {
     pub(super) text: String,
     pub(super) topology: Topology,
     pub(super) sinks: Sinks,
@@ -37,9 +37,9 @@ pub(super) struct Loaded {
     pub(super) reads_audit: bool,
 }
 
-impl Loaded {
+impl LoadedTopology {
     /// Returns the type and the recipient of every sink.
-    pub(super) fn summaries(&self) -> Vec<SinkSummary> {
+    pub(super) fn sink_summaries(&self) -> Vec<SinkSummary> {
         let summary = |entry: &SinkEntry| {
             Some(SinkSummary { kind: entry.config.as_ref()?.kind(), recipient: entry.recipient.clone() })
         };
@@ -48,19 +48,19 @@ impl Loaded {
 }
 
 #[derive(Clone)]
-pub(super) struct Loader {
+pub(super) struct TopologyLoader {
     /// The list that locates addresses.
     pub(super) addresses: Arc<CountryLookup>,
     pub(super) config: DetectionConfig,
     pub(super) gate: Gate,
     pub(super) egress: Egress,
     /// The list of `detection.addresses`, if there is one.
-    pub(super) own_lists: ListRegistry,
+    pub(super) address_lists: ListRegistry,
     clock: Arc<dyn Clock>,
-    copies: LastGoodStore,
+    last_good: LastGoodStore,
 }
 
-impl Loader {
+impl TopologyLoader {
     pub(super) fn new(
         config: &DetectionConfig,
         (data, files): (&Path, &FileCipher),
@@ -69,56 +69,62 @@ impl Loader {
         gate: &Gate,
     ) -> anyhow::Result<Self> {
         let egress = Egress::default();
-        let copies = LastGoodStore::new(topology::folder(data).join("last-good"), files.clone());
-        let own_lists = ListRegistry::default();
+        let last_good = LastGoodStore::new(topology::folder(data).join("last-good"), files.clone());
+        let address_lists = ListRegistry::default();
         let gate = gate.clone();
         let clock = Arc::clone(clock);
-        Self { addresses, config: DetectionConfig::default(), gate, egress, own_lists, clock, copies }.with(config)
+        Self { addresses, config: DetectionConfig::default(), gate, egress, address_lists, clock, last_good }
+            .with_config(config)
     }
 
     /// Returns the loader for other settings, and switches to their list of addresses.
-    pub(super) fn with(&self, config: &DetectionConfig) -> anyhow::Result<Self> {
-        let own_lists = ListRegistry::with_last_good(self.copies.clone());
+    pub(super) fn with_config(&self, config: &DetectionConfig) -> anyhow::Result<Self> {
+        let address_lists = ListRegistry::with_last_good(self.last_good.clone());
         let addresses =
-            config.addresses.as_deref().map(|path| CountryLookup::open_with_lists(path, &own_lists)).transpose()?;
+            config.addresses.as_deref().map(|path| CountryLookup::open_with_lists(path, &address_lists)).transpose()?;
         self.addresses.replace(addresses.unwrap_or_default());
-        Ok(Self { config: config.clone(), own_lists, ..self.clone() })
+        Ok(Self { config: config.clone(), address_lists, ..self.clone() })
     }
 
     /// Returns the topology without components, and without a text that another could be compared with.
-    pub(super) fn nothing(&self) -> Loaded {
-        let topology = Topology { lists: ListRegistry::with_last_good(self.copies.clone()), ..Topology::default() };
-        Loaded { topology, ..Loaded::default() }
+    pub(super) fn empty_topology(&self) -> LoadedTopology {
+        let topology = Topology { lists: ListRegistry::with_last_good(self.last_good.clone()), ..Topology::default() };
+        LoadedTopology { topology, ..LoadedTopology::default() }
     }
 
-    pub(super) fn text(&self) -> Result<String, String> {
-        topology::text(&self.config).map_err(|error| format!("{error:#}"))
+    pub(super) fn read_text(&self) -> Result<String, String> {
+        topology::read_text(&self.config).map_err(|error| format!("{error:#}"))
     }
 
     /// Returns the text of the topology that last ran completely.
-    pub(super) fn kept_text(&self) -> Option<String> {
+    pub(super) fn last_good_text(&self) -> Option<String> {
         self.config.pipeline.as_ref()?;
-        String::from_utf8(self.copies.read(COPY)?).ok()
+        String::from_utf8(self.last_good.read(TOPOLOGY_COPY_NAME)?).ok()
     }
 
     /// Saves a copy of a topology that runs completely, and deletes the copies of lists that it does not use.
-    pub(super) fn keep(&self, loaded: &Loaded) {
+    pub(super) fn save_last_good(&self, loaded: &LoadedTopology) {
         let mut names: Vec<String> = self.lists(loaded).iter().map(|list| list.last_good_name()).collect();
         if self.config.pipeline.is_some() {
-            self.copies.save(COPY, loaded.text.clone().into_bytes());
-            names.push(COPY.to_owned());
+            self.last_good.save(TOPOLOGY_COPY_NAME, loaded.text.clone().into_bytes());
+            names.push(TOPOLOGY_COPY_NAME.to_owned());
         }
-        self.copies.retain(&names);
+        self.last_good.retain(&names);
     }
 
     /// Returns all lists of the node.
-    pub(super) fn lists(&self, loaded: &Loaded) -> Vec<Arc<ListFile>> {
-        [self.own_lists.files(), loaded.topology.lists.files()].concat()
+    pub(super) fn lists(&self, loaded: &LoadedTopology) -> Vec<Arc<ListFile>> {
+        [self.address_lists.files(), loaded.topology.lists.files()].concat()
     }
 
     /// Checks a text and opens its sinks. Reuses the lists and sinks of `before` that have the same settings; with
     /// `reopen_sinks`, only the sinks that own a folder, so that the others read their secrets again.
-    pub(super) fn load(&self, text: &str, before: &Loaded, reopens: bool) -> anyhow::Result<Loaded> {
+    pub(super) fn load(
+        &self,
+        text: &str,
+        before: &LoadedTopology,
+        reopen_sinks: bool,
+    ) -> anyhow::Result<LoadedTopology> {
         let topology = topology::parse(&self.config, text, before.topology.lists.for_next_version())?;
         let mut sinks = Sinks::new();
         for entry in &topology.sinks {
@@ -126,8 +132,9 @@ impl Loader {
             let is_same = |old: &SinkEntry| {
                 (&old.name, &old.config, &old.recipient) == (&entry.name, &entry.config, &entry.recipient)
             };
-            let stays = before.topology.sinks.iter().any(is_same) && !(reopens && config.resources().is_empty());
-            let sink = match before.sinks.get(&entry.name).filter(|_| stays) {
+            let can_reuse =
+                before.topology.sinks.iter().any(is_same) && !(reopen_sinks && config.resources().is_empty());
+            let sink = match before.sinks.get(&entry.name).filter(|_| can_reuse) {
                 Some(sink) => Arc::clone(sink),
                 None => self.open_sink(entry, config)?,
             };
@@ -135,18 +142,18 @@ impl Loader {
         }
         let outbound = notification_sinks(&topology, &sinks)?;
         let reads_audit = !Plan::new(&topology)?.reachable_sinks(AUDIT).is_empty();
-        Ok(Loaded { text: text.to_owned(), topology, sinks, outbound, reads_audit })
+        Ok(LoadedTopology { text: text.to_owned(), topology, sinks, outbound, reads_audit })
     }
 
     fn open_sink(&self, entry: &SinkEntry, config: &SinkConfig) -> anyhow::Result<Arc<dyn Sink>> {
         let sink = config.open(&entry.name, &self.clock).map_err(|error| anyhow!("sink {}: {error}", entry.name))?;
-        let sink = self.egress.check(Arc::from(sink), entry.recipient.clone());
+        let sink = self.egress.wrap(Arc::from(sink), entry.recipient.clone());
         Ok(if exposure::check_sink(config).is_some() { self.gate.wrap_sink(sink) } else { sink })
     }
 }
 
 /// Refuses a text that looks like an interrupted write of `before`: it is empty, or a prefix that has lost a `redact`.
-pub(super) fn check_is_whole(text: &str, before: &str) -> anyhow::Result<()> {
+pub(super) fn check_not_truncated(text: &str, before: &str) -> anyhow::Result<()> {
     let is_emptied = text.trim().is_empty() && !before.trim().is_empty();
     if is_emptied || before.strip_prefix(text).is_some_and(|lost| lost.contains("redact")) {
         bail!("the topology is empty or lacks a `redact` at its end, as if cut off: if that is meant, add a comment");
@@ -155,14 +162,14 @@ pub(super) fn check_is_whole(text: &str, before: &str) -> anyhow::Result<()> {
 }
 
 /// Refuses a topology that brings a list without a good version.
-pub(super) fn check_new_lists(loaded: &Loaded, before: &Loaded) -> anyhow::Result<()> {
-    let all = loaded.topology.lists.files();
-    let known = before.topology.lists.files();
-    let bad = all.iter().find(|list| {
-        !list.has_valid_version() && !known.iter().any(|old| old.path() == list.path() && !old.has_valid_version())
+pub(super) fn check_new_lists(loaded: &LoadedTopology, before: &LoadedTopology) -> anyhow::Result<()> {
+    let new_lists = loaded.topology.lists.files();
+    let old_lists = before.topology.lists.files();
+    let bad = new_lists.iter().find(|list| {
+        !list.has_valid_version() && !old_lists.iter().any(|old| old.path() == list.path() && !old.has_valid_version())
     });
     match bad.and_then(|list| list.load_status().error) {
-        Some(fault) => bail!("{fault}"),
+        Some(error) => bail!("{error}"),
         None => Ok(()),
     }
 }

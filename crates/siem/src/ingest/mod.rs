@@ -32,15 +32,15 @@ pub struct Ingestion {
     /// The counts of the events that this node receives.
     pub sources: Arc<Sources>,
     /// The running pipeline. Simulated nodes have none.
-    piped: OnceLock<RunningPipeline>,
+    pipeline: OnceLock<RunningPipeline>,
     tasks: Mutex<Vec<Arc<dyn LeasedTask>>>,
-    faults: Mutex<Vec<String>>,
+    config_errors: Mutex<Vec<String>>,
     rules: watch::Receiver<RuleSnapshot>,
-    buffers: Mutex<Buffers>,
+    buffers: Mutex<BufferState>,
 }
 
 #[derive(Default)]
-struct Buffers {
+struct BufferState {
     are_configured: bool,
     /// Set while the sources are paused: the number of events in each buffer that no component uses.
     abandoned: Option<Result<BTreeMap<String, u64>, String>>,
@@ -53,9 +53,9 @@ impl Ingestion {
             node,
             sources,
             rules,
-            piped: OnceLock::new(),
+            pipeline: OnceLock::new(),
             tasks: Mutex::default(),
-            faults: Mutex::default(),
+            config_errors: Mutex::default(),
             buffers: Mutex::default(),
         }
     }
@@ -66,12 +66,12 @@ impl Ingestion {
     }
 
     /// Returns the reasons why the current files of the topology or of lists are not in use.
-    pub fn faults(&self) -> Vec<String> {
-        self.faults.lock().clone()
+    pub fn config_errors(&self) -> Vec<String> {
+        self.config_errors.lock().clone()
     }
 
     /// Returns the reason why some of the node's own rule files are not in use.
-    pub fn rules_fault(&self) -> Option<String> {
-        self.rules.borrow().fault.clone()
+    pub fn rules_error(&self) -> Option<String> {
+        self.rules.borrow().load_error.clone()
     }
 }

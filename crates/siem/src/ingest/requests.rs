@@ -1,9 +1,9 @@
 //! Ingests the events that other systems send to the API.
 
 use super::Ingestion;
-use super::event_log::{Dedup, PLATFORM, Taken, append};
+use super::event_log::{DedupMode, LoggedEvent, PLATFORM, append};
 use crate::sources::API_PREFIX;
-use crate::types::Ingested;
+use crate::types::IngestResponse;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Requester;
@@ -23,16 +23,21 @@ impl Ingestion {
     /// used again, the same lines are stored once, and different lines give [`Problem::IdempotencyReuse`].
     pub async fn ingest(
         &self,
-        who: &Requester,
+        requester: &Requester,
         source: &str,
         lines: Vec<Bytes>,
         idempotency_key: Option<&str>,
-    ) -> ApiResult<Ingested> {
-        self.node.authorize(who, Action::EventIngest, who.session.tenant(), "events").await?;
-        if who.session.tenant() != TenantId::PLATFORM {
-            let own =
-                self.node.control().tenants.get(&who.session.tenant()).cloned().ok_or(Problem::not_found("tenant"))?;
-            self.node.check_residency(&own)?;
+    ) -> ApiResult<IngestResponse> {
+        self.node.authorize(requester, Action::EventIngest, requester.session.tenant(), "events").await?;
+        if requester.session.tenant() != TenantId::PLATFORM {
+            let tenant = self
+                .node
+                .control()
+                .tenants
+                .get(&requester.session.tenant())
+                .cloned()
+                .ok_or(Problem::not_found("tenant"))?;
+            self.node.check_residency(&tenant)?;
         }
         if lines.first().is_some_and(|line| pipeline::source::http::is_bulk(line)) {
             let advice = "this is a bulk request of Elasticsearch: send it to /_bulk of a source of the type http";
@@ -44,65 +49,68 @@ impl Ingestion {
         let lines = events;
         let accepted = lines.len() as u64;
         let resource = Some(format!("events/{source}"));
-        let draft = AuditDraft { resource, ..self.node.caller_draft(who, audit::Action::Ingest) };
+        let draft = AuditDraft { resource, ..self.node.caller_draft(requester, audit::Action::Ingest) };
         let dedup = match idempotency_key {
-            Some(key) => Dedup::Request(idempotency(&who.session, key, source, &lines)),
-            None => Dedup::Each(line_ids(who.session.tenant(), source, &lines)),
+            Some(key) => DedupMode::Request(idempotency(&requester.session, key, source, &lines)),
+            None => DedupMode::Identities(line_identities(requester.session.tenant(), source, &lines)),
         };
         let received_ms = self.node.world.clock.wall_ms();
         let event = |bytes| RawEvent { source: SourceKind::Ndjson, received_ms, position: None, bytes };
         let name = format!("{API_PREFIX}{source}");
         let mut assigned = Vec::with_capacity(lines.len());
         for (number, line) in (1..).zip(lines) {
-            let read = self.assign_tenant(&who.session, event(line));
-            let (taken, normalised) = read.map_err(|why| Problem::invalid(format!("line {number}"), why))?;
+            let result = self.assign_tenant(&requester.session, event(line));
+            let (logged, normalised) = result.map_err(|reason| Problem::invalid(format!("line {number}"), reason))?;
             // Counted at once, because the fields of all lines can take many times the memory of the request.
-            self.sources.count(taken.tenant.as_deref(), &name, Some(&normalised));
-            assigned.push(taken);
+            self.sources.count(logged.tenant.as_deref(), &name, Some(&normalised));
+            assigned.push(logged);
         }
         let new_count = append(&self.node, assigned, dedup, &draft).await?;
-        Ok(Ingested { accepted, repeated: accepted.saturating_sub(new_count) })
+        Ok(IngestResponse { accepted, repeated: accepted.saturating_sub(new_count) })
     }
 
     /// Determines the tenant of an event. This is the session's tenant, unless the platform's own users name another.
-    fn assign_tenant(&self, session: &Session, raw: RawEvent) -> Result<(Taken, Event), String> {
+    fn assign_tenant(&self, session: &Session, raw: RawEvent) -> Result<(LoggedEvent, Event), String> {
         let event = normalise(&raw).map_err(|reject| reject.reason.to_string())?;
         let control = self.node.control();
-        let own: &str = match control.tenants.get(&session.tenant()) {
+        let session_tenant: &str = match control.tenants.get(&session.tenant()) {
             _ if session.tenant() == TenantId::PLATFORM => PLATFORM,
             Some(tenant) => &tenant.name,
             None => return Err("its tenant is not known here yet".to_owned()),
         };
         let tenant: &str = match event.fields.get(TENANT_FIELD) {
-            None => own,
+            None => session_tenant,
             Some(named) => match named.as_str().and_then(|named| control.tenant(named)) {
                 // The platform may name any tenant whose data is allowed in this region.
-                Some(named) if named.name == own || own == PLATFORM && named.allows_region(self.node.region.id) => {
+                Some(named)
+                    if named.name == session_tenant
+                        || session_tenant == PLATFORM && named.allows_region(self.node.region.id) =>
+                {
                     &named.name
                 }
                 _ => return Err("metadata.tenant_uid is another tenant's".to_owned()),
             },
         };
-        Ok((Taken { tenant: Some(tenant.to_owned()), raw }, event))
+        Ok((LoggedEvent { tenant: Some(tenant.to_owned()), raw }, event))
     }
 }
 
 /// Returns the idempotency key of a request. It includes the user, so that nobody can probe for others' requests.
 fn idempotency(session: &Session, key: &str, source: &str, lines: &[Bytes]) -> IdempotencyToken {
-    let owned = [b"events/".as_slice(), &session.user().get().to_be_bytes(), key.as_bytes()].concat();
+    let scoped_key = [b"events/".as_slice(), &session.user().get().to_be_bytes(), key.as_bytes()].concat();
     let mut hasher = blake3::Hasher::new();
     for part in std::iter::once(source.as_bytes()).chain(lines.iter().map(|line| &**line)) {
         hasher.update(&(part.len() as u64).to_be_bytes()).update(part);
     }
-    IdempotencyToken { key: blake3::hash(&owned).to_hex().to_string(), digest: *hasher.finalize().as_bytes() }
+    IdempotencyToken { key: blake3::hash(&scoped_key).to_hex().to_string(), digest: *hasher.finalize().as_bytes() }
 }
 
 /// Returns the identity of each line. It consists of the content and the number of equal lines before it in the
 /// request. A line without a time has no identity, because the same text may describe another event at another time.
-fn line_ids(tenant: TenantId, source: &str, lines: &[Bytes]) -> Vec<Option<EventIdentity>> {
-    let mut equal: BTreeMap<&[u8], u64> = BTreeMap::new();
+fn line_identities(tenant: TenantId, source: &str, lines: &[Bytes]) -> Vec<Option<EventIdentity>> {
+    let mut occurrences: BTreeMap<&[u8], u64> = BTreeMap::new();
     let mut nth = |line| {
-        let nth = equal.entry(line).or_default();
+        let nth = occurrences.entry(line).or_default();
         *nth += 1;
         *nth
     };
@@ -122,14 +130,22 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_known_by_what_they_say_and_when_it_happened() {
+    fn only_timestamped_lines_get_stable_identities() {
         let acme = TenantId::new(7);
-        let of = |texts: &[&'static str]| line_ids(acme, "fw", &lines(texts));
-        let both = of(&[r#"{"time":1,"a":1}"#, r#"{"time":1,"a":1}"#]);
+        let identities = |texts: &[&'static str]| line_identities(acme, "fw", &lines(texts));
+        let both = identities(&[r#"{"time":1,"a":1}"#, r#"{"time":1,"a":1}"#]);
         assert!(both[0].is_some() && both[0] != both[1], "equal lines of one request are two events");
-        assert_eq!(of(&[r#"{"time":1,"a":1}"#])[0], both[0], "a resent line has the same identity");
-        assert_ne!(line_ids(TenantId::new(8), "fw", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another tenant's");
-        assert_ne!(line_ids(acme, "ids", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another source's");
-        assert_eq!(of(&[r#"{"a":1}"#, r#"{"b":{"time":1}}"#, "broken \"time\""]), [None; 3], "no time of their own");
+        assert_eq!(identities(&[r#"{"time":1,"a":1}"#])[0], both[0], "a resent line has the same identity");
+        assert_ne!(
+            line_identities(TenantId::new(8), "fw", &lines(&[r#"{"time":1,"a":1}"#]))[0],
+            both[0],
+            "another tenant's"
+        );
+        assert_ne!(line_identities(acme, "ids", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another source's");
+        assert_eq!(
+            identities(&[r#"{"a":1}"#, r#"{"b":{"time":1}}"#, "broken \"time\""]),
+            [None; 3],
+            "no time of their own"
+        );
     }
 }

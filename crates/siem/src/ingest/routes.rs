@@ -1,7 +1,9 @@
 //! The routes for events of other systems, the pipeline and its dead letters.
 
 use super::Ingestion;
-use crate::types::{ChosenLetters, DeadLetterFilter, DeadLetterList, Ingested, LettersDone, PipelineStatus};
+use crate::types::{
+    DeadLetterFilter, DeadLetterList, DeadLetterSelection, DeadLettersAffected, IngestResponse, PipelineStatus,
+};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State, has_content_type, read_body};
 use api::headers::{IdempotencyDoc, IdempotencyKey};
@@ -59,8 +61,8 @@ pub(crate) struct DeadLetterQuery {
 
 /// Get the status of the responding node's pipeline
 #[utoipa::path(get, path = "/v1/pipeline", tag = "pipeline", responses((status = 200, body = PipelineStatus)))]
-async fn pipeline(topic: State<Ingestion>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.pipeline(&who).await?)
+async fn pipeline(topic: State<Ingestion>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.pipeline_status(&requester).await?)
 }
 
 /// List events that the responding node could not process, oldest first
@@ -68,58 +70,58 @@ async fn pipeline(topic: State<Ingestion>, who: Requester, _: NoQuery) -> ApiRes
     responses((status = 200, body = DeadLetterList)))]
 async fn dead_letters(
     topic: State<Ingestion>,
-    who: Requester,
+    requester: Requester,
     Query(query): Query<DeadLetterQuery>,
 ) -> ApiResult<Response> {
     check_name_length("component", query.component.as_deref())?;
     check_name_length("code", query.code.as_deref())?;
-    let about = [query.component.as_deref(), query.code.as_deref()];
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "pipeline/dead-letters", &about);
+    let parameters = [query.component.as_deref(), query.code.as_deref()];
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "pipeline/dead-letters", &parameters);
     let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = DeadLetterFilter { component: query.component, code: query.code, page };
-    let mut list = topic.dead_letters(&who, &filter).await?;
+    let mut list = topic.list_dead_letters(&requester, &filter).await?;
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
 /// Process dead letters again, in the component that failed
-#[utoipa::path(post, path = "/v1/pipeline/dead-letters/replay", tag = "pipeline", request_body = ChosenLetters,
-    responses((status = 200, body = LettersDone)))]
+#[utoipa::path(post, path = "/v1/pipeline/dead-letters/replay", tag = "pipeline", request_body = DeadLetterSelection,
+    responses((status = 200, body = DeadLettersAffected)))]
 async fn replay_letters(
     topic: State<Ingestion>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
-    request: Json<ChosenLetters>,
+    request: Json<DeadLetterSelection>,
 ) -> ApiResult<Response> {
-    check_chosen(&request.value)?;
-    json(StatusCode::OK, &topic.replay_letters(&who, request.value).await?)
+    check_selection(&request.value)?;
+    json(StatusCode::OK, &topic.replay_letters(&requester, request.value).await?)
 }
 
 /// Delete dead letters
-#[utoipa::path(post, path = "/v1/pipeline/dead-letters/drop", tag = "pipeline", request_body = ChosenLetters,
-    responses((status = 200, body = LettersDone)))]
+#[utoipa::path(post, path = "/v1/pipeline/dead-letters/drop", tag = "pipeline", request_body = DeadLetterSelection,
+    responses((status = 200, body = DeadLettersAffected)))]
 async fn drop_letters(
     topic: State<Ingestion>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
-    request: Json<ChosenLetters>,
+    request: Json<DeadLetterSelection>,
 ) -> ApiResult<Response> {
-    check_chosen(&request.value)?;
-    json(StatusCode::OK, &topic.drop_letters(&who, request.value).await?)
+    check_selection(&request.value)?;
+    json(StatusCode::OK, &topic.drop_letters(&requester, request.value).await?)
 }
 
-fn check_chosen(chosen: &ChosenLetters) -> Result<(), Problem> {
-    check_name_length("node", Some(&chosen.node))?;
-    check_name_length("component", chosen.component.as_deref())?;
-    check_name_length("code", chosen.code.as_deref())?;
-    if let Some(ids) = &chosen.ids {
+fn check_selection(selection: &DeadLetterSelection) -> Result<(), Problem> {
+    check_name_length("node", Some(&selection.node))?;
+    check_name_length("component", selection.component.as_deref())?;
+    check_name_length("code", selection.code.as_deref())?;
+    if let Some(ids) = &selection.ids {
         if ids.is_empty() || ids.len() > IDS_MAX {
             return Err(Problem::invalid("ids", format!("1 to {IDS_MAX} names")));
         }
         ids.iter().try_for_each(|id| check_name_length("ids", Some(id)))?;
     }
-    let is_narrowed = chosen.ids.is_some() || chosen.component.is_some() || chosen.code.is_some();
-    match is_narrowed != chosen.all {
+    let is_narrowed = selection.ids.is_some() || selection.component.is_some() || selection.code.is_some();
+    match is_narrowed != selection.all {
         true => Ok(()),
         false => Err(Problem::invalid("all", "specify either `all`, or a selection by `ids`, `component` or `code`")),
     }
@@ -136,34 +138,34 @@ pub(crate) struct SourceQuery {
 }
 
 /// The JSON objects of a body, one per line or in lists. If one of them is malformed, all are refused.
-pub(crate) struct Lines(Vec<Bytes>);
+pub(crate) struct EventLines(Vec<Bytes>);
 
-impl<S: Send + Sync> FromRequest<S> for Lines {
+impl<S: Send + Sync> FromRequest<S> for EventLines {
     type Rejection = Problem;
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let is_json = has_content_type(request.headers(), "application/json");
         let expected = if is_json { "application/json" } else { "application/x-ndjson" };
-        lines(&read_body(request, expected).await?).map(Self)
+        parse_events(&read_body(request, expected).await?).map(Self)
     }
 }
 
-fn lines(bytes: &Bytes) -> Result<Vec<Bytes>, Problem> {
+fn parse_events(bytes: &Bytes) -> Result<Vec<Bytes>, Problem> {
     let bytes = &bytes.slice(if bytes.starts_with(BOM) { BOM.len() } else { 0 }..);
-    let read = by_line(bytes);
+    let result = parse_ndjson(bytes);
     // The body is not one event per line. Accept lists of events, and events that span several lines, but nothing else.
-    if matches!(read, Err(Problem::Invalid { .. }))
-        && let Some(events) = objects(bytes).filter(|events| (1..=EVENTS_MAX).contains(&events.len()))
+    if matches!(result, Err(Problem::Invalid { .. }))
+        && let Some(events) = parse_json_objects(bytes).filter(|events| (1..=EVENTS_MAX).contains(&events.len()))
     {
         return Ok(events);
     }
-    if read.is_err() && std::str::from_utf8(bytes).is_err() {
+    if result.is_err() && std::str::from_utf8(bytes).is_err() {
         return Err(Problem::invalid("body", "not UTF-8, as JSON must be: save it as UTF-8"));
     }
-    read
+    result
 }
 
 /// Returns the JSON objects of a body, concatenated or in lists, or `None` if it contains anything else.
-fn objects(bytes: &Bytes) -> Option<Vec<Bytes>> {
+fn parse_json_objects(bytes: &Bytes) -> Option<Vec<Bytes>> {
     let mut events = Vec::new();
     for value in serde_json::Deserializer::from_slice(bytes).into_iter::<&RawValue>() {
         let value = value.ok()?.get();
@@ -176,7 +178,7 @@ fn objects(bytes: &Bytes) -> Option<Vec<Bytes>> {
     events.iter().all(is_event).then(|| events.iter().map(|event| bytes.slice_ref(event.as_bytes())).collect())
 }
 
-fn by_line(bytes: &Bytes) -> Result<Vec<Bytes>, Problem> {
+fn parse_ndjson(bytes: &Bytes) -> Result<Vec<Bytes>, Problem> {
     let mut events = Vec::new();
     let mut violations = Vec::new();
     for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
@@ -219,17 +221,17 @@ fn check_line(line: &[u8]) -> Result<(), String> {
 /// once. Without a key, only events that contain a time are recognised as repeated.
 #[utoipa::path(post, path = "/v1/events", tag = "detection", params(SourceQuery, IdempotencyDoc),
     request_body(content((String = "application/x-ndjson"), (EventListDoc = "application/json"))),
-    responses((status = 202, body = Ingested)))]
+    responses((status = 202, body = IngestResponse)))]
 async fn ingest(
     topic: State<Ingestion>,
-    who: Requester,
+    requester: Requester,
     Query(query): Query<SourceQuery>,
     IdempotencyKey(key): IdempotencyKey,
-    Lines(lines): Lines,
+    EventLines(lines): EventLines,
 ) -> ApiResult<Response> {
     let source = query.source.as_deref().unwrap_or("http");
     model::schema::check_name(source).map_err(|error| Problem::invalid("source", error.to_string()))?;
-    json(StatusCode::ACCEPTED, &topic.ingest(&who, source, lines, key.as_deref()).await?)
+    json(StatusCode::ACCEPTED, &topic.ingest(&requester, source, lines, key.as_deref()).await?)
 }
 
 #[cfg(test)]
@@ -237,20 +239,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_taken_in_whatever_holds_nothing_else() {
+    fn body_accepts_only_json_objects_and_lists() {
         for body in [
             "{\"a\":1}\r\n\n{\"b\":2}",
             "\u{feff}{\"a\":1}\n{\"b\":2}\n",
             "[{\"a\":1},{\"b\":2}]",
             "[\n{\"a\":1},\n{\"b\":2}\n]\n",
         ] {
-            assert_eq!(lines(&Bytes::from(body)).unwrap(), ["{\"a\":1}", "{\"b\":2}"], "{body}");
+            assert_eq!(parse_events(&Bytes::from(body)).unwrap(), ["{\"a\":1}", "{\"b\":2}"], "{body}");
         }
-        assert_eq!(lines(&Bytes::from("{\n\"a\": 1\n}")).unwrap().len(), 1);
+        assert_eq!(parse_events(&Bytes::from("{\n\"a\": 1\n}")).unwrap().len(), 1);
         for body in ["", "[]", "[1]", "{\"a\":1}\nx", "[{\"a\":1},", "7"] {
-            assert!(lines(&Bytes::from(body)).is_err(), "{body}");
+            assert!(parse_events(&Bytes::from(body)).is_err(), "{body}");
         }
-        let latin = lines(&Bytes::from_static(b"{\"user\":\"M\xfcller\"}")).unwrap_err();
+        let latin = parse_events(&Bytes::from_static(b"{\"user\":\"M\xfcller\"}")).unwrap_err();
         assert!(format!("{latin:?}").contains("not UTF-8"), "{latin:?}");
     }
 }

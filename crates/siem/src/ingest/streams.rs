@@ -5,7 +5,7 @@
 //! The audit log of a group that this node does not hold is read with `fetch_batch`, or through a follower. The
 //! synchronous functions fail for it.
 
-use super::event_log::Taken;
+use super::event_log::LoggedEvent;
 use super::user_type;
 use bytes::Bytes;
 use detection::{Position, RawEvent, SourceKind};
@@ -26,16 +26,16 @@ use std::sync::Arc;
 use storage::{Keyspace, StateStore};
 
 /// The maximum number of events in a batch.
-pub const TURN: usize = 512;
-const CONTROL: &str = "audit/control";
+pub const BATCH_EVENTS_MAX: usize = 512;
+const CONTROL_STREAM: &str = "audit/control";
 /// The name prefix of streams of match records. The region's name follows.
 const MATCH_PREFIX: &str = "tuples/";
 
 /// A batch of events from one stream.
 #[derive(Default)]
-pub struct Turn {
+pub struct StreamBatch {
     /// The events with their positions. An event is `None` if its row cannot be decoded.
-    pub events: Vec<(u64, Option<Taken>)>,
+    pub events: Vec<(u64, Option<LoggedEvent>)>,
     /// The last position that was read, whether or not it contains an event, or `None` if there was nothing more.
     pub last: Option<u64>,
     /// The time of receipt of that position, for streams whose positions need not contain events.
@@ -44,7 +44,7 @@ pub struct Turn {
     pub is_full: bool,
 }
 
-impl Turn {
+impl StreamBatch {
     /// Returns the time of receipt of the first event.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
         self.events.iter().find_map(|(_, event)| Some(event.as_ref()?.raw.received_ms))
@@ -60,7 +60,7 @@ impl Turn {
 pub fn names(node: &Node) -> Vec<String> {
     let region = &node.region.name;
     let groups = node.data_groups.keys().map(|group| format!("audit/{region}-{}", group.get()));
-    groups.chain([CONTROL.to_owned(), format!("events/{region}")]).collect()
+    groups.chain([CONTROL_STREAM.to_owned(), format!("events/{region}")]).collect()
 }
 
 /// Returns whether a stream is an audit log. Its positions start at 0 and have no gaps.
@@ -70,19 +70,19 @@ pub fn is_audit(stream: &str) -> bool {
 
 /// Returns whether this node has a stream itself.
 pub fn is_local(node: &Node, stream: &str) -> bool {
-    group_of(stream).is_none_or(|group| node.holds(group))
+    audit_group(stream).is_none_or(|group| node.holds(group))
 }
 
 /// Returns all streams that detection reads: [`names`], and match records if this region correlates across regions.
 /// Those of former regions are among them, because some may be unread.
-pub fn detected(node: &Node) -> Vec<String> {
+pub fn detection_names(node: &Node) -> Vec<String> {
     let mut streams = names(node);
     if correlates_across_regions(node) {
         let cluster = node.cluster();
         let topology = node.topology();
-        let present = cluster.regions.iter().map(|region| (&region.name, region.origin()));
+        let current = cluster.regions.iter().map(|region| (&region.name, region.origin()));
         let former = topology.former_regions.iter().map(|(id, region)| (&region.name, former_origin(&topology, *id)));
-        streams.extend(present.chain(former).flat_map(|(name, origin)| match_streams(node, name, origin)));
+        streams.extend(current.chain(former).flat_map(|(name, origin)| match_streams(node, name, origin)));
     }
     streams
 }
@@ -90,8 +90,8 @@ pub fn detected(node: &Node) -> Vec<String> {
 /// Returns the streams of a region's match records: one for each incarnation, since each numbers its changes from 1. A
 /// region that starts over gets a new one. The configured one has the region's name; others add their number.
 fn match_streams(node: &Node, name: &str, configured: Origin) -> Vec<String> {
-    let known = node.home_group().machine.vector(partition(node));
-    let later = known.iter().map(|(origin, _)| origin).filter(|origin| origin.region == configured.region);
+    let vector = node.home_group().machine.vector(platform_partition(node));
+    let later = vector.iter().map(|(origin, _)| origin).filter(|origin| origin.region == configured.region);
     let later = later.filter(|origin| *origin != configured);
     let later = later.map(|origin| format!("{MATCH_PREFIX}{name}.{}", origin.incarnation));
     [format!("{MATCH_PREFIX}{name}")].into_iter().chain(later).collect()
@@ -115,121 +115,141 @@ fn correlates_across_regions(node: &Node) -> bool {
 
 /// Returns the next position to be written, as far as this node knows; 0 for a log that it does not hold.
 pub fn head(node: &Node, stream: &str) -> u64 {
-    if let Some(origin) = origin_of(node, stream) {
+    if let Some(origin) = match_origin(node, stream) {
         let vectors = node.home_group().machine.vectors();
-        return vectors.get(&partition(node)).map_or(0, |vector| vector.get(origin)) + 1;
+        return vectors.get(&platform_partition(node)).map_or(0, |vector| vector.get(origin)) + 1;
     }
     if stream.starts_with("events/") {
         return node.home_group().machine.next_event();
     }
-    if stream == CONTROL {
+    if stream == CONTROL_STREAM {
         return node.control.machine.audit_head().0;
     }
-    group_of(stream).and_then(|group| node.read_held(group, |data| data.machine.audit_head().0)).unwrap_or(0)
+    audit_group(stream).and_then(|group| node.read_held(group, |data| data.machine.audit_head().0)).unwrap_or(0)
 }
 
 /// Reads one batch, from a position on. `addresses` adds the country to logins. The batch is empty after a disk error.
-pub fn turn(node: &Node, addresses: Option<&CountryLookup>, stream: &str, from: u64) -> Turn {
-    try_turn(node, addresses, stream, from).unwrap_or_else(|error| {
+pub fn read_batch_or_empty(node: &Node, addresses: Option<&CountryLookup>, stream: &str, from: u64) -> StreamBatch {
+    read_batch(node, addresses, stream, from).unwrap_or_else(|error| {
         tracing::error!(%error, stream, "a stream cannot be read");
-        Turn::default()
+        StreamBatch::default()
     })
 }
 
-/// Like [`turn`], but returns disk errors, for callers that must not confuse them with an empty stream.
-pub fn try_turn(node: &Node, addresses: Option<&CountryLookup>, stream: &str, from: u64) -> io::Result<Turn> {
-    read(node, addresses, stream, Bound::Included(from), false)
+/// Like [`read_batch_or_empty`], but returns disk errors, for callers that must not confuse them with an empty stream.
+pub fn read_batch(node: &Node, addresses: Option<&CountryLookup>, stream: &str, from: u64) -> io::Result<StreamBatch> {
+    read_local(node, addresses, stream, Bound::Included(from), false)
 }
 
 /// Reads one batch backwards, from before a position.
-pub fn turn_back(node: &Node, addresses: Option<&CountryLookup>, stream: &str, before: u64) -> io::Result<Turn> {
-    read(node, addresses, stream, Bound::Excluded(before), true)
+pub fn read_batch_backwards(
+    node: &Node,
+    addresses: Option<&CountryLookup>,
+    stream: &str,
+    before: u64,
+) -> io::Result<StreamBatch> {
+    read_local(node, addresses, stream, Bound::Excluded(before), true)
 }
 
 /// Reads one batch of any stream, also from another node: from a position on, or backwards from before it. The replica
 /// that is read has reached `min_position`.
-pub(crate) async fn fetch(
+pub(crate) async fn fetch_batch(
     node: &Node,
     addresses: Option<&CountryLookup>,
     stream: &str,
-    (at, backwards): (u64, bool),
-    known: u64,
-) -> io::Result<Turn> {
-    let Some(group) = group_of(stream) else {
-        return if backwards { turn_back(node, addresses, stream, at) } else { try_turn(node, addresses, stream, at) };
+    (start, backwards): (u64, bool),
+    min_position: u64,
+) -> io::Result<StreamBatch> {
+    let Some(group) = audit_group(stream) else {
+        return if backwards {
+            read_batch_backwards(node, addresses, stream, start)
+        } else {
+            read_batch(node, addresses, stream, start)
+        };
     };
-    let indexes = if backwards { 0..at } else { at..u64::MAX };
-    let scan = LogScan { kind: AuditRowKind::Leaves, indexes, is_backwards: backwards, limit: TURN };
-    Ok(of_leaves(node, addresses, stream, node.scan_log(group, scan, known).await?))
+    let indexes = if backwards { 0..start } else { start..u64::MAX };
+    let scan = LogScan { kind: AuditRowKind::Leaves, indexes, is_backwards: backwards, limit: BATCH_EVENTS_MAX };
+    Ok(audit_batch(node, addresses, stream, node.scan_log(group, scan, min_position).await?))
 }
 
 /// Returns the first position that retention has left of an audit log, or 0 for other streams.
-pub fn first(node: &Node, stream: &str) -> io::Result<u64> {
+pub fn first_position(node: &Node, stream: &str) -> io::Result<u64> {
     if is_audit(stream) { with_state(node, stream, first_audit_entry) } else { Ok(0) }
 }
 
-fn read(
+fn read_local(
     node: &Node,
     addresses: Option<&CountryLookup>,
     stream: &str,
-    at: Bound<u64>,
+    start: Bound<u64>,
     backwards: bool,
-) -> io::Result<Turn> {
-    if let Some(origin) = origin_of(node, stream) {
-        return read_matches(node, (stream, origin), at, backwards);
+) -> io::Result<StreamBatch> {
+    if let Some(origin) = match_origin(node, stream) {
+        return read_matches(node, (stream, origin), start, backwards);
     }
     if is_audit(stream) {
-        let leaves = with_state(node, stream, |space| rows(space, keys::AUDIT_LEAF, at, backwards))?;
-        return Ok(of_leaves(node, addresses, stream, leaves));
+        let leaves = with_state(node, stream, |store| scan_rows(store, keys::AUDIT_LEAF, start, backwards))?;
+        return Ok(audit_batch(node, addresses, stream, leaves));
     }
     if !stream.starts_with("events/") {
-        return Ok(Turn::default());
+        return Ok(StreamBatch::default());
     }
-    let events = rows(&*node.home_group().machine.read_store(), keys::EVENT, at, backwards)?;
-    Ok(turn_of(stream, events, |position, value| {
+    let events = scan_rows(&*node.home_group().machine.read_store(), keys::EVENT, start, backwards)?;
+    Ok(to_batch(stream, events, |position, value| {
         let sequence = position.sequence;
-        Taken::read(&value)
+        LoggedEvent::decode(&value)
             .inspect_err(|error| tracing::error!(%error, stream, sequence, "an event cannot be read"))
             .ok()
-            .map(|taken| Taken { raw: RawEvent { position: Some(position), ..taken.raw }, ..taken })
+            .map(|event| LoggedEvent { raw: RawEvent { position: Some(position), ..event.raw }, ..event })
     }))
 }
 
 /// Converts entries of an audit log to events.
-pub(super) fn of_leaves(node: &Node, addresses: Option<&CountryLookup>, stream: &str, leaves: ScanPage) -> Turn {
+pub(super) fn audit_batch(
+    node: &Node,
+    addresses: Option<&CountryLookup>,
+    stream: &str,
+    leaves: ScanPage,
+) -> StreamBatch {
     let now_ms = node.world.clock.wall_ms();
     let control = node.control();
-    turn_of(stream, leaves, |position, leaf| {
+    to_batch(stream, leaves, |position, leaf| {
         // An audit log entry is received when it happens, and names its own tenant.
-        let (happened_ms, bytes) = parse_audit_entry(addresses, user_type::marked(&control, leaf));
+        let (happened_ms, bytes) = parse_audit_entry(addresses, user_type::add_user_type(&control, leaf));
         let received_ms = happened_ms.unwrap_or(now_ms);
         let raw = RawEvent { source: SourceKind::Audit, received_ms, position: Some(position), bytes };
-        Some(Taken { raw, tenant: None })
+        Some(LoggedEvent { raw, tenant: None })
     })
 }
 
-fn turn_of(stream: &str, scanned: ScanPage, event: impl Fn(Position, Vec<u8>) -> Option<Taken>) -> Turn {
+fn to_batch(stream: &str, scanned: ScanPage, event: impl Fn(Position, Vec<u8>) -> Option<LoggedEvent>) -> StreamBatch {
     let ScanPage { rows, may_have_more: is_full } = scanned;
     let name = Arc::<str>::from(stream);
     let last = rows.last().map(|(sequence, _)| *sequence);
     let position = |sequence| Position { stream: Arc::clone(&name), sequence };
     let events = rows.into_iter().map(|(sequence, value)| (sequence, event(position(sequence), value))).collect();
-    Turn { events, last, last_ms: None, is_full }
+    StreamBatch { events, last, last_ms: None, is_full }
 }
 
 /// Reads match records. These are records of the platform, so those of a region are in its changes, in order.
-fn read_matches(node: &Node, (stream, origin): (&str, Origin), at: Bound<u64>, backwards: bool) -> io::Result<Turn> {
-    let (changes, is_full) = node.home_group().machine.changes_from(partition(node), origin, at, backwards, TURN)?;
-    let tuple = |change: &Change| {
+fn read_matches(
+    node: &Node,
+    (stream, origin): (&str, Origin),
+    start: Bound<u64>,
+    backwards: bool,
+) -> io::Result<StreamBatch> {
+    let (changes, is_full) =
+        node.home_group().machine.changes_from(platform_partition(node), origin, start, backwards, BATCH_EVENTS_MAX)?;
+    let to_event = |change: &Change| {
         let sequence = change.header.sequence;
-        let bytes = Bytes::from(match_record_of(change)?.to_owned());
+        let bytes = Bytes::from(written_match_record(change)?.to_owned());
         let position = Some(Position { stream: stream.into(), sequence });
         let received_ms = change.header.hlc.wall_ms();
         let raw = RawEvent { source: SourceKind::MatchRecord, received_ms, position, bytes };
-        Some((sequence, Some(Taken { raw, tenant: None })))
+        Some((sequence, Some(LoggedEvent { raw, tenant: None })))
     };
-    Ok(Turn {
-        events: changes.iter().filter_map(tuple).collect(),
+    Ok(StreamBatch {
+        events: changes.iter().filter_map(to_event).collect(),
         last: changes.last().map(|change| change.header.sequence),
         last_ms: changes.last().map(|change| change.header.hlc.wall_ms()),
         is_full,
@@ -237,7 +257,7 @@ fn read_matches(node: &Node, (stream, origin): (&str, Origin), at: Bound<u64>, b
 }
 
 /// Returns the origin whose match records a stream contains, or `None` for other streams.
-pub(crate) fn origin_of(node: &Node, stream: &str) -> Option<Origin> {
+pub(crate) fn match_origin(node: &Node, stream: &str) -> Option<Origin> {
     let name = stream.strip_prefix(MATCH_PREFIX)?;
     // The names of regions contain no dots.
     let (name, incarnation) = name.split_once('.').map_or((name, None), |(name, number)| (name, number.parse().ok()));
@@ -245,17 +265,17 @@ pub(crate) fn origin_of(node: &Node, stream: &str) -> Option<Origin> {
     let topology = node.topology();
     let configured = match cluster.region_by_name(name) {
         Some(region) => region.origin(),
-        None => former_origin(&topology, *topology.former_regions.iter().find(|(_, one)| one.name == name)?.0),
+        None => former_origin(&topology, *topology.former_regions.iter().find(|(_, former)| former.name == name)?.0),
     };
     Some(Origin::new(configured.region, incarnation.unwrap_or(configured.incarnation)))
 }
 
-fn partition(node: &Node) -> PartitionId {
+fn platform_partition(node: &Node) -> PartitionId {
     node.tenant_partition(TenantId::PLATFORM)
 }
 
 /// Returns the match record that a change wrote, if any.
-fn match_record_of(change: &Change) -> Option<&str> {
+fn written_match_record(change: &Change) -> Option<&str> {
     let ChangeContent::Body(body) = &change.content else { return None };
     let op = body.ops.iter().find(|op| op.table == platform::MATCH_RECORDS)?;
     let OpKind::Upsert { fields } = &op.kind else { return None };
@@ -268,7 +288,7 @@ fn match_record_of(change: &Change) -> Option<&str> {
 /// Returns the time and the JSON of an audit log entry. A login gets the country of its address, if that is listed.
 fn parse_audit_entry(addresses: Option<&CountryLookup>, mut leaf: Vec<u8>) -> (Option<u64>, Bytes) {
     #[derive(serde::Deserialize)]
-    struct Leaf<'a> {
+    struct EntryHeader<'a> {
         time_ms: u64,
         #[serde(borrow)]
         action: Cow<'a, str>,
@@ -279,9 +299,9 @@ fn parse_audit_entry(addresses: Option<&CountryLookup>, mut leaf: Vec<u8>) -> (O
     if let Some(time_ms) = leading_time(&leaf).filter(|_| !addresses.is_some_and(CountryLookup::has_list)) {
         return (Some(time_ms), leaf.into());
     }
-    let Ok(read) = serde_json::from_slice::<Leaf<'_>>(&leaf) else { return (None, leaf.into()) };
-    let time_ms = Some(read.time_ms);
-    let address = read.address.filter(|_| read.action == "login" || read.action == "login.failed");
+    let Ok(header) = serde_json::from_slice::<EntryHeader<'_>>(&leaf) else { return (None, leaf.into()) };
+    let time_ms = Some(header.time_ms);
+    let address = header.address.filter(|_| header.action == "login" || header.action == "login.failed");
     let country = addresses.zip(address).and_then(|(list, address)| list.country(&address));
     if let Some(country) = country
         && leaf.pop_if(|last| *last == b'}').is_some()
@@ -299,22 +319,22 @@ fn leading_time(leaf: &[u8]) -> Option<u64> {
 
 /// Reads the state that has an audit log. The log of a group that this node does not hold is an error.
 fn with_state<T>(node: &Node, stream: &str, read: impl FnOnce(&dyn StateStore) -> io::Result<T>) -> io::Result<T> {
-    let Some(group) = group_of(stream) else { return read(&*node.control.machine.read_store()) };
+    let Some(group) = audit_group(stream) else { return read(&*node.control.machine.read_store()) };
     node.read_held(group, |data| read(&*data.machine.read_store())).unwrap_or_else(|| Err(unreachable_error(group)))
 }
 
 /// Returns the data group whose audit log a stream is, or `None` for other streams.
-pub(crate) fn group_of(stream: &str) -> Option<GroupId> {
+pub(crate) fn audit_group(stream: &str) -> Option<GroupId> {
     let (_, group) = stream.strip_prefix("audit/")?.rsplit_once('-')?;
     group.parse().ok().map(GroupId::new)
 }
 
-fn rows(space: &dyn StateStore, keyspace: Keyspace, at: Bound<u64>, backwards: bool) -> io::Result<ScanPage> {
-    let key = at.map(keys::number);
-    let at = key.as_ref().map(<[u8; 8]>::as_slice);
-    let (from, to) = if backwards { (Bound::Unbounded, at) } else { (at, Bound::Unbounded) };
-    let rows = space.scan(keyspace, from, to, backwards, TURN)?;
-    let is_full = rows.len() >= TURN;
+fn scan_rows(store: &dyn StateStore, keyspace: Keyspace, start: Bound<u64>, backwards: bool) -> io::Result<ScanPage> {
+    let key = start.map(keys::number);
+    let start = key.as_ref().map(<[u8; 8]>::as_slice);
+    let (from, to) = if backwards { (Bound::Unbounded, start) } else { (start, Bound::Unbounded) };
+    let rows = store.scan(keyspace, from, to, backwards, BATCH_EVENTS_MAX)?;
+    let is_full = rows.len() >= BATCH_EVENTS_MAX;
     let numbered = |(key, value): (Vec<u8>, Vec<u8>)| Some((key.try_into().map(u64::from_be_bytes).ok()?, value));
     Ok(ScanPage { rows: rows.into_iter().filter_map(numbered).collect(), may_have_more: is_full })
 }
@@ -324,8 +344,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_audit_logs_of_data_groups_can_be_on_other_nodes() {
-        let groups = ["audit/eu-1-2", "audit/control", "events/eu-1", "tuples/eu-1"].map(group_of);
+    fn only_data_group_audit_streams_have_group() {
+        let groups = ["audit/eu-1-2", "audit/control", "events/eu-1", "tuples/eu-1"].map(audit_group);
         assert_eq!(groups, [Some(GroupId::new(2)), None, None, None]);
     }
 }

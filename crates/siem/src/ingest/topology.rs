@@ -1,8 +1,8 @@
 //! The parts of the node's event pipeline: its topology as the configuration names it, and the region's event log, to
 //! which it passes events for detection.
 
-use super::event_log::{Dedup, Taken, append};
-use crate::config::{DetectionConfig, Webhook};
+use super::event_log::{DedupMode, LoggedEvent, append};
+use crate::config::{DetectionConfig, DetectionWebhook};
 use crate::sources::Sources;
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
@@ -27,9 +27,9 @@ use std::sync::Arc;
 use store::retention::erasure::task::is_erased;
 
 /// The maximum number of streams whose events are proposed at once.
-const STREAMS_AT_ONCE: usize = 128;
+const CONCURRENT_STREAMS_MAX: usize = 128;
 /// The tenant that owns the pipeline's events by default.
-pub(super) const TENANT: &str = "platform";
+pub(super) const DEFAULT_TENANT: &str = "platform";
 
 /// Returns the folder for the pipeline's files inside the node's data.
 pub fn folder(data: &Path) -> PathBuf {
@@ -38,24 +38,24 @@ pub fn folder(data: &Path) -> PathBuf {
 
 /// Reads the topology of a configuration, and tests its secrets and certificates. The error has a line for each
 /// finding.
-pub fn topology(config: &DetectionConfig) -> anyhow::Result<Topology> {
-    let topology = parse(config, &text(config)?, ListRegistry::default())?;
-    refuse(config, &topology.check_secrets("", &(Arc::new(SystemClock::new()) as Arc<dyn Clock>)))?;
+pub fn load_checked(config: &DetectionConfig) -> anyhow::Result<Topology> {
+    let topology = parse(config, &read_text(config)?, ListRegistry::default())?;
+    fail_on_findings(config, &topology.check_secrets("", &(Arc::new(SystemClock::new()) as Arc<dyn Clock>)))?;
     Ok(topology)
 }
 
 /// Like [`topology`], and also tries the list of addresses.
 pub fn check(config: &DetectionConfig) -> anyhow::Result<Topology> {
-    let topology = topology(config)?;
+    let topology = load_checked(config)?;
     config.addresses.as_deref().map(CountryLookup::open).transpose().context("detection.addresses")?;
     Ok(topology)
 }
 
 /// Returns the text of a configuration's topology.
-pub(super) fn text(config: &DetectionConfig) -> anyhow::Result<String> {
+pub(super) fn read_text(config: &DetectionConfig) -> anyhow::Result<String> {
     match &config.pipeline {
         Some(path) => std::fs::read_to_string(path).with_context(|| path.display().to_string()),
-        None => translate_keys(config),
+        None => translate_legacy_keys(config),
     }
 }
 
@@ -63,11 +63,11 @@ pub(super) fn text(config: &DetectionConfig) -> anyhow::Result<String> {
 pub(super) fn parse(config: &DetectionConfig, text: &str, lists: ListRegistry) -> anyhow::Result<Topology> {
     let folder = config.pipeline.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned();
     let (topology, findings) = Topology::read_with_lists("", text, folder, lists);
-    refuse(config, &findings).map(|()| topology)
+    fail_on_findings(config, &findings).map(|()| topology)
 }
 
 /// Fails with the findings, each with the line or the key that the operator has written.
-fn refuse(config: &DetectionConfig, findings: &[TopologyFinding]) -> anyhow::Result<()> {
+fn fail_on_findings(config: &DetectionConfig, findings: &[TopologyFinding]) -> anyhow::Result<()> {
     let describe = |finding: &TopologyFinding| match &config.pipeline {
         Some(path) => TopologyFinding { file: path.to_string_lossy().into(), ..finding.clone() }.to_string(),
         None => {
@@ -80,7 +80,7 @@ fn refuse(config: &DetectionConfig, findings: &[TopologyFinding]) -> anyhow::Res
 }
 
 /// Translates the keys of `[detection]` into a topology. Stored positions and metrics have the components' names.
-fn translate_keys(config: &DetectionConfig) -> anyhow::Result<String> {
+fn translate_legacy_keys(config: &DetectionConfig) -> anyhow::Result<String> {
     let mut sources = BTreeMap::new();
     let mut sinks = BTreeMap::new();
     for (mode, address) in [("udp", config.syslog_udp), ("tcp", config.syslog_tcp)] {
@@ -91,7 +91,7 @@ fn translate_keys(config: &DetectionConfig) -> anyhow::Result<String> {
         let path = path.to_str().context("detection.file: not UTF-8")?;
         sources.insert("file".into(), toml::toml! { type = "file" format = "syslog" paths = [path] });
     }
-    if let Some(Webhook { url, secret, recipient }) = config.webhook.clone() {
+    if let Some(DetectionWebhook { url, secret, recipient }) = config.webhook.clone() {
         let secret = secret.to_str().context("detection.webhook.secret: not UTF-8")?;
         let mut sink = toml::toml! {
             type = "webhook"
@@ -123,17 +123,17 @@ pub struct DeadLetterAudit(pub Arc<Node>);
 
 #[async_trait]
 impl DeadLetterHooks for DeadLetterAudit {
-    async fn audit(&self, act: &LetterOperation) -> bool {
+    async fn audit(&self, operation: &LetterOperation) -> bool {
         let node = &self.0;
-        let action = match act.kind {
+        let action = match operation.kind {
             LetterOperationKind::Drop => ::audit::Action::DeadLettersDrop,
             LetterOperationKind::Replay => ::audit::Action::DeadLettersReplay,
             LetterOperationKind::View => ::audit::Action::DeadLettersView,
         };
-        let old = serde_json::json!({"letters": act.letters, "count": act.count, "by": act.by});
+        let old = serde_json::json!({"letters": operation.letters, "count": operation.count, "by": operation.by});
         let draft = AuditDraft {
-            tenant: Some(TENANT.into()),
-            user: Some(act.by.clone()),
+            tenant: Some(DEFAULT_TENANT.into()),
+            user: Some(operation.by.clone()),
             resource: Some(format!("pipeline/{}/dead-letters", node.local.name)),
             values: Some((Some(old.to_string()), None)),
             node: node.local.id,
@@ -158,36 +158,36 @@ impl DeadLetterHooks for DeadLetterAudit {
 
 /// Returns the identity for deduplicating an event that is sent again. It includes the event's unique position, or its
 /// content if it has none. It also includes the processed event, because several routes of the topology may lead here.
-fn identity(event: &RawEvent) -> EventIdentity {
-    let own = event.id();
+fn event_identity(event: &RawEvent) -> EventIdentity {
+    let event_id = event.id();
     EventIdentity::from_parts(
         "holdfast event of the pipeline 1",
-        &[own.as_bytes(), &[event.source as u8], &event.bytes],
+        &[event_id.as_bytes(), &[event.source as u8], &event.bytes],
     )
 }
 
 /// The region's event log, which detection reads.
-pub(super) struct RegionLog {
+pub(super) struct EventLogInlet {
     node: Arc<Node>,
     sources: Arc<Sources>,
     /// The topology whose sources send events here; during a reload, the old and the new one.
     topologies: RwLock<Vec<Topology>>,
 }
 
-fn with_tenant(tenant: &str, events: impl IntoIterator<Item = RawEvent>) -> Vec<Taken> {
-    events.into_iter().map(|raw| Taken { raw, tenant: Some(tenant.to_owned()) }).collect()
+fn with_tenant(tenant: &str, events: impl IntoIterator<Item = RawEvent>) -> Vec<LoggedEvent> {
+    events.into_iter().map(|raw| LoggedEvent { raw, tenant: Some(tenant.to_owned()) }).collect()
 }
 
-impl RegionLog {
+impl EventLogInlet {
     pub(super) fn new(node: &Arc<Node>, sources: &Arc<Sources>) -> Self {
         Self { node: Arc::clone(node), sources: Arc::clone(sources), topologies: RwLock::default() }
     }
 
-    pub(super) fn follow(&self, topologies: &[&Topology]) {
+    pub(super) fn set_topologies(&self, topologies: &[&Topology]) {
         *self.topologies.write() = topologies.iter().copied().cloned().collect();
     }
 
-    fn is_read_again(&self, stream: &str) -> bool {
+    fn is_replayable(&self, stream: &str) -> bool {
         self.topologies.read().iter().any(|topology| topology.is_replayable(stream))
     }
 
@@ -195,9 +195,9 @@ impl RegionLog {
     fn admit(&self, tenant: &str) -> Result<(), SinkError> {
         let control = self.node.control();
         match control.tenant(tenant) {
-            _ if tenant == TENANT => Ok(()),
+            _ if tenant == DEFAULT_TENANT => Ok(()),
             None => Err(SinkError::Permanent(format!("there is no tenant '{tenant}'"))),
-            Some(known) if !known.allows_region(self.node.region.id) => {
+            Some(found_tenant) if !found_tenant.allows_region(self.node.region.id) => {
                 Err(SinkError::Permanent(format!("events of '{tenant}' must not be in this region")))
             }
             Some(_) => Ok(()),
@@ -206,12 +206,12 @@ impl RegionLog {
 }
 
 #[async_trait]
-impl BuiltinSink for RegionLog {
+impl BuiltinSink for EventLogInlet {
     fn count_event(&self, tenant: Option<&str>, source: &str, event: Option<&Event>) {
         // Events that `append` will refuse become dead letters.
         let admitted = tenant.map_or(Ok(()), |tenant| self.admit(tenant));
-        if let Err(SinkError::Permanent(why)) = &admitted {
-            self.sources.note_refusal(source, why);
+        if let Err(SinkError::Permanent(reason)) = &admitted {
+            self.sources.record_refusal(source, reason);
         }
         self.sources.count(tenant, source, event.filter(|_| admitted.is_ok()));
     }
@@ -227,7 +227,7 @@ impl BuiltinSink for RegionLog {
         let mut others = Vec::new();
         for event in events {
             let stream = event.position.as_ref().map(|position| Arc::clone(&position.stream));
-            match stream.filter(|stream| self.is_read_again(stream)) {
+            match stream.filter(|stream| self.is_replayable(stream)) {
                 Some(stream) => streams.entry(stream).or_default().push(event),
                 None => others.push(event),
             }
@@ -238,26 +238,26 @@ impl BuiltinSink for RegionLog {
             node: self.node.local.id,
             ..AuditDraft::new(::audit::Action::Ingest)
         };
-        let later = |problem: api::problem::Problem| SinkError::Temporary(problem.to_string());
+        let retry_later = |error: api::problem::Problem| SinkError::Temporary(error.to_string());
         if !others.is_empty() {
-            let dedup = Dedup::Each(others.iter().map(|event| Some(identity(event))).collect());
-            append(&self.node, with_tenant(tenant, others), dedup, &draft).await.map_err(later)?;
+            let dedup = DedupMode::Identities(others.iter().map(|event| Some(event_identity(event))).collect());
+            append(&self.node, with_tenant(tenant, others), dedup, &draft).await.map_err(retry_later)?;
         }
         // A folder with a file for each event has as many streams, which share a sync if they are proposed together.
         let mut streams: Vec<_> = streams.into_iter().collect();
         // Puts file 9 before file 10.
         streams.sort_by_key(|(stream, _)| stream.len());
-        for some in streams.chunks_mut(STREAMS_AT_ONCE) {
+        for chunk in streams.chunks_mut(CONCURRENT_STREAMS_MAX) {
             let mut appends = Vec::new();
-            for (stream, events) in some {
+            for (stream, events) in chunk {
                 appends.push(append(
                     &self.node,
                     with_tenant(tenant, events.drain(..)),
-                    Dedup::Position(stream),
+                    DedupMode::Position(stream),
                     &draft,
                 ));
             }
-            futures::future::try_join_all(appends).await.map_err(later)?;
+            futures::future::try_join_all(appends).await.map_err(retry_later)?;
         }
         Ok(())
     }
@@ -271,42 +271,46 @@ mod tests {
     use pipeline::topology::{DETECTOR, INCIDENTS};
 
     #[test]
-    fn an_event_that_comes_again_is_known_by_its_place_or_else_by_what_it_says() {
+    fn identity_uses_position_or_content() {
         let event = |stream: Option<&str>, sequence, received_ms, text: &'static str| RawEvent {
             source: SourceKind::Otlp,
             received_ms,
             position: stream.map(|stream| Position { stream: stream.into(), sequence }),
             bytes: text.as_bytes().into(),
         };
-        assert_eq!(identity(&event(None, 0, 1, "a")), identity(&event(None, 0, 2, "a")), "sent again later");
-        assert_ne!(identity(&event(None, 0, 1, "a")), identity(&event(None, 0, 1, "b")));
+        assert_eq!(
+            event_identity(&event(None, 0, 1, "a")),
+            event_identity(&event(None, 0, 2, "a")),
+            "sent again later"
+        );
+        assert_ne!(event_identity(&event(None, 0, 1, "a")), event_identity(&event(None, 0, 1, "b")));
         let line = |sequence, text| event(Some("eu-1.syslog@5"), sequence, 1, text);
-        assert_eq!(identity(&line(7, "a")), identity(&line(7, "a")));
-        assert_ne!(identity(&line(7, "a")), identity(&line(8, "a")), "equal lines at different positions");
-        assert_ne!(identity(&line(7, "a")), identity(&line(7, "b")), "one line through two routes");
+        assert_eq!(event_identity(&line(7, "a")), event_identity(&line(7, "a")));
+        assert_ne!(event_identity(&line(7, "a")), event_identity(&line(8, "a")), "equal lines at different positions");
+        assert_ne!(event_identity(&line(7, "a")), event_identity(&line(7, "b")), "one line through two routes");
     }
 
     #[test]
-    fn the_configuration_s_own_keys_are_a_topology() {
+    fn legacy_keys_translate_to_topology() {
         let config: DetectionConfig =
             toml::from_str("syslog_udp = '127.0.0.1:0'\nsyslog_tcp = '127.0.0.1:0'\nfile = '/var/log/auth.log'")
                 .unwrap();
-        let topology = topology(&config).unwrap();
+        let topology = load_checked(&config).unwrap();
         let names: Vec<&str> = topology.sources.iter().map(|source| &*source.name).collect();
         assert_eq!(names, ["file", "syslog-tcp", "syslog-udp"]);
         let plan = Plan::new(&topology).unwrap();
         assert!(names.iter().all(|name| plan.reachable_sinks(name) == [DETECTOR.into()]));
         assert!(topology.is_replayable("eu-1.file@5/1") && !topology.is_replayable("eu-1.syslog-udp@5"));
-        assert!(self::topology(&DetectionConfig::default()).unwrap().sources.is_empty());
+        assert!(self::load_checked(&DetectionConfig::default()).unwrap().sources.is_empty());
     }
 
     #[test]
-    fn the_webhook_of_the_keys_is_a_sink_for_incidents() {
+    fn legacy_webhook_becomes_incident_sink() {
         let keys = "webhook = { url = 'https://localhost', secret = 'none', recipient = 'soc' }";
         let config: DetectionConfig = toml::from_str(keys).unwrap();
-        let parsed = parse(&config, &text(&config).unwrap(), ListRegistry::default()).unwrap();
+        let parsed = parse(&config, &read_text(&config).unwrap(), ListRegistry::default()).unwrap();
         assert_eq!(Plan::new(&parsed).unwrap().reachable_sinks(INCIDENTS), ["webhook".into()]);
         assert_eq!(parsed.sinks[0].recipient.as_deref(), Some("soc"));
-        assert!(topology(&config).err().unwrap().to_string().starts_with("detection.webhook: "));
+        assert!(load_checked(&config).err().unwrap().to_string().starts_with("detection.webhook: "));
     }
 }

@@ -5,19 +5,19 @@
 use machine::control::ControlState;
 
 /// Adds `user_type` to the JSON of an entry, if a service account acted on a record or a recording.
-pub(super) fn marked(control: &ControlState, mut leaf: Vec<u8>) -> Vec<u8> {
-    let account = user_of_record(&leaf).and_then(|login| control.user(login));
+pub(super) fn add_user_type(control: &ControlState, mut entry: Vec<u8>) -> Vec<u8> {
+    let account = record_action_user(&entry).and_then(|login| control.user(login));
     let is_service = account.is_some_and(|account| control.profile(account.id).service_account.is_some());
-    if is_service && leaf.pop_if(|last| *last == b'}').is_some() {
-        leaf.extend_from_slice(br#","user_type":"Service"}"#);
+    if is_service && entry.pop_if(|last| *last == b'}').is_some() {
+        entry.extend_from_slice(br#","user_type":"Service"}"#);
     }
-    leaf
+    entry
 }
 
 /// Returns the user of an entry about a record, without parsing it. No text can imitate a member: JSON escapes quotes.
-fn user_of_record(leaf: &[u8]) -> Option<&str> {
+fn record_action_user(entry: &[u8]) -> Option<&str> {
     // Without its dot, the prefix also matches `recording.`.
-    let (_, rest) = str::from_utf8(leaf).ok()?.split_once(r#","action":"record"#)?;
+    let (_, rest) = str::from_utf8(entry).ok()?.split_once(r#","action":"record"#)?;
     rest.split_once(r#","user":""#)?.1.split('"').next()
 }
 
@@ -27,8 +27,8 @@ mod tests {
     use audit::{Action, AuditEvent, Outcome};
 
     #[test]
-    fn the_user_is_found_in_entries_about_records_and_recordings_only() {
-        for (action, expect) in [
+    fn user_is_extracted_only_from_record_actions() {
+        for (action, expected) in [
             (Action::RecordQuery, Some("billing")),
             (Action::RecordingListen, Some("billing")),
             (Action::LoginFailed, None),
@@ -38,7 +38,7 @@ mod tests {
                 user: Some("billing".into()),
                 ..AuditEvent::new(1, "eu", "eu-1", 0, action, Outcome::Success)
             };
-            assert_eq!(user_of_record(&event.encode()), expect);
+            assert_eq!(record_action_user(&event.encode()), expected);
         }
     }
 }

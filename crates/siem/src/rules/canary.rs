@@ -15,15 +15,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 /// The rule that a cluster needs only once a customer has a bucket. Rules from before recordings lack it.
-const RULE_OF_RECORDINGS: &str = "mass_download";
+const RECORDINGS_RULE: &str = "mass_download";
 /// The factor by which an operator may raise a built-in threshold.
-const TUNING_MAX: usize = 10;
+const THRESHOLD_FACTOR_MAX: usize = 10;
 
 /// An action, its outcome, and how often the built-in rule needs it.
 type Burst = (&'static str, &'static str, usize);
 
 /// The rules for break-ins, disclosure, loss, disasters and broken measures.
-const REQUIRED: [(&str, &[Burst]); 8] = [
+const REQUIRED_RULES: [(&str, &[Burst]); 8] = [
     ("api_brute_force_succeeded", &[("login.failed", "failure", 5), ("login", "success", 1)]),
     ("cross_tenant_probe", &[("denied", "denied", 10)]),
     ("bulk_export", &[("record.read", "success", 1_000)]),
@@ -31,27 +31,27 @@ const REQUIRED: [(&str, &[Burst]); 8] = [
     ("backup_overdue", &[("backup.overdue", "failure", 1)]),
     ("replication_silence", &[("replication.silence", "failure", 1)]),
     ("measure_broken", &[("control.break", "failure", 1)]),
-    (RULE_OF_RECORDINGS, &[("recording.listen", "success", 200)]),
+    (RECORDINGS_RULE, &[("recording.listen", "success", 200)]),
 ];
 
 /// The number of tenants whose events are tried in one call. The others follow in the next ones.
-const TENANTS_AT_ONCE: usize = 25;
+const TENANTS_PER_CHECK_MAX: usize = 25;
 
 /// The last result for each tenant, with its time. It is renewed after an hour, since a filter can depend on the time.
 #[derive(Default)]
-pub(crate) struct Canaries {
+pub(crate) struct CanaryResults {
     rules: Weak<RuleSet>,
     results: BTreeMap<TenantId, (u64, Vec<&'static str>)>,
 }
 
-impl Canaries {
+impl CanaryResults {
     /// Returns the required rules that raise no alert for a tenant, or have no runbook. While changed rules run
     /// in shadow, the earlier ones are live, so their failures still count.
-    pub async fn silent(
+    pub async fn silent_rules_by_tenant(
         &mut self,
         node: &Node,
         rules: Arc<RuleSet>,
-        is_shadowed: bool,
+        has_shadow_rules: bool,
     ) -> ApiResult<BTreeMap<TenantId, Vec<&'static str>>> {
         let control = node.control();
         let region = node.region.name.clone();
@@ -59,25 +59,26 @@ impl Canaries {
         if !std::mem::replace(&mut self.rules, Arc::downgrade(&rules)).ptr_eq(&self.rules) {
             self.results.values_mut().for_each(|(at_ms, _)| *at_ms = 0);
         }
-        let tried_ms = |id: TenantId| self.results.get(&id).map_or(0, |(at_ms, _)| *at_ms);
-        let is_held = |id: TenantId| is_shadowed && self.results.get(&id).is_some_and(|(_, silent)| !silent.is_empty());
+        let checked_ms = |id: TenantId| self.results.get(&id).map_or(0, |(at_ms, _)| *at_ms);
+        let keeps_result =
+            |id: TenantId| has_shadow_rules && self.results.get(&id).is_some_and(|(_, silent)| !silent.is_empty());
         let mut due: Vec<_> = control
             .tenants
             .values()
-            .filter(|one| now_ms.abs_diff(tried_ms(one.id)) > HOUR_MS && !is_held(one.id))
+            .filter(|candidate| now_ms.abs_diff(checked_ms(candidate.id)) > HOUR_MS && !keeps_result(candidate.id))
             .cloned()
             .collect();
-        due.sort_by_key(|tenant| tried_ms(tenant.id));
-        due.truncate(TENANTS_AT_ONCE);
+        due.sort_by_key(|tenant| checked_ms(tenant.id));
+        due.truncate(TENANTS_PER_CHECK_MAX);
         if !due.is_empty() {
             let results = move || {
-                Vec::from_iter(
-                    due.iter().map(|one| (one.id, (now_ms, silent_rules(&rules, (&region, &one.name), now_ms)))),
-                )
+                Vec::from_iter(due.iter().map(|candidate| {
+                    (candidate.id, (now_ms, silent_rules(&rules, (&region, &candidate.name), now_ms)))
+                }))
             };
             self.results.extend(run_blocking(results).await?);
         }
-        let needed: Vec<_> = required(node).collect();
+        let needed: Vec<_> = required_rules(node).collect();
         Ok(self
             .results
             .iter()
@@ -87,22 +88,24 @@ impl Canaries {
 }
 
 /// Returns the names of the rules that this cluster needs.
-pub(crate) fn required(node: &Node) -> impl Iterator<Item = &'static str> {
+pub(crate) fn required_rules(node: &Node) -> impl Iterator<Item = &'static str> {
     let has_recordings = node.control().has_recordings();
-    REQUIRED.into_iter().map(|(name, _)| name).filter(move |name| has_recordings || *name != RULE_OF_RECORDINGS)
+    REQUIRED_RULES.into_iter().map(|(name, _)| name).filter(move |name| has_recordings || *name != RECORDINGS_RULE)
 }
 
-fn silent_rules(rules: &Arc<RuleSet>, place: (&str, &str), now_ms: u64) -> Vec<&'static str> {
-    let works = |name: &str, bursts: &[Burst]| {
+fn silent_rules(rules: &Arc<RuleSet>, region_and_tenant: (&str, &str), now_ms: u64) -> Vec<&'static str> {
+    let raises_alert = |name: &str, bursts: &[Burst]| {
         rules.built_in(name).filter(|header| header.runbook.is_some()).is_some_and(|header| {
-            let mut effects = [1, TUNING_MAX].into_iter().flat_map(|factor| play(rules, bursts, factor, place, now_ms));
+            let mut effects = [1, THRESHOLD_FACTOR_MAX]
+                .into_iter()
+                .flat_map(|factor| simulate(rules, bursts, factor, region_and_tenant, now_ms));
             effects.any(|effect| matches!(effect, Effect::Alert(alert) if alert.rule.id == header.reference.id))
         })
     };
-    REQUIRED.into_iter().filter(|(name, bursts)| !works(name, bursts)).map(|(name, _)| name).collect()
+    REQUIRED_RULES.into_iter().filter(|(name, bursts)| !raises_alert(name, bursts)).map(|(name, _)| name).collect()
 }
 
-fn play(
+fn simulate(
     rules: &Arc<RuleSet>,
     bursts: &[Burst],
     factor: usize,
@@ -134,22 +137,22 @@ mod tests {
     use super::*;
     use crate::rules::source::RuleSource;
 
-    fn silent_with(rule: &str, excepted: &str) -> Vec<&'static str> {
+    fn silent_with_exception(rule: &str, excepted: &str) -> Vec<&'static str> {
         let filter = format!(
             "title: An exception\nlogsource: {{product: holdfast, service: audit}}\n\
              filter: {{rules: [{rule}], one: {{{excepted}}}, condition: not one}}\n"
         );
-        let (rules, refused) = RuleSource::pack().with_exceptions(vec![("one.yml".into(), filter)]).load().unwrap();
-        assert!(refused.is_empty(), "{refused:?}");
+        let (rules, errors) = RuleSource::pack().with_exceptions(vec![("one.yml".into(), filter)]).load().unwrap();
+        assert!(errors.is_empty(), "{errors:?}");
         silent_rules(&Arc::new(rules), ("eu", "acme"), 1_800_000_000_000)
     }
 
     #[test]
-    fn an_exception_for_everybody_silences_a_rule_and_a_narrow_one_does_not() {
-        assert_eq!(silent_with("record_read", "actor.user.name: ann"), [""; 0]);
-        assert_eq!(silent_with("record_read", "resources.name|endswith: '0'"), [""; 0]);
-        assert_eq!(silent_with("api_login_succeeded", "time|gte: 0"), ["api_brute_force_succeeded"]);
-        assert_eq!(silent_with("measure_broken_event", "cloud.region: eu"), ["measure_broken"]);
-        assert_eq!(silent_rules(&Arc::default(), ("eu", "acme"), 0).len(), REQUIRED.len());
+    fn only_broad_exceptions_silence_required_rules() {
+        assert_eq!(silent_with_exception("record_read", "actor.user.name: ann"), [""; 0]);
+        assert_eq!(silent_with_exception("record_read", "resources.name|endswith: '0'"), [""; 0]);
+        assert_eq!(silent_with_exception("api_login_succeeded", "time|gte: 0"), ["api_brute_force_succeeded"]);
+        assert_eq!(silent_with_exception("measure_broken_event", "cloud.region: eu"), ["measure_broken"]);
+        assert_eq!(silent_rules(&Arc::default(), ("eu", "acme"), 0).len(), REQUIRED_RULES.len());
     }
 }

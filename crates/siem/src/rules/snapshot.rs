@@ -24,7 +24,7 @@ pub struct RuleSnapshot {
     /// The settings that the rules come from, if they are stored in the cluster.
     pub stored: Option<Arc<StoredRules>>,
     /// The reason why some of the node's own files are not in use as they are.
-    pub fault: Option<String>,
+    pub load_error: Option<String>,
 }
 
 pub struct StoredRules {
@@ -36,7 +36,7 @@ pub struct StoredRules {
 }
 
 impl RuleSnapshot {
-    pub fn of(rules: impl Into<Arc<RuleSet>>) -> Self {
+    pub fn new(rules: impl Into<Arc<RuleSet>>) -> Self {
         Self { rules: rules.into(), ..Self::default() }
     }
 
@@ -46,9 +46,9 @@ impl RuleSnapshot {
         config: &DetectionConfig,
         exceptions: Vec<(String, String)>,
     ) -> Result<(Self, Vec<RuleError>), RuleError> {
-        let source = RuleSource::new(with_pack, config.rules.clone()).map(|one| one.with_exceptions(exceptions));
+        let source = RuleSource::new(with_pack, config.rules.clone()).map(|base| base.with_exceptions(exceptions));
         let (rules, errors) = source.as_ref().map(RuleSource::load).transpose()?.unwrap_or_default();
-        Ok((Self { source: source.map(Arc::new), limits: config.rollout.clone(), ..Self::of(rules) }, errors))
+        Ok((Self { source: source.map(Arc::new), limits: config.rollout.clone(), ..Self::new(rules) }, errors))
     }
 
     /// Returns the version of the settings; 0 for the node's own files.

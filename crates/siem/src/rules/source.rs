@@ -259,15 +259,15 @@ impl RuleSource {
         let name = header.runbook.as_deref()?;
         // A runbook of the same name belongs to the rule that has taken the name.
         let folder = self.folder().filter(|_| !header.reference.id.starts_with(BUILT_IN_PREFIX));
-        let own = folder.and_then(|folder| read_beside(folder, &header.file, name));
-        let built_in = || RUNBOOKS.iter().find(|(known, _)| self.with_pack && *known == name);
-        own.or_else(|| built_in().map(|(_, text)| (*text).to_owned()))
+        let custom = folder.and_then(|folder| read_runbook_file(folder, &header.file, name));
+        let built_in = || RUNBOOKS.iter().find(|(built_in_name, _)| self.with_pack && *built_in_name == name);
+        custom.or_else(|| built_in().map(|(_, text)| (*text).to_owned()))
     }
 
     /// Returns the rules, and the errors of those left out. Fails, with file and line, if `packs.toml` is faulty.
     pub fn load(&self) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
-        let own = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
-        let pack = PACK.iter().filter(|_| self.with_pack).map(own).collect();
+        let to_owned_file = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
+        let pack = PACK.iter().filter(|_| self.with_pack).map(to_owned_file).collect();
         packs::load_with(pack, self.exceptions.clone(), self.folder())
     }
 }
@@ -280,15 +280,15 @@ pub fn built_in_file(rule: &str) -> Option<(&'static str, &'static str)> {
 
 /// Reads a small file that a rule names, beside the rule or in the folder of all rules. Never reads a file outside that
 /// folder.
-fn read_beside(folder: &Path, rule: &str, name: &str) -> Option<String> {
+fn read_runbook_file(folder: &Path, rule: &str, name: &str) -> Option<String> {
     let folder = if folder.is_dir() { folder } else { folder.parent()? };
     let is_plain = |path: &Path| path.components().all(|part| matches!(part, Component::Normal(_)));
-    let beside = Path::new(rule).parent().unwrap_or(Path::new(""));
-    if !is_plain(Path::new(name)) || !is_plain(beside) {
+    let rule_folder = Path::new(rule).parent().unwrap_or(Path::new(""));
+    if !is_plain(Path::new(name)) || !is_plain(rule_folder) {
         return None;
     }
     let root = folder.canonicalize().ok()?;
-    let files = [folder.join(beside).join(name), folder.join(name)];
+    let files = [folder.join(rule_folder).join(name), folder.join(name)];
     let file = files.iter().filter_map(|file| file.canonicalize().ok()).find(|file| file.starts_with(&root))?;
     let is_small = std::fs::metadata(&file).is_ok_and(|meta| meta.is_file() && meta.len() <= RUNBOOK_BYTES_MAX);
     is_small.then(|| std::fs::read_to_string(&file).ok()).flatten()
@@ -299,28 +299,28 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    const OWN: &str = "title: A\nname: own\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
+    const CUSTOM_RULE: &str = "title: A\nname: own\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
 
-    fn ids(source: &RuleSource) -> BTreeSet<String> {
+    fn rule_ids(source: &RuleSource) -> BTreeSet<String> {
         let (rules, errors) = source.load().unwrap();
         assert!(errors.is_empty(), "{errors:?}");
-        let of_rules = rules.rules().iter().map(|rule| rule.header.reference.id.to_string());
-        of_rules.chain(rules.correlations().iter().map(|plan| plan.header.reference.id.to_string())).collect()
+        let single_event_ids = rules.rules().iter().map(|rule| rule.header.reference.id.to_string());
+        single_event_ids.chain(rules.correlations().iter().map(|plan| plan.header.reference.id.to_string())).collect()
     }
 
     #[test]
-    fn the_program_brings_every_file_of_the_pack() {
+    fn binary_embeds_every_pack_file() {
         let files = std::fs::read_dir("../../cluster/rules").unwrap().map(|entry| entry.unwrap().file_name());
         let files: BTreeSet<String> = files.map(|name| name.into_string().unwrap()).collect();
         let rules = files.iter().filter(|name| name.ends_with(".yml")).map(String::as_str);
         assert_eq!(PACK.iter().map(|(name, _)| *name).collect::<Vec<_>>(), rules.collect::<Vec<_>>());
-        assert!(ids(&RuleSource::pack()).contains("api_brute_force"));
+        assert!(rule_ids(&RuleSource::pack()).contains("api_brute_force"));
         let runbooks = std::fs::read_dir("../../cluster/rules/runbooks").unwrap().count();
         assert_eq!(RUNBOOKS.len(), runbooks);
     }
 
     #[test]
-    fn a_runbook_is_a_file_beside_its_rule_and_never_one_elsewhere() {
+    fn runbook_path_cannot_escape_rules_folder() {
         let outer = tempfile::tempdir().unwrap();
         let folder = outer.path().join("rules");
         std::fs::create_dir_all(folder.join("runbooks")).unwrap();
@@ -328,7 +328,7 @@ mod tests {
         std::fs::write(folder.join("runbooks/own.md"), "what to do").unwrap();
         std::os::unix::fs::symlink(outer.path().join("secret.md"), folder.join("runbooks/link.md")).unwrap();
         let read = |with_pack, name: &str| {
-            let rule = OWN.replace("name: own\n", &format!("name: own\nreferences: [{name}]\n"));
+            let rule = CUSTOM_RULE.replace("name: own\n", &format!("name: own\nreferences: [{name}]\n"));
             std::fs::write(folder.join("own.yml"), rule).unwrap();
             let source = RuleSource::new(with_pack, Some(folder.clone())).unwrap();
             let (rules, errors) = source.load().unwrap();
@@ -344,21 +344,21 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_extends_the_pack_replaces_its_files_or_stands_alone() {
+    fn folder_extends_overrides_or_replaces_pack() {
         let folder = tempfile::tempdir().unwrap();
         let source = |with_pack| RuleSource::new(with_pack, Some(folder.path().to_owned())).unwrap();
-        let pack = ids(&RuleSource::pack());
-        std::fs::write(folder.path().join("own.yml"), OWN).unwrap();
-        assert_eq!(ids(&source(false)), BTreeSet::from(["own".to_owned()]));
-        assert_eq!(ids(&source(true)), pack.iter().cloned().chain(["own".to_owned()]).collect());
+        let pack = rule_ids(&RuleSource::pack());
+        std::fs::write(folder.path().join("own.yml"), CUSTOM_RULE).unwrap();
+        assert_eq!(rule_ids(&source(false)), BTreeSet::from(["own".to_owned()]));
+        assert_eq!(rule_ids(&source(true)), pack.iter().cloned().chain(["own".to_owned()]).collect());
 
         // A file of the same name replaces the pack's file.
-        std::fs::write(folder.path().join("linux-ssh.yml"), OWN.replace("name: own", "name: mine")).unwrap();
-        let replaced = ids(&source(true));
+        std::fs::write(folder.path().join("linux-ssh.yml"), CUSTOM_RULE.replace("name: own", "name: mine")).unwrap();
+        let replaced = rule_ids(&source(true));
         assert!(replaced.contains("mine") && !replaced.contains("ssh_brute_force") && pack.contains("ssh_brute_force"));
 
         // A packs.toml in the folder changes nothing about that.
         std::fs::write(folder.path().join("packs.toml"), "[[pack]]\nname = \"ours\"\nfolders = [\".\"]\n").unwrap();
-        assert_eq!(ids(&source(true)), replaced);
+        assert_eq!(rule_ids(&source(true)), replaced);
     }
 }

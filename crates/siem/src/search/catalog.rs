@@ -22,28 +22,28 @@ use tokio::runtime::Handle;
 
 const PAGE_ROWS: usize = 4_096;
 /// The number of files that are sent to their nodes at once.
-const WRITES_AT_ONCE: usize = 8;
+const CONCURRENT_WRITES_MAX: usize = 8;
 
-pub struct Catalog {
+pub struct ArchiveCatalog {
     pub archive: Arc<Archive>,
-    pub(super) blobs: Arc<Blobs>,
+    pub(super) blobs: Arc<ArchiveBlobs>,
     /// The last commit that was applied.
     head: Mutex<Option<ArchiveHead>>,
     /// Held while commits are read, which takes long after a start.
-    refreshing: Mutex<()>,
+    refresh_lock: Mutex<()>,
 }
 
 /// The files of the archive, wherever they are.
-pub(super) struct Blobs {
+pub(super) struct ArchiveBlobs {
     pub(super) recordings: Arc<Recordings>,
     /// This node's folder of blobs. A simulated node has none.
     pub(super) folder: Option<PathBuf>,
     pub(super) runtime: Handle,
 }
 
-impl Catalog {
-    pub(super) fn new(blobs: Blobs) -> Self {
-        Self { archive: Arc::default(), blobs: Arc::new(blobs), head: Mutex::default(), refreshing: Mutex::default() }
+impl ArchiveCatalog {
+    pub(super) fn new(blobs: ArchiveBlobs) -> Self {
+        Self { archive: Arc::default(), blobs: Arc::new(blobs), head: Mutex::default(), refresh_lock: Mutex::default() }
     }
 
     /// Returns `None` until the region has created its archive.
@@ -54,38 +54,38 @@ impl Catalog {
     /// Applies the commits that this node's replica has.
     pub async fn refresh(self: &Arc<Self>) -> io::Result<()> {
         let catalog = Arc::clone(self);
-        let space = self.blobs.recordings.node.home_group().machine.read_store();
-        if ArchiveHead::read(&*space)?.is_none_or(|head| self.head.lock().as_ref() == Some(&head)) {
+        let store = self.blobs.recordings.node.home_group().machine.read_store();
+        if ArchiveHead::read(&*store)?.is_none_or(|head| self.head.lock().as_ref() == Some(&head)) {
             return Ok(());
         }
-        replica::wait::run_blocking(move || catalog.read(&*space)).await.map_err(io::Error::other)?
+        replica::wait::run_blocking(move || catalog.apply_commits(&*store)).await.map_err(io::Error::other)?
     }
 
-    fn read(&self, space: &dyn StateStore) -> io::Result<()> {
-        let _refreshing = self.refreshing.lock();
-        let head = || ArchiveHead::read(space)?.ok_or(io::Error::from(io::ErrorKind::NotFound));
+    fn apply_commits(&self, store: &dyn StateStore) -> io::Result<()> {
+        let _guard = self.refresh_lock.lock();
+        let head = || ArchiveHead::read(store)?.ok_or(io::Error::from(io::ErrorKind::NotFound));
         let mut last = head()?;
         let mut added = BTreeMap::new();
         let mut removed = BTreeSet::new();
-        let known = self.head().map(|known| known.epoch);
+        let applied = self.head().map(|applied| applied.epoch);
         // The journal is trimmed. If it no longer has the next commit, all rows are read instead.
-        let can_follow = match known {
-            Some(known) => known == last.epoch || JournalEntry::read(space, known + 1)?.is_some(),
+        let can_follow = match applied {
+            Some(applied) => applied == last.epoch || JournalEntry::read(store, applied + 1)?.is_some(),
             None => false,
         };
-        let mut epoch = known.filter(|_| can_follow).unwrap_or(last.epoch);
+        let mut epoch = applied.filter(|_| can_follow).unwrap_or(last.epoch);
         let mut from = (!can_follow).then_some(Bound::Unbounded);
         while let Some(start) = from {
-            let rows = FileRow::read_page(space, start, PAGE_ROWS)?;
+            let rows = FileRow::read_page(store, start, PAGE_ROWS)?;
             from = rows.last().map(|row| Bound::Excluded(row.id));
-            added.extend(rows.into_iter().map(|row| (row.id, self.entry(row))));
+            added.extend(rows.into_iter().map(|row| (row.id, self.to_entry(row))));
         }
         // The rows may change while they are read, so the journal is replayed until the head no longer moves.
         loop {
             for epoch in epoch + 1..=last.epoch {
-                let journal = JournalEntry::read(space, epoch)?.ok_or(io::ErrorKind::NotFound)?;
+                let journal = JournalEntry::read(store, epoch)?.ok_or(io::ErrorKind::NotFound)?;
                 for id in journal.added {
-                    added.extend(FileRow::read(space, id)?.map(|row| (id, self.entry(row))));
+                    added.extend(FileRow::read(store, id)?.map(|row| (id, self.to_entry(row))));
                 }
                 removed.extend(journal.removed.into_iter().filter(|id| added.remove(id).is_none()));
             }
@@ -94,7 +94,7 @@ impl Catalog {
                 break;
             }
         }
-        let is_removed = |file: &FileEntry| !can_follow || removed.contains(&id_of(file));
+        let is_removed = |file: &FileEntry| !can_follow || removed.contains(&blob_id(file));
         let checkpoint =
             Checkpoint { epoch, next: last.next_sequences.clone(), complete_since_ms: last.complete_since_ms };
         let has_removals = !can_follow || !removed.is_empty();
@@ -103,7 +103,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn entry(&self, FileRow { id, size, key, content, .. }: FileRow) -> Arc<FileEntry> {
+    fn to_entry(&self, FileRow { id, size, key, content, .. }: FileRow) -> Arc<FileEntry> {
         let FileSummary { tenant, hour, stray, rows, decoded_bytes } = content;
         // The time of its writing orders the files of an hour, as an epoch does.
         let name = FileName { epoch: FileLabel(id).written_ms() / 1_000, rows, stray, hash: id.to_string() };
@@ -113,7 +113,7 @@ impl Catalog {
 
     /// Returns a file with its bytes in memory, or `None` if it is lost and its loss was accepted.
     pub async fn load(&self, file: &FileEntry) -> io::Result<Option<Arc<FileEntry>>> {
-        let blob = blob_of(file);
+        let blob = file_blob(file);
         Ok(self.blobs.fetch(blob, 0..blob.size_bytes).await?.map(|bytes| file.with_bytes(bytes)))
     }
 
@@ -129,7 +129,7 @@ impl Catalog {
                 FileSummary { tenant, hour, stray: file.stray, rows: file.rows, decoded_bytes: file.decoded_bytes() };
             recordings::archive::store_file(&recordings.node, &recordings.copies, content, file.bytes).await
         };
-        let mut stored = stream::iter(files).map(store).buffered(WRITES_AT_ONCE).boxed();
+        let mut stored = stream::iter(files).map(store).buffered(CONCURRENT_WRITES_MAX).boxed();
         while let Some(result) = stored.next().await.filter(|_| failure.is_none()) {
             match result {
                 Ok(row) => rows.push(row),
@@ -146,15 +146,15 @@ impl Catalog {
     }
 }
 
-fn blob_of(file: &FileEntry) -> &Blob {
+fn file_blob(file: &FileEntry) -> &Blob {
     file.blob().expect("the files of a catalog are blobs")
 }
 
-pub(super) fn id_of(file: &FileEntry) -> Id {
-    Id(blob_of(file).id)
+pub(super) fn blob_id(file: &FileEntry) -> Id {
+    Id(file_blob(file).id)
 }
 
-impl Blobs {
+impl ArchiveBlobs {
     async fn fetch(&self, blob: &Blob, range: Range<u64>) -> io::Result<Option<Bytes>> {
         let name = BlobName::in_archive(Id(blob.id));
         let Recordings { node, copies, .. } = &*self.recordings;
@@ -170,7 +170,7 @@ impl Blobs {
     }
 }
 
-impl BlobSource for Blobs {
+impl BlobSource for ArchiveBlobs {
     fn path(&self, blob: &Blob) -> Option<PathBuf> {
         Some(self.folder.as_ref()?.join(BlobName::in_archive(Id(blob.id)).path()))
     }
@@ -180,7 +180,7 @@ impl BlobSource for Blobs {
     }
 }
 
-impl std::fmt::Debug for Blobs {
+impl std::fmt::Debug for ArchiveBlobs {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("Blobs")
     }

@@ -1,7 +1,7 @@
 //! Requests for searches in stored events: permissions, audit, and the jobs that run them.
 
 use super::Search;
-use super::scope::{ALL, Scope};
+use super::scope::{ALL_TENANTS, SearchScope};
 use super::worker::ArchiveWorker;
 use crate::types::{ArchiveTenant, ArchiveView, EventSearch, JobList, JobState, JobView};
 use api::ApiResult;
@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const SPAN_MS: u64 = 24 * 3_600_000;
+const SPAN_MS_DEFAULT: u64 = 24 * 3_600_000;
 const ROWS_DEFAULT: usize = 1000;
 /// The number of rows in the response to the search request itself.
-const FIRST_ROWS: usize = 1000;
+const FIRST_PAGE_ROWS: usize = 1000;
 const WAIT_MS_DEFAULT: u64 = 5_000;
 /// Must be shorter than the time limit of a request.
 const WAIT_MS_MAX: u64 = 20_000;
@@ -35,24 +35,30 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// The highest number of tenants in one search. Each of them is informed in its audit log.
 const TENANTS_MAX: usize = 1000;
 /// The number of audit log entries that are written in parallel.
-const AUDITS_AT_ONCE: usize = 64;
+const CONCURRENT_AUDITS_MAX: usize = 64;
 
 /// If nothing was found, returns a note with the tenant and the time span that were searched.
-pub(super) fn empty_result_note(name: &str, span: Span, has_found: bool) -> Option<String> {
-    let format_ms =
-        |ms: u64| jiff::Timestamp::from_millisecond(ms.cast_signed()).map_or("now".into(), |at| at.to_string());
-    let of = if name == ALL { String::new() } else { format!(" of {name}") };
-    let note =
-        || format!("only events{of} from {} to {} were looked at", format_ms(span.from_ms), format_ms(span.to_ms));
-    (!has_found).then(note)
+pub(super) fn empty_result_note(name: &str, span: Span, has_results: bool) -> Option<String> {
+    let format_ms = |ms: u64| {
+        jiff::Timestamp::from_millisecond(ms.cast_signed()).map_or("now".into(), |timestamp| timestamp.to_string())
+    };
+    let tenant_suffix = if name == ALL_TENANTS { String::new() } else { format!(" of {name}") };
+    let note = || {
+        format!(
+            "only events{tenant_suffix} from {} to {} were looked at",
+            format_ms(span.from_ms),
+            format_ms(span.to_ms)
+        )
+    };
+    (!has_results).then(note)
 }
 
 impl Search {
     /// Searches stored events. Returns the result, or the job's progress if it takes longer than the client waits. The
     /// search is in the audit log before it starts.
-    pub async fn search_events(&self, who: &Requester, request: EventSearch) -> ApiResult<JobView> {
-        let gate = ReleaseGate::open(&self.node, who);
-        let scope = self.scope(who, request.tenant.as_deref()).await?;
+    pub async fn search_events(&self, requester: &Requester, request: EventSearch) -> ApiResult<JobView> {
+        let gate = ReleaseGate::open(&self.node, requester);
+        let scope = self.scope(requester, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
         let rows_max = request.limit.unwrap_or(ROWS_DEFAULT);
         if !(1..=query::ROWS_MAX).contains(&rows_max) {
@@ -62,28 +68,38 @@ impl Search {
             return Err(Problem::invalid("dialect", "only with sql"));
         }
         let dialect = self.node.resolve_dialect(request.dialect);
-        let (at, ask) = match (request.query, request.sql, request.interval_ms) {
+        let (field, query_text) = match (request.query, request.sql, request.interval_ms) {
             (Some(query), None, None) => ("query", QueryText::Text(query)),
             (Some(query), None, Some(interval_ms)) => ("query", QueryText::Histogram(query, interval_ms)),
             (None, Some(sql), None) => ("sql", QueryText::Sql(sql, dialect)),
             _ => return Err(Problem::invalid("query", "either query or sql")),
         };
-        let searcher = self.searcher(at, &ask).await?;
-        let (QueryText::Text(text) | QueryText::Sql(text, _) | QueryText::Histogram(text, _)) = &ask;
+        let searcher = self.start_searcher(field, &query_text).await?;
+        let (QueryText::Text(text) | QueryText::Sql(text, _) | QueryText::Histogram(text, _)) = &query_text;
         let text = text.clone();
-        let dialect = matches!(ask, QueryText::Sql(..)).then_some(dialect);
-        let gaps = self.gaps_in(span).await?;
-        let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span))
-            .await?;
-        let archive = self.worker()?.archive();
+        let dialect = matches!(query_text, QueryText::Sql(..)).then_some(dialect);
+        let gaps = self.catch_up_and_list_gaps(span).await?;
+        let details = serde_json::json!({field: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
+        self.audit_search(
+            requester,
+            audit::Action::EventsSearch,
+            (scope.name.as_str(), &scope.tenants),
+            (&details, span),
+        )
+        .await?;
+        let archive = self.require_worker()?.archive();
         let notes = scope.notes(&scope.audit).into_iter().chain(gaps);
-        let question =
-            SearchQuery { tenants: scope.tenants.clone(), audit: scope.audit.clone(), span, text: ask, rows_max };
+        let search = SearchQuery {
+            tenants: scope.tenants.clone(),
+            audit: scope.audit.clone(),
+            span,
+            text: query_text,
+            rows_max,
+        };
         let name = scope.name.clone();
         let work = move |progress: &Arc<SearchProgress>| match searcher.run(
             &archive,
-            &question,
+            &search,
             SearchLimits::default(),
             progress,
         ) {
@@ -94,62 +110,64 @@ impl Search {
             }
             Err(error) => JobOutcome::Failed(Arc::new(error)),
         };
-        let id = self.begin_job(&who.session, "search", scope, (text, dialect), work)?;
-        self.first_rows(&gate, who, id, request.wait_ms).await
+        let id = self.start_job(&requester.session, "search", scope, (text, dialect), work)?;
+        self.wait_for_first_page(&gate, requester, id, request.wait_ms).await
     }
 
     /// Lists the session's searches and hunts. Operators of the cluster also see the jobs of others, but not their
     /// queries or results.
-    pub async fn event_jobs(&self, who: &Requester) -> ApiResult<JobList> {
-        let capability = self.node.authorize(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
-        let owner = owner(&who.session);
-        let manages = capability.check_tenant(Action::ClusterManage, TenantId::PLATFORM).is_ok();
-        let jobs = self.worker()?.jobs.list(if manages { None } else { Some(&owner) });
+    pub async fn list_jobs(&self, requester: &Requester) -> ApiResult<JobList> {
+        let capability =
+            self.node.authorize(requester, Action::EventSearch, requester.session.tenant(), "events/jobs").await?;
+        let owner = owner_key(&requester.session);
+        let is_operator = capability.check_tenant(Action::ClusterManage, TenantId::PLATFORM).is_ok();
+        let jobs = self.require_worker()?.jobs.list(if is_operator { None } else { Some(&owner) });
         let view = |(id, job): &(u128, Arc<SearchJob>)| {
-            let view = view(*id, job, 0, 0);
+            let view = job_view(*id, job, 0, 0);
             // The reason of a failure may quote an event.
-            let is_released = job.info.owner == owner && self.is_released(&who.session, *id);
-            let view = if is_released { view } else { JobView { problem: None, ..view } };
+            let is_visible = job.info.owner == owner && self.is_result_visible(&requester.session, *id);
+            let view = if is_visible { view } else { JobView { problem: None, ..view } };
             if job.info.owner == owner { view } else { JobView { question: String::new(), ..view } }
         };
         Ok(JobList { jobs: jobs.iter().map(view).collect() })
     }
 
     /// Returns one job with at most `limit` rows, skipping the first `after`.
-    pub async fn event_job(&self, who: &Requester, id: u128, after: usize, limit: usize) -> ApiResult<JobView> {
+    pub async fn get_job(&self, requester: &Requester, id: u128, after: usize, limit: usize) -> ApiResult<JobView> {
         // The access was audited when the job was started.
-        let job = self.own_job(who, id).await?;
-        Ok(view(id, &job, after, limit))
+        let job = self.authorise_job(requester, id).await?;
+        Ok(job_view(id, &job, after, limit))
     }
 
     /// Cancels a job, or deletes it if it has ended. Operators of the cluster can also cancel jobs of others, which is
     /// audited for their tenant.
-    pub async fn cancel_event_job(&self, who: &Requester, id: u128) -> ApiResult<()> {
-        let capability = self.node.authorize(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
-        let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
-        if job.info.owner != owner(&who.session) {
+    pub async fn cancel_job(&self, requester: &Requester, id: u128) -> ApiResult<()> {
+        let capability =
+            self.node.authorize(requester, Action::EventSearch, requester.session.tenant(), "events/jobs").await?;
+        let job = self.require_worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
+        if job.info.owner != owner_key(&requester.session) {
             capability
                 .check_tenant(Action::ClusterManage, TenantId::PLATFORM)
                 .map_err(|_| Problem::not_found("job"))?;
             let tenant = self.node.tenant_name(job.info.owner_tenant);
-            let draft = self.node.caller_draft(who, audit::Action::EventsCancel);
+            let draft = self.node.caller_draft(requester, audit::Action::EventsCancel);
             let draft = AuditDraft {
                 tenant: tenant.or(draft.tenant.clone()),
                 resource: Some(format!("events/jobs/{id:032x}")),
                 ..draft
             };
-            self.node.write_audit(who.session.tenant(), draft).await?;
+            self.node.write_audit(requester.session.tenant(), draft).await?;
         }
-        self.worker()?.jobs.remove(id);
+        self.require_worker()?.jobs.remove(id);
         Ok(())
     }
 
-    pub async fn event_archive(&self, who: &Requester) -> ApiResult<ArchiveView> {
-        self.node.authorize(who, Action::EventSearch, who.session.tenant(), "events/archive").await?;
-        self.node.audit_view(who, "events/archive").await?;
-        let is_platform = who.session.tenant() == TenantId::PLATFORM;
-        let own = self.node.tenant_name(who.session.tenant()).ok_or(Problem::not_found("tenant"))?;
-        let worker = self.worker()?;
+    pub async fn describe_archive(&self, requester: &Requester) -> ApiResult<ArchiveView> {
+        self.node.authorize(requester, Action::EventSearch, requester.session.tenant(), "events/archive").await?;
+        self.node.audit_view(requester, "events/archive").await?;
+        let is_platform = requester.session.tenant() == TenantId::PLATFORM;
+        let session_tenant = self.node.tenant_name(requester.session.tenant()).ok_or(Problem::not_found("tenant"))?;
+        let worker = self.require_worker()?;
         self.read_latest(worker).await;
         let unreadable = |error| internal_problem("the settings of the archive cannot be read", &error);
         let archive = worker.archive();
@@ -157,13 +175,14 @@ impl Search {
         let config = worker.shared_config(&self.node).map_err(unreadable)?;
         let control = self.node.control();
         let holds = |name: &str| {
-            let whole = control.tenant_ids.get(name).and_then(|tenant| control.retention.holds.get(tenant)).cloned();
-            config.holds.iter().filter(|hold| hold.tenant == name).map(hold_text).chain(whole).collect()
+            let tenant_hold =
+                control.tenant_ids.get(name).and_then(|tenant| control.retention.holds.get(tenant)).cloned();
+            config.holds.iter().filter(|hold| hold.tenant == name).map(hold_text).chain(tenant_hold).collect()
         };
         let mut tenants: BTreeMap<Arc<str>, ArchiveTenant> = BTreeMap::new();
         for file in archive.files() {
             let name = &file.partition.tenant;
-            if !is_platform && **name != *own {
+            if !is_platform && **name != *session_tenant {
                 continue;
             }
             let day = format_day(file.partition.hour / 24);
@@ -184,7 +203,7 @@ impl Search {
                 entry.last_day = day;
             }
         }
-        let broken = worker.broken(&self.node);
+        let broken = worker.broken_files(&self.node);
         Ok(ArchiveView {
             node: self.node.local.name.clone(),
             region: self.node.region.name.clone(),
@@ -201,19 +220,19 @@ impl Search {
         })
     }
 
-    pub(super) fn worker(&self) -> ApiResult<&ArchiveWorker> {
-        let none = || {
+    pub(super) fn require_worker(&self) -> ApiResult<&ArchiveWorker> {
+        let unavailable = || {
             let detail = "this node has no archive: use another node of the region";
             Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER)
         };
-        self.archive().map(Arc::as_ref).ok_or_else(none)
+        self.archive_worker().map(Arc::as_ref).ok_or_else(unavailable)
     }
 
     /// Determines the events that the session may search. Sessions of a tenant may search its own events; those of the
     /// platform may also search events of other tenants if the policy permits it, and strict ones admit them.
-    pub(super) async fn scope(&self, who: &Requester, wanted: Option<&str>) -> ApiResult<Scope> {
-        let archived = self.archive().map(|worker| worker.archive());
-        Scope::of(&self.node, who, wanted, archived.as_deref()).await
+    pub(super) async fn scope(&self, requester: &Requester, requested: Option<&str>) -> ApiResult<SearchScope> {
+        let archived = self.archive_worker().map(|worker| worker.archive());
+        SearchScope::authorise(&self.node, requester, requested, archived.as_deref()).await
     }
 
     pub(super) fn span(&self, from_ms: Option<u64>, to_ms: Option<u64>) -> ApiResult<Span> {
@@ -221,7 +240,7 @@ impl Search {
         api::list::check_period_units(from_ms, to_ms)?;
         // Includes events of the current millisecond.
         let to_ms = to_ms.unwrap_or(now_ms + 1);
-        let from_ms = from_ms.unwrap_or_else(|| to_ms.saturating_sub(SPAN_MS));
+        let from_ms = from_ms.unwrap_or_else(|| to_ms.saturating_sub(SPAN_MS_DEFAULT));
         if from_ms >= to_ms {
             return Err(Problem::invalid("from_ms", "must be before to_ms"));
         }
@@ -231,13 +250,13 @@ impl Search {
     /// Audits a search before it starts. The tenants whose events are searched see the entry.
     pub(super) async fn audit_search(
         &self,
-        who: &Requester,
+        requester: &Requester,
         action: audit::Action,
         (name, searched): (&str, &Tenants),
         (request, span): (&Value, Span),
     ) -> ApiResult<()> {
         let draft = |tenant: Option<&str>, request: Value| {
-            let draft = self.node.caller_draft(who, action.clone());
+            let draft = self.node.caller_draft(requester, action.clone());
             AuditDraft {
                 tenant: tenant.map(str::to_owned).or(draft.tenant.clone()),
                 resource: Some(format!("tenants/{}/events", tenant.unwrap_or(name))),
@@ -245,123 +264,128 @@ impl Search {
                 ..draft
             }
         };
-        if name != ALL {
-            return self.node.write_audit(who.session.tenant(), draft(Some(name), request.clone())).await;
+        if name != ALL_TENANTS {
+            return self.node.write_audit(requester.session.tenant(), draft(Some(name), request.clone())).await;
         }
-        let own = self.node.tenant_name(who.session.tenant());
-        let tenants = self.worker()?.archive().tenants(span).into_iter();
-        let others: Vec<Arc<str>> =
-            tenants.filter(|tenant| own.as_deref() != Some(&**tenant) && searched.contains(tenant)).collect();
+        let session_tenant = self.node.tenant_name(requester.session.tenant());
+        let tenants = self.require_worker()?.archive().tenants(span).into_iter();
+        let others: Vec<Arc<str>> = tenants
+            .filter(|tenant| session_tenant.as_deref() != Some(&**tenant) && searched.contains(tenant))
+            .collect();
         if others.len() > TENANTS_MAX {
             let detail = format!("more than {TENANTS_MAX} tenants have events in this span: narrow it, or name one");
             return Err(Problem::invalid("tenant", detail));
         }
-        self.node.write_audit(who.session.tenant(), draft(None, request.clone())).await?;
+        self.node.write_audit(requester.session.tenant(), draft(None, request.clone())).await?;
         // A search of all tenants may reveal something about one tenant to another. Therefore each tenant only learns
         // that there was a search, by whom, and for which time span.
-        let span = serde_json::json!({"tenant": ALL, "from_ms": span.from_ms, "to_ms": span.to_ms});
-        for some in others.chunks(AUDITS_AT_ONCE) {
-            let drafts = some
+        let span = serde_json::json!({"tenant": ALL_TENANTS, "from_ms": span.from_ms, "to_ms": span.to_ms});
+        for chunk in others.chunks(CONCURRENT_AUDITS_MAX) {
+            let drafts = chunk
                 .iter()
-                .map(|tenant| self.node.write_audit(who.session.tenant(), draft(Some(&**tenant), span.clone())));
+                .map(|tenant| self.node.write_audit(requester.session.tenant(), draft(Some(&**tenant), span.clone())));
             futures::future::try_join_all(drafts).await?;
         }
         Ok(())
     }
 
     /// Starts the search process and lets it parse the query. `field` names the request's field, for errors.
-    async fn searcher(&self, at: &'static str, ask: &QueryText) -> ApiResult<Searcher> {
-        let _permit =
-            self.worker()?.starts.acquire().await.map_err(|error| internal_problem("semaphore closed", &error))?;
-        let Some(program) = searcher::find_binary() else {
+    async fn start_searcher(&self, field: &'static str, query_text: &QueryText) -> ApiResult<Searcher> {
+        let _permit = self
+            .require_worker()?
+            .start_permits
+            .acquire()
+            .await
+            .map_err(|error| internal_problem("semaphore closed", &error))?;
+        let Some(binary) = searcher::find_binary() else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
             return Err(Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER));
         };
-        let ask = ask.clone();
+        let query_text = query_text.clone();
         let started =
-            tokio::task::spawn_blocking(move || Searcher::start(&program, &ask, SearchLimits::default())).await;
+            tokio::task::spawn_blocking(move || Searcher::start(&binary, &query_text, SearchLimits::default())).await;
         let started = started.map_err(|error| internal_problem("a search was not started", &error))?;
         started.map_err(|error| match error {
-            ArchiveError::InvalidQuery(why) => Problem::invalid(at, why),
-            ArchiveError::OutOfMemory(_) => Problem::invalid(at, error.to_string()),
+            ArchiveError::InvalidQuery(reason) => Problem::invalid(field, reason),
+            ArchiveError::OutOfMemory(_) => Problem::invalid(field, error.to_string()),
             other => internal_problem("a search was not started", &other),
         })
     }
 
     /// Starts a job, and returns its id.
-    pub(super) fn begin_job(
+    pub(super) fn start_job(
         &self,
         session: &Session,
         kind: &'static str,
-        scope: Scope,
-        (question, dialect): (String, Option<Dialect>),
+        scope: SearchScope,
+        (query, dialect): (String, Option<Dialect>),
         work: impl FnOnce(&Arc<SearchProgress>) -> JobOutcome + Send + 'static,
     ) -> ApiResult<u128> {
         let mut bytes = [0; 16];
         self.node.world.entropy.fill(&mut bytes);
         let id = u128::from_be_bytes(bytes);
-        let began_ms = self.node.world.clock.wall_ms();
+        let started_ms = self.node.world.clock.wall_ms();
         let tenant = scope.name.clone();
-        let about = JobInfo {
-            owner: owner(session),
+        let info = JobInfo {
+            owner: owner_key(session),
             owner_tenant: session.tenant(),
             kind,
             searched_tenants: tenant,
-            query: question,
+            query,
             dialect,
-            started_ms: began_ms,
+            started_ms,
         };
         let clock = Arc::clone(&self.node.world.clock);
-        let jobs = &self.worker()?.jobs;
+        let jobs = &self.require_worker()?.jobs;
         let mut scopes = self.scopes.lock();
-        let begun = jobs.start(id, about, move || clock.wall_ms(), work);
-        begun.map_err(|_| Problem::TooManyRequests { retry_after: RETRY_AFTER })?;
+        let started = jobs.start(id, info, move || clock.wall_ms(), work);
+        started.map_err(|_| Problem::TooManyRequests { retry_after: RETRY_AFTER })?;
         scopes.retain(|id, _| jobs.get(*id).is_some());
         scopes.insert(id, scope);
         Ok(id)
     }
 
     /// Waits up to `wait_ms` for a job that has just started, and returns its result or its progress.
-    pub(super) async fn first_rows(
+    pub(super) async fn wait_for_first_page(
         &self,
         gate: &ReleaseGate<'_>,
-        who: &Requester,
+        requester: &Requester,
         id: u128,
         wait_ms: Option<u64>,
     ) -> ApiResult<JobView> {
-        let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
+        let job = self.require_worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
         let wait = Duration::from_millis(wait_ms.unwrap_or(WAIT_MS_DEFAULT).min(WAIT_MS_MAX));
         let _ = tokio::time::timeout(wait, job.wait()).await;
         gate.confirm().await?;
-        self.check_released(who, id).await?;
+        self.check_result_visible(requester, id).await?;
         if let Some(JobOutcome::Failed(error)) = job.outcome()
             && matches!(*error, ArchiveError::Unavailable(_))
         {
             return Err(unreachable_file(&error));
         }
-        Ok(view(id, &job, 0, FIRST_ROWS))
+        Ok(job_view(id, &job, 0, FIRST_PAGE_ROWS))
     }
 
-    async fn own_job(&self, who: &Requester, id: u128) -> ApiResult<Arc<SearchJob>> {
-        self.node.authorize(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
-        let job = self.worker()?.jobs.get(id);
-        let job = job.filter(|job| job.info.owner == owner(&who.session)).ok_or(Problem::not_found("job"))?;
-        self.check_released(who, id).await?;
+    async fn authorise_job(&self, requester: &Requester, id: u128) -> ApiResult<Arc<SearchJob>> {
+        self.node.authorize(requester, Action::EventSearch, requester.session.tenant(), "events/jobs").await?;
+        let job = self.require_worker()?.jobs.get(id);
+        let job = job.filter(|job| job.info.owner == owner_key(&requester.session)).ok_or(Problem::not_found("job"))?;
+        self.check_result_visible(requester, id).await?;
         Ok(job)
     }
 
     /// Refuses the result of a job that has read events which the session may no longer see.
-    async fn check_released(&self, who: &Requester, id: u128) -> ApiResult<()> {
-        if self.is_released(&who.session, id) {
+    async fn check_result_visible(&self, requester: &Requester, id: u128) -> ApiResult<()> {
+        if self.is_result_visible(&requester.session, id) {
             return Ok(());
         }
         let problem = Problem::forbidden("this job has read events that the session may no longer see: search again");
-        Err(self.node.deny(who, format!("events/jobs/{id:032x}"), "rights have ended", problem).await)
+        Err(self.node.deny(requester, format!("events/jobs/{id:032x}"), "rights have ended", problem).await)
     }
 
-    fn is_released(&self, session: &Session, id: u128) -> bool {
+    fn is_result_visible(&self, session: &Session, id: u128) -> bool {
         let scope = self.scopes.lock().get(&id).cloned();
-        scope.is_some_and(|scope| scope.is_open_to(&self.node, session))
+        scope.is_some_and(|scope| scope.is_visible_to(&self.node, session))
     }
 }
 
@@ -370,16 +394,16 @@ pub(super) fn unreachable_file(error: &ArchiveError) -> Problem {
 }
 
 fn hold_text(hold: &crate::config::LegalHold) -> String {
-    let or = |text: &Option<String>, otherwise: &str| text.clone().unwrap_or_else(|| otherwise.to_owned());
-    format!("{} to {}: {}", or(&hold.from, "the beginning"), or(&hold.to, "further notice"), hold.reason)
+    let text_or = |text: &Option<String>, otherwise: &str| text.clone().unwrap_or_else(|| otherwise.to_owned());
+    format!("{} to {}: {}", text_or(&hold.from, "the beginning"), text_or(&hold.to, "further notice"), hold.reason)
 }
 
-fn owner(session: &Session) -> String {
+fn owner_key(session: &Session) -> String {
     let account = session.account();
     format!("{}/{}", account.tenant, account.id)
 }
 
-fn view(id: u128, job: &SearchJob, after: usize, limit: usize) -> JobView {
+fn job_view(id: u128, job: &SearchJob, after: usize, limit: usize) -> JobView {
     let progress = &job.progress;
     let number = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     let mut view = JobView {
@@ -414,13 +438,13 @@ fn view(id: u128, job: &SearchJob, after: usize, limit: usize) -> JobView {
             view.rows = response.rows.iter().skip(after).take(limit).cloned().collect();
             total = response.rows.len();
         }
-        Some(JobOutcome::Alerts(found)) => {
+        Some(JobOutcome::Alerts(result)) => {
             view.state = JobState::Done;
-            view.truncated = found.truncated;
-            view.notes.clone_from(&found.notes);
+            view.truncated = result.truncated;
+            view.notes.clone_from(&result.notes);
             let json = |alert| serde_json::to_value(alert).unwrap_or_default();
-            view.rows = found.alerts.iter().skip(after).take(limit).map(json).collect();
-            total = found.alerts.len();
+            view.rows = result.alerts.iter().skip(after).take(limit).map(json).collect();
+            total = result.alerts.len();
         }
         Some(JobOutcome::Failed(error)) => {
             let is_cancelled = matches!(*error, ArchiveError::Cancelled);
@@ -435,7 +459,7 @@ fn view(id: u128, job: &SearchJob, after: usize, limit: usize) -> JobView {
 
 /// Removes the directory from a file's path, which clients must not see.
 fn relative_path(path: &str) -> String {
-    path.find("tenant=").map_or("a file", |at| &path[at..]).to_owned()
+    path.find("tenant=").map_or("a file", |offset| &path[offset..]).to_owned()
 }
 
 fn error_text(error: &ArchiveError) -> String {

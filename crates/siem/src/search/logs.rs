@@ -4,9 +4,9 @@
 
 use super::Search;
 use super::worker::ArchiveWorker;
-use crate::ingest::event_log::Taken;
-use crate::ingest::follower::Follower;
-use crate::ingest::streams::{self, Turn};
+use crate::ingest::event_log::LoggedEvent;
+use crate::ingest::follower::LogFollower;
+use crate::ingest::streams::{self, StreamBatch};
 use api::ApiResult;
 use archive::archive::Positions;
 use archive::row::PLATFORM;
@@ -22,25 +22,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which unwritten events are checked if nothing new arrives.
-const TICK: Duration = Duration::from_secs(5);
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which new events are gathered, so that a few events cost little each.
-const GATHER: Duration = Duration::from_millis(250);
+const BATCH_DELAY: Duration = Duration::from_millis(250);
 /// The time for which a search reads the latest events, or waits for the writer to make room for them.
-const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
-const POLL: Duration = Duration::from_millis(20);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Follows all streams of the region.
-pub(super) struct Reader {
+pub(super) struct ArchiveLogReader {
     node: Arc<Node>,
     addresses: Option<Arc<CountryLookup>>,
-    follower: Arc<Follower>,
+    follower: Arc<LogFollower>,
     /// The number of rounds so far. It selects the first stream.
     round: usize,
 }
 
-impl Reader {
+impl ArchiveLogReader {
     pub(super) fn new(Search { node, addresses, .. }: &Search) -> Self {
-        let follower = Arc::new(Follower::new(Arc::clone(node)));
+        let follower = Arc::new(LogFollower::new(Arc::clone(node)));
         Self { node: Arc::clone(node), addresses: addresses.clone(), follower, round: 0 }
     }
 
@@ -48,10 +48,10 @@ impl Reader {
     pub(super) async fn read(&mut self, archive: &Arc<Archive>) {
         let count = self.read_once(archive).await;
         if count == 0 {
-            let _ = tokio::time::timeout(TICK, self.follower.changed()).await;
+            let _ = tokio::time::timeout(IDLE_INTERVAL, self.follower.changed()).await;
         }
-        if count < streams::TURN {
-            self.follower.gather(GATHER).await;
+        if count < streams::BATCH_EVENTS_MAX {
+            self.follower.gather(BATCH_DELAY).await;
         }
     }
 
@@ -67,7 +67,7 @@ impl Reader {
         let read = move || {
             let read = |stream: &String| {
                 let from = archive.next_sequence(stream);
-                take(&node, &archive, (stream, from), follower.turn(addresses.as_deref(), stream, from))
+                append_batch(&node, &archive, (stream, from), follower.next_batch(addresses.as_deref(), stream, from))
             };
             names.iter().take_while(|_| !archive.is_buffer_full()).map(read).sum()
         };
@@ -75,14 +75,19 @@ impl Reader {
     }
 
     /// Reads nothing for a while. Events wait in the logs, and not in memory.
-    pub(super) async fn pause(&self, time: Duration) {
+    pub(super) async fn pause(&self, duration: Duration) {
         self.follower.clear();
-        tokio::time::sleep(time).await;
+        tokio::time::sleep(duration).await;
     }
 }
 
 /// Adds a batch that was read from a position on. Returns the number of its positions.
-fn take(node: &Node, archive: &Archive, (stream, from): (&str, u64), Turn { events, .. }: Turn) -> usize {
+fn append_batch(
+    node: &Node,
+    archive: &Archive,
+    (stream, from): (&str, u64),
+    StreamBatch { events, .. }: StreamBatch,
+) -> usize {
     let count = events.len();
     let now_ms = node.world.clock.wall_ms();
     let control = node.control();
@@ -90,9 +95,11 @@ fn take(node: &Node, archive: &Archive, (stream, from): (&str, u64), Turn { even
     if let Some((sequence, first)) = events.first().filter(|(sequence, _)| *sequence > from) {
         archive.record_gap(stream, *sequence, first.as_ref().map_or(now_ms, |first| first.raw.received_ms));
     }
-    for (sequence, taken) in events {
-        match taken {
-            Some(taken) => ingest(|name| control.tenant(name).is_some(), archive, stream, sequence, taken, now_ms),
+    for (sequence, logged) in events {
+        match logged {
+            Some(logged) => {
+                append_event(|name| control.tenant(name).is_some(), archive, stream, sequence, logged, now_ms)
+            }
             // The reader of the stream has already logged the error.
             None => archive.append(stream, sequence, None, now_ms),
         }
@@ -100,14 +107,21 @@ fn take(node: &Node, archive: &Archive, (stream, from): (&str, u64), Turn { even
     count
 }
 
-fn ingest(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequence: u64, taken: Taken, now_ms: u64) {
-    let source = taken.raw.source;
+fn append_event(
+    tenant_exists: impl Fn(&str) -> bool,
+    archive: &Archive,
+    stream: &str,
+    sequence: u64,
+    logged: LoggedEvent,
+    now_ms: u64,
+) {
+    let source = logged.raw.source;
     if source == SourceKind::Audit {
-        return archive.append_audit(stream, sequence, &taken.raw, is_known, now_ms);
+        return archive.append_audit(stream, sequence, &logged.raw, tenant_exists, now_ms);
     }
-    let entry = normalise_for(&taken.raw, taken.owner()).ok().map(|event| {
+    let entry = normalise_for(&logged.raw, logged.owner()).ok().map(|event| {
         // The endpoint that received an event knows its tenant.
-        let name = taken.tenant.filter(|name| archive::layout::is_valid_tenant_name(name));
+        let name = logged.tenant.filter(|name| archive::layout::is_valid_tenant_name(name));
         ArchiveEntry { tenant: name.as_deref().unwrap_or(PLATFORM).into(), source, event }
     });
     // The detector reads the same events and counts those that cannot be parsed.
@@ -115,23 +129,27 @@ fn ingest(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequ
 }
 
 /// Returns the streams on this node that have lost events at or after these positions, each with the first that is left.
-pub(super) fn purged(node: &Node, positions: &Positions) -> Vec<(String, u64)> {
-    let first_left = |stream: String| {
+pub(super) fn purged_streams(node: &Node, positions: &Positions) -> Vec<(String, u64)> {
+    let first_remaining = |stream: String| {
         let next = positions.get(&stream).copied().unwrap_or(0);
         let head = streams::head(node, &stream);
-        let turn = streams::try_turn(node, None, &stream, next).ok()?;
-        let first = turn.events.first().map_or(head, |(sequence, _)| *sequence);
+        let batch = streams::read_batch(node, None, &stream, next).ok()?;
+        let first = batch.events.first().map_or(head, |(sequence, _)| *sequence);
         (first > next).then_some((stream, first))
     };
-    streams::names(node).into_iter().filter(|stream| streams::is_local(node, stream)).filter_map(first_left).collect()
+    streams::names(node)
+        .into_iter()
+        .filter(|stream| streams::is_local(node, stream))
+        .filter_map(first_remaining)
+        .collect()
 }
 
 impl Search {
     /// Reads the events that the region has committed by now. Returns notes on those that may be missing.
-    pub(super) async fn gaps_in(&self, span: Span) -> ApiResult<Vec<String>> {
-        let worker = self.worker()?;
+    pub(super) async fn catch_up_and_list_gaps(&self, span: Span) -> ApiResult<Vec<String>> {
+        let worker = self.require_worker()?;
         let is_current = self.read_latest(worker).await;
-        if worker.is_awaited(&self.node) {
+        if worker.is_takeover_pending(&self.node) {
             return Ok(vec![
                 "events are missing: the region has not taken its archive over yet; use another node".into(),
             ]);
@@ -150,35 +168,36 @@ impl Search {
             let is_current = wait_committed(&self.node.home_group().group).await;
             worker.catalog.refresh().await.ok()?;
             let streams = streams::names(&self.node).into_iter();
-            let all = join_all(streams.map(|stream| self.read_to_end(worker, stream))).await;
-            Some(is_current && !all.contains(&None))
+            let results = join_all(streams.map(|stream| self.read_to_end(worker, stream))).await;
+            Some(is_current && !results.contains(&None))
         };
-        tokio::time::timeout(CATCH_UP_WAIT, read).await.ok().flatten().unwrap_or(false)
+        tokio::time::timeout(CATCH_UP_TIMEOUT, read).await.ok().flatten().unwrap_or(false)
     }
 
     /// Returns `None` if the end of the stream is unknown, or cannot be read.
     async fn read_to_end(&self, worker: &ArchiveWorker, stream: String) -> Option<()> {
         let node = &self.node;
         let archive = worker.archive();
-        let end = match streams::group_of(&stream) {
+        let end = match streams::audit_group(&stream) {
             Some(group) => GroupLog::open(node, group, Freshness::Committed).await.ok()?.head.size,
             None if streams::is_audit(&stream) && !wait_committed(&node.control.group).await => return None,
             None => streams::head(node, &stream),
         };
-        let _reading = worker.reading.lock().await;
+        let _guard = worker.catch_up_lock.lock().await;
         while archive.next_sequence(&stream) < end {
             if archive.is_buffer_full() {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 worker.catalog.refresh().await.ok()?;
                 continue;
             }
             let from = archive.next_sequence(&stream);
-            let turn = streams::fetch(node, self.addresses.as_deref(), &stream, (from, false), end).await.ok()?;
+            let batch =
+                streams::fetch_batch(node, self.addresses.as_deref(), &stream, (from, false), end).await.ok()?;
             let node = Arc::clone(node);
             let archive = Arc::clone(&archive);
             let stream = stream.clone();
             // The last entries of a log may be purged.
-            if run_blocking(move || take(&node, &archive, (&stream, from), turn)).await.ok()? == 0 {
+            if run_blocking(move || append_batch(&node, &archive, (&stream, from), batch)).await.ok()? == 0 {
                 break;
             }
         }
@@ -192,15 +211,15 @@ mod tests {
     use detection::RawEvent;
 
     #[test]
-    fn a_tenants_events_are_its_own_where_this_node_does_not_know_it_yet() {
+    fn events_of_unknown_tenant_keep_their_owner() {
         let archive = Archive::default();
         let event = |tenant: Option<&str>| {
             let bytes = r#"{"time":1000,"message":"x"}"#.into();
             let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 1_000, position: None, bytes };
-            Taken { raw, tenant: tenant.map(str::to_owned) }
+            LoggedEvent { raw, tenant: tenant.map(str::to_owned) }
         };
         for (sequence, tenant) in (0..).zip([Some("acme"), None, Some("../up")]) {
-            ingest(|_| false, &archive, "events/eu", sequence, event(tenant), 1_000);
+            append_event(|_| false, &archive, "events/eu", sequence, event(tenant), 1_000);
         }
         let files = archive.flush(|_| true).unwrap().unwrap().files;
         let rows = Vec::from_iter(files.iter().map(|file| (&*file.partition.tenant, file.rows)));

@@ -9,9 +9,9 @@ mod catalog;
 mod explain;
 mod hunt;
 mod jobs;
-mod keepers;
 mod local;
 mod logs;
+mod peers;
 mod policy;
 pub mod routes;
 pub(crate) mod saved;
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use pipeline::transform::enrich::CountryLookup;
 use recordings::Recordings;
 use replica::Node;
-use scope::Scope;
+use scope::SearchScope;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
@@ -39,14 +39,14 @@ pub struct Search {
     /// The list that locates addresses, if one is configured.
     addresses: Option<Arc<CountryLookup>>,
     /// The scope of each job that the archive keeps, by its id.
-    scopes: Mutex<BTreeMap<u128, Scope>>,
+    scopes: Mutex<BTreeMap<u128, SearchScope>>,
     /// Set once the node knows whether its archive is enabled.
-    opened: OnceLock<Option<Arc<ArchiveWorker>>>,
+    worker: OnceLock<Option<Arc<ArchiveWorker>>>,
 }
 
 impl Search {
-    pub fn archive(&self) -> Option<&Arc<ArchiveWorker>> {
-        self.opened.get()?.as_ref()
+    pub fn archive_worker(&self) -> Option<&Arc<ArchiveWorker>> {
+        self.worker.get()?.as_ref()
     }
 
     pub fn new(
@@ -55,6 +55,6 @@ impl Search {
         addresses: Option<Arc<CountryLookup>>,
     ) -> Self {
         let node = Arc::clone(&recordings.node);
-        Self { node, recordings, rules, addresses, scopes: Mutex::default(), opened: Default::default() }
+        Self { node, recordings, rules, addresses, scopes: Mutex::default(), worker: Default::default() }
     }
 }

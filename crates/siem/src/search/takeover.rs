@@ -5,7 +5,7 @@
 //! Invariant: a node retires its archive only after it has read the events of its intact files back from the region's
 //! files, except those of erased tenants, and the writer has recorded that.
 
-use super::worker::{ArchiveWorker, blocking};
+use super::worker::{ArchiveWorker, run_archive_io};
 use super::{Search, policy};
 use archive::archive::{Positions, covers};
 use archive::takeover::Takeover;
@@ -20,58 +20,58 @@ use tokio::time::Instant;
 use transport::Peer;
 
 /// The time for which one step reads files of the region. The writer archives nothing meanwhile.
-const READ_TIME: Duration = Duration::from_secs(2);
+const INDEX_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Asks for the next step, once the node has applied the commit of this epoch.
 #[derive(Serialize, Deserialize)]
-pub(super) struct HandOver(pub(super) u64);
+pub(super) struct HandOverCall(pub(super) u64);
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Step {
+pub(super) enum HandOverStep {
     /// The region has yet to write the events up to these positions, which the node has in files.
     Behind(Positions),
     /// These files are stored, and have events that the region lacks. There may be none in this step.
-    Lacking(Vec<FileRow>),
-    Done(Summary),
+    Missing(Vec<FileRow>),
+    Done(HandOverSummary),
 }
 
 /// An archive of which the region has all events.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Summary {
+pub(super) struct HandOverSummary {
     pub(super) next: Positions,
     pub(super) complete_since_ms: u64,
     pub(super) events: u64,
     pub(super) damaged_files: u64,
 }
 
-impl Call for HandOver {
+impl Call for HandOverCall {
     const NAME: &'static str = "archive.hand-over";
     const TIMEOUT: Duration = Duration::from_secs(120);
-    type Response = Step;
+    type Response = HandOverStep;
 }
 
 /// Tells a node that the region has recorded its last step.
 #[derive(Serialize, Deserialize)]
-pub(super) struct GiveUp;
+pub(super) struct RetireArchiveCall;
 
-impl Call for GiveUp {
+impl Call for RetireArchiveCall {
     const NAME: &'static str = "archive.give-up";
     const TIMEOUT: Duration = Duration::from_secs(120);
     type Response = ();
 }
 
 pub(super) fn register(calls: &mut CallRegistry, search: &Arc<Search>) {
-    calls.register(search, |search, _: Peer, HandOver(epoch)| async move {
-        let worker = search.archive()?;
-        let result = step(&search.node, worker, epoch).await;
-        *worker.handover_failure.lock() = result.as_ref().err().map(ToString::to_string);
+    calls.register(search, |search, _: Peer, HandOverCall(epoch)| async move {
+        let worker = search.archive_worker()?;
+        let result = next_step(&search.node, worker, epoch).await;
+        *worker.handover_error.lock() = result.as_ref().err().map(ToString::to_string);
         result.inspect_err(|error| tracing::warn!(%error, "this node's archive is not handed over yet")).ok()?
     });
-    calls.register(search, |search, _: Peer, _: GiveUp| async move {
-        let worker = search.archive()?;
+    calls.register(search, |search, _: Peer, _: RetireArchiveCall| async move {
+        let worker = search.archive_worker()?;
         worker.takeover.lock().await.take_if(|takeover| takeover.local.files.is_empty())?;
         let local = worker.local.lock().take()?;
-        let result = blocking(move || local.retire()).await;
+        let result = run_archive_io(move || local.retire()).await;
         result
             .inspect_err(|error| tracing::warn!(%error, "this node hands its archive over again at its next start"))
             .ok()
@@ -79,47 +79,47 @@ pub(super) fn register(calls: &mut CallRegistry, search: &Arc<Search>) {
 }
 
 /// Returns `None` if this node has no archive of its own.
-async fn step(node: &Node, worker: &ArchiveWorker, epoch: u64) -> io::Result<Option<Step>> {
+async fn next_step(node: &Node, worker: &ArchiveWorker, epoch: u64) -> io::Result<Option<HandOverStep>> {
     let mut guard = Arc::clone(&worker.takeover).lock_owned().await;
     let catalog = &worker.catalog;
     let Some(local) = worker.local() else { return Ok(None) };
     replica::wait::wait_caught_up(&node.home_group().group).await;
     catalog.refresh().await?;
     let checkpoint = catalog.archive.checkpoint();
-    let until = Instant::now() + READ_TIME;
+    let deadline = Instant::now() + INDEX_TIME_MAX;
     if checkpoint.epoch != epoch {
         return Err(io::Error::other("this node lags behind its region"));
     }
     let takeover = guard.get_or_insert_with(|| Takeover::new(local.export()));
     // The writer would archive later events a second time.
     if !covers(&checkpoint.next, &takeover.local.checkpoint.next) {
-        return Ok(Some(Step::Behind(takeover.local.checkpoint.next.clone())));
+        return Ok(Some(HandOverStep::Behind(takeover.local.checkpoint.next.clone())));
     }
-    let policy = policy::of(node, &worker.shared_config(node)?);
+    let policy = policy::retention_policy(node, &worker.shared_config(node)?);
     takeover.local.files.retain(|file| !policy.is_erased(&file.partition.tenant));
     if takeover.local.files.is_empty() {
         let events = takeover.verified_events;
         let damaged_files = takeover.broken_files;
-        let own = takeover.local.checkpoint.clone();
-        return Ok(Some(Step::Done(Summary {
-            next: own.next,
-            complete_since_ms: own.complete_since_ms,
+        let local_checkpoint = takeover.local.checkpoint.clone();
+        return Ok(Some(HandOverStep::Done(HandOverSummary {
+            next: local_checkpoint.next,
+            complete_since_ms: local_checkpoint.complete_since_ms,
             events,
             damaged_files,
         })));
     }
-    let unread = Vec::from_iter(catalog.archive.files().into_iter().filter(|file| takeover.needs_indexing(file)));
-    for file in unread {
-        if Instant::now() >= until {
-            return Ok(Some(Step::Lacking(Vec::new())));
+    let unindexed = Vec::from_iter(catalog.archive.files().into_iter().filter(|file| takeover.needs_indexing(file)));
+    for file in unindexed {
+        if Instant::now() >= deadline {
+            return Ok(Some(HandOverStep::Missing(Vec::new())));
         }
         if let Some(loaded) = catalog.load(&file).await? {
-            guard = blocking(move || {
+            guard = run_archive_io(move || {
                 guard.as_mut().map(|takeover| takeover.index_file(&loaded)).transpose().map(|_| guard)
             })
             .await?;
         }
     }
-    let lacking = blocking(move || guard.as_mut().map_or(Ok(Vec::new()), Takeover::step)).await?;
-    Ok(Some(Step::Lacking(catalog.store(lacking).await?)))
+    let missing = run_archive_io(move || guard.as_mut().map_or(Ok(Vec::new()), Takeover::step)).await?;
+    Ok(Some(HandOverStep::Missing(catalog.store(missing).await?)))
 }

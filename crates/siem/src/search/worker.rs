@@ -1,6 +1,6 @@
 //! The archive as this node has it, with its settings and its searches.
 
-use super::catalog::{Catalog, id_of};
+use super::catalog::{ArchiveCatalog, blob_id};
 use super::policy;
 use crate::config::ArchiveConfig;
 use archive::job::SearchJobs;
@@ -19,45 +19,45 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// The pause after an error.
-pub(super) const RETRY: Duration = Duration::from_secs(5);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The longest time for which a maintenance run merges files while new events wait. The next run continues.
 pub(super) const COMPACT_MS_MAX: u64 = 5_000;
 
 /// The intervals of the archive's background work. The simulator shortens them, because its runs last a minute.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct ArchiveTiming {
     /// The time for which events wait for their files, and the interval of maintenance.
     pub interval_ms: u64,
     /// Whether files are merged before their hour has settled.
-    pub merges_at_once: bool,
+    pub merge_immediately: bool,
     /// The time for which the blob of a removed file stays. Any search that still reads it ends sooner.
     pub grace_ms: u64,
 }
 
-impl Default for Pace {
+impl Default for ArchiveTiming {
     fn default() -> Self {
-        Self { interval_ms: MINUTE_MS, merges_at_once: false, grace_ms: 20 * MINUTE_MS }
+        Self { interval_ms: MINUTE_MS, merge_immediately: false, grace_ms: 20 * MINUTE_MS }
     }
 }
 
 pub struct ArchiveWorker {
-    pub catalog: Arc<Catalog>,
+    pub catalog: Arc<ArchiveCatalog>,
     /// This node's own archive, until the region has taken it over.
     pub(super) local: Mutex<Option<Arc<LocalArchive>>>,
     pub(super) takeover: Arc<tokio::sync::Mutex<Option<Takeover>>>,
     /// The running searches and hunts.
     pub jobs: SearchJobs,
     /// Acquired while a search process is started. A query is being parsed then and does not count as a job yet.
-    pub starts: Semaphore,
+    pub start_permits: Semaphore,
     /// Held while a search reads the latest events, so that the next one finds them.
-    pub(super) reading: tokio::sync::Mutex<()>,
+    pub(super) catch_up_lock: tokio::sync::Mutex<()>,
     pub config: ArchiveConfig,
-    pub(super) pace: Pace,
+    pub(super) timing: ArchiveTiming,
     /// The data folder. A simulated node has none.
-    pub(super) data: Option<PathBuf>,
+    pub(super) data_folder: Option<PathBuf>,
     /// The reasons why this node cannot write events, and why it cannot hand its own archive over.
-    pub(super) failure: Mutex<Option<String>>,
-    pub(super) handover_failure: Mutex<Option<String>>,
+    pub(super) write_error: Mutex<Option<String>>,
+    pub(super) handover_error: Mutex<Option<String>>,
 }
 
 impl ArchiveWorker {
@@ -65,12 +65,12 @@ impl ArchiveWorker {
         self.local.lock().clone()
     }
 
-    pub fn failure(&self) -> Option<String> {
-        self.failure.lock().clone()
+    pub fn write_error(&self) -> Option<String> {
+        self.write_error.lock().clone()
     }
 
-    pub fn handover_failure(&self) -> Option<String> {
-        self.handover_failure.lock().clone()
+    pub fn handover_error(&self) -> Option<String> {
+        self.handover_error.lock().clone()
     }
 
     /// Returns the archive that this node searches.
@@ -79,22 +79,22 @@ impl ArchiveWorker {
     }
 
     /// Returns the files that searches leave out, each with the reason.
-    pub fn broken(&self, node: &Node) -> BTreeMap<PathBuf, String> {
+    pub fn broken_files(&self, node: &Node) -> BTreeMap<PathBuf, String> {
         let mut broken = self.archive().broken_files();
         let control = node.control();
         let files = self.catalog.archive.files().into_iter();
-        let lost = files.filter(|file| control.is_file_abandoned(TenantId::PLATFORM, id_of(file).0));
+        let lost = files.filter(|file| control.is_file_abandoned(TenantId::PLATFORM, blob_id(file).0));
         broken.extend(lost.map(|file| (file.path.clone(), archive::blob::LOSS_ACCEPTED.into())));
         broken
     }
 
     /// Returns whether earlier events may be only in the archives of other nodes.
-    pub fn is_awaited(&self, node: &Node) -> bool {
-        let is_awaited = match self.catalog.head() {
+    pub fn is_takeover_pending(&self, node: &Node) -> bool {
+        let is_pending = match self.catalog.head() {
             Some(head) => !head.has_inherited(),
             None => node.control().feature_version < machine::compat::since::SHARED_ARCHIVE,
         };
-        is_awaited && self.local().is_none()
+        is_pending && self.local().is_none()
     }
 
     /// Returns the time before which received events may be missing; 0 if none are.
@@ -115,25 +115,30 @@ impl ArchiveWorker {
         let mut stored =
             recordings::archive::read_settings::<Option<ArchiveConfig>>(&*node.home_group().machine.read_store())?;
         stored.remove(&node.local.id);
-        Ok(policy::of_region(node, &self.config, stored.into_values().flatten()))
+        Ok(policy::region_config(node, &self.config, stored.into_values().flatten()))
     }
 
     pub(super) fn shared_policy(&self, node: &Node) -> io::Result<RetentionPolicy> {
         let config = self.shared_config(node)?;
-        let moved_before_ms = self.catalog.head().map_or(0, |head| head.moved_before_ms);
-        Ok(self.with_room(
+        let offloaded_before_ms = self.catalog.head().map_or(0, |head| head.moved_before_ms);
+        Ok(self.raise_limit_for_holds(
             &self.catalog.archive,
             &config,
-            RetentionPolicy { offloaded_before_ms: moved_before_ms, ..policy::of(node, &config) },
+            RetentionPolicy { offloaded_before_ms, ..policy::retention_policy(node, &config) },
         ))
     }
 
     pub(super) fn local_policy(&self, node: &Node, local: &Archive) -> RetentionPolicy {
-        self.with_room(local, &self.config, policy::of(node, &self.config))
+        self.raise_limit_for_holds(local, &self.config, policy::retention_policy(node, &self.config))
     }
 
-    fn with_room(&self, archive: &Archive, config: &ArchiveConfig, policy: RetentionPolicy) -> RetentionPolicy {
-        let data = self.data.as_ref().filter(|_| config.holds_may_exceed);
+    fn raise_limit_for_holds(
+        &self,
+        archive: &Archive,
+        config: &ArchiveConfig,
+        policy: RetentionPolicy,
+    ) -> RetentionPolicy {
+        let data = self.data_folder.as_ref().filter(|_| config.holds_may_exceed);
         RetentionPolicy {
             size_bytes_max: data.map_or(policy.size_bytes_max, |data| archive.limit_with_holds(&policy, data)),
             ..policy
@@ -154,18 +159,18 @@ impl ArchiveWorker {
     }
 
     /// Records the outcome of an attempt to write. Returns whether it has succeeded.
-    pub(super) fn note_write(&self, node: &Node, written: io::Result<()>) -> bool {
-        if let Err(error) = &written {
+    pub(super) fn record_write_result(&self, node: &Node, result: io::Result<()>) -> bool {
+        if let Err(error) = &result {
             tracing::error!(%error, "events cannot be archived: they wait in the region's log");
             node.metrics.archive_errors.inc();
         }
-        *self.failure.lock() = written.as_ref().err().map(ToString::to_string);
-        written.is_ok()
+        *self.write_error.lock() = result.as_ref().err().map(ToString::to_string);
+        result.is_ok()
     }
 }
 
 /// Runs a blocking operation on the archive, and converts its error, or a failure of its task, to an [`io::Error`].
-pub(super) async fn blocking<T: Send + 'static>(
+pub(super) async fn run_archive_io<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, archive::ArchiveError> + Send + 'static,
 ) -> io::Result<T> {
     replica::wait::run_blocking(work).await.map_err(io::Error::other)?.map_err(io::Error::other)

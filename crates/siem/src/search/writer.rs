@@ -6,10 +6,10 @@
 
 mod maintenance;
 
-use super::catalog::id_of;
-use super::logs::{self, Reader};
-use super::takeover::{GiveUp, HandOver, Step, Summary};
-use super::worker::{ArchiveWorker, RETRY, blocking};
+use super::catalog::blob_id;
+use super::logs::{self, ArchiveLogReader};
+use super::takeover::{HandOverCall, HandOverStep, HandOverSummary, RetireArchiveCall};
+use super::worker::{ArchiveWorker, RETRY_DELAY, run_archive_io};
 use super::{Search, policy};
 use crate::config::ArchiveConfig;
 use crate::defects;
@@ -40,18 +40,18 @@ use tokio::time::{Instant, sleep, timeout};
 use transport::{LinkError, Peer};
 
 /// The pause between attempts to create the region's archive.
-const BEGIN_POLL: Duration = Duration::from_millis(500);
+const INIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time for which a new archive waits for silent nodes, if they may have events that the logs lack.
-const BEGIN_WAIT: Duration = Duration::from_secs(60);
+const INIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time after which a checkpoint is given up, long before its files count as abandoned.
-const COMMIT_WAIT: Duration = Duration::from_secs(600);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Asks a node for its time, its settings and the state of its local archive. One that is starting refuses.
 #[derive(Serialize, Deserialize)]
-struct Inquire;
+struct ArchiveStatusCall;
 
 #[derive(Serialize, Deserialize)]
-struct NodeReport {
+struct NodeArchiveStatus {
     now_ms: u64,
     /// `None` if the archive is disabled there.
     config: Option<ArchiveConfig>,
@@ -59,18 +59,18 @@ struct NodeReport {
     local: Option<Positions>,
 }
 
-impl Call for Inquire {
+impl Call for ArchiveStatusCall {
     const NAME: &'static str = "archive.inquire";
     const TIMEOUT: Duration = Duration::from_secs(1);
-    type Response = NodeReport;
+    type Response = NodeArchiveStatus;
 }
 
-type Survey = BTreeMap<NodeId, Result<NodeReport, LinkError>>;
+type NodeStatuses = BTreeMap<NodeId, Result<NodeArchiveStatus, LinkError>>;
 
 pub(super) fn register(calls: &mut CallRegistry, search: &Arc<Search>) {
-    calls.register(search, |search, _: Peer, _: Inquire| async move {
-        let worker = search.opened.get()?.as_ref();
-        Some(NodeReport {
+    calls.register(search, |search, _: Peer, _: ArchiveStatusCall| async move {
+        let worker = search.worker.get()?.as_ref();
+        Some(NodeArchiveStatus {
             now_ms: search.node.world.clock.wall_ms(),
             config: worker.map(|worker| worker.config.clone()),
             local: worker.and_then(|worker| worker.local()).map(|local| local.checkpoint().next),
@@ -79,24 +79,24 @@ pub(super) fn register(calls: &mut CallRegistry, search: &Arc<Search>) {
 }
 
 /// Asks the members of the region.
-async fn survey(node: &Node) -> Survey {
+async fn collect_statuses(node: &Node) -> NodeStatuses {
     let topology = node.topology();
     let mut members = topology.nodes_in(node.region.id);
     members.retain(|id| topology.node_state(*id) != Some(NodeState::Joining) || *id == node.local.id);
-    let reports = join_all(Vec::from_iter(members.iter().map(|id| node.call(*id, &Inquire)))).await;
-    members.into_iter().zip(reports).collect()
+    let responses = join_all(Vec::from_iter(members.iter().map(|id| node.call(*id, &ArchiveStatusCall)))).await;
+    members.into_iter().zip(responses).collect()
 }
 
 /// Returns the task, if the archive is enabled on this node.
 pub fn tasks(search: &Arc<Search>) -> Vec<Arc<dyn LeasedTask>> {
-    let task = |worker: &Arc<ArchiveWorker>| Arc::new(Task(Arc::clone(search), Arc::clone(worker))) as _;
-    search.archive().map(task).into_iter().collect()
+    let task = |worker: &Arc<ArchiveWorker>| Arc::new(ArchiveTask(Arc::clone(search), Arc::clone(worker))) as _;
+    search.archive_worker().map(task).into_iter().collect()
 }
 
-struct Task(Arc<Search>, Arc<ArchiveWorker>);
+struct ArchiveTask(Arc<Search>, Arc<ArchiveWorker>);
 
 #[async_trait]
-impl LeasedTask for Task {
+impl LeasedTask for ArchiveTask {
     fn name(&self) -> String {
         TASK.into()
     }
@@ -107,63 +107,64 @@ impl LeasedTask for Task {
 
     async fn run(&self, lease: LeaseHandle) -> LeaseLost {
         let Self(search, worker) = self;
-        let mut writer = Writer {
+        let mut writer = ArchiveWriter {
             node: &search.node,
             worker,
-            reader: Reader::new(search),
+            reader: ArchiveLogReader::new(search),
             lease,
             policy: Arc::default(),
-            handing_over: Vec::new(),
-            is_stuck: false,
-            is_stuck_recorded: false,
+            pending_handovers: Vec::new(),
+            is_blocked: false,
+            is_blocked_audited: false,
         };
         let Err(lost) = writer.run().await;
         lost
     }
 }
 
-struct Writer<'a> {
+struct ArchiveWriter<'a> {
     node: &'a Arc<Node>,
     worker: &'a ArchiveWorker,
-    reader: Reader,
+    reader: ArchiveLogReader,
     lease: LeaseHandle,
     /// The policy of the last maintenance.
     policy: Arc<RetentionPolicy>,
     /// The nodes that have archives of their own.
-    handing_over: Vec<NodeId>,
+    pending_handovers: Vec<NodeId>,
     /// Whether the archive is full of events under legal hold. Nothing is written then, and that is audited once.
-    is_stuck: bool,
-    is_stuck_recorded: bool,
+    is_blocked: bool,
+    is_blocked_audited: bool,
 }
 
-impl Drop for Writer<'_> {
+impl Drop for ArchiveWriter<'_> {
     fn drop(&mut self) {
         // The next leaseholder reports its own.
-        *self.worker.failure.lock() = None;
+        *self.worker.write_error.lock() = None;
     }
 }
 
-impl Writer<'_> {
+impl ArchiveWriter<'_> {
     async fn run(&mut self) -> Result<Infallible, LeaseLost> {
-        self.begin().await?;
+        self.initialise().await?;
         let node = self.node;
         let archive = &self.worker.catalog.archive;
-        let interval_ms = self.worker.pace.interval_ms;
+        let interval_ms = self.worker.timing.interval_ms;
         let mut due = Instant::now();
-        let mut erasures = 0;
+        let mut seen_erasures = 0;
         loop {
             let ended = node.control().erasures.values().filter(|erasure| erasure.ended_ms.is_some()).count();
-            if std::mem::replace(&mut erasures, ended) != ended || Instant::now() >= due {
-                let survey = survey(node).await;
-                let is_starting = survey.values().any(|report| matches!(report, Err(LinkError::Refused(_))));
-                self.maintain(&survey).await?;
-                due = Instant::now() + if is_starting { RETRY } else { Duration::from_millis(interval_ms) };
+            if std::mem::replace(&mut seen_erasures, ended) != ended || Instant::now() >= due {
+                let statuses = collect_statuses(node).await;
+                let is_starting = statuses.values().any(|status| matches!(status, Err(LinkError::Refused(_))));
+                self.maintain(&statuses).await?;
+                due = Instant::now() + if is_starting { RETRY_DELAY } else { Duration::from_millis(interval_ms) };
             }
-            if self.is_stuck || archive.is_flush_due(node.world.clock.wall_ms(), interval_ms) && !self.flush().await? {
-                self.reader.pause(RETRY).await;
-            } else if let Some(from) = self.handing_over.last().copied() {
+            if self.is_blocked || archive.is_flush_due(node.world.clock.wall_ms(), interval_ms) && !self.flush().await?
+            {
+                self.reader.pause(RETRY_DELAY).await;
+            } else if let Some(from) = self.pending_handovers.last().copied() {
                 self.reader.read_once(archive).await;
-                self.take_over(from).await?;
+                self.takeover_step(from).await?;
             } else {
                 self.reader.read(archive).await;
             }
@@ -171,7 +172,7 @@ impl Writer<'_> {
     }
 
     /// Waits until all nodes know the shared archive, and creates it unless the region has one.
-    async fn begin(&mut self) -> Result<(), LeaseLost> {
+    async fn initialise(&mut self) -> Result<(), LeaseLost> {
         let node = self.node;
         while !node.control().has_shared_archive {
             let command = ControlCommand::ShareArchive {
@@ -179,29 +180,30 @@ impl Writer<'_> {
             };
             let is_supported = node.control().feature_version >= since::SHARED_ARCHIVE;
             if !is_supported || node.propose_control(&command).await.is_err() {
-                sleep(BEGIN_POLL).await;
+                sleep(INIT_POLL_INTERVAL).await;
             }
         }
         self.refresh().await?;
-        let until = Instant::now() + BEGIN_WAIT;
+        let deadline = Instant::now() + INIT_TIMEOUT;
         while self.worker.catalog.head().is_none() {
-            let survey = survey(node).await;
+            let statuses = collect_statuses(node).await;
             let topology = node.topology();
             // The logs keep what a node has yet to archive, unless it is taken for dead.
-            let reports = survey.iter().filter(|(id, _)| !topology.is_evacuated(**id));
-            let began = reports.filter_map(|(_, report)| report.as_ref().ok()?.local.clone()).reduce(earliest);
-            let is_purged = began.is_none() && !logs::purged(node, &Positions::new()).is_empty();
-            if is_purged && survey.values().any(Result::is_err) && Instant::now() < until {
-                sleep(BEGIN_POLL).await;
+            let responses = statuses.iter().filter(|(id, _)| !topology.is_evacuated(**id));
+            let start_positions =
+                responses.filter_map(|(_, status)| status.as_ref().ok()?.local.clone()).reduce(min_positions);
+            let is_purged = start_positions.is_none() && !logs::purged_streams(node, &Positions::new()).is_empty();
+            if is_purged && statuses.values().any(Result::is_err) && Instant::now() < deadline {
+                sleep(INIT_POLL_INTERVAL).await;
                 continue;
             }
             let gap_ms = if is_purged || node.region.incarnation > 0 { node.world.clock.wall_ms() } else { 0 };
-            let inherited_since_ms = began.is_none().then_some(gap_ms);
-            let began = began.unwrap_or_default();
+            let inherited_since_ms = start_positions.is_none().then_some(gap_ms);
+            let start_positions = start_positions.unwrap_or_default();
             self.commit(
                 ArchiveHead {
-                    next_sequences: began.clone(),
-                    start_sequences: began,
+                    next_sequences: start_positions.clone(),
+                    start_sequences: start_positions,
                     inherited_since_ms,
                     ..ArchiveHead::default()
                 },
@@ -225,8 +227,8 @@ impl Writer<'_> {
             .or(Err(LeaseLost))
     }
 
-    async fn report(&mut self, rows: Vec<RowUpdate>) -> Result<(), LeaseLost> {
-        timeout(COMMIT_WAIT, self.lease.checkpoint(rows, Vec::new())).await.unwrap_or(Err(LeaseLost))
+    async fn checkpoint(&mut self, rows: Vec<RowUpdate>) -> Result<(), LeaseLost> {
+        timeout(COMMIT_TIMEOUT, self.lease.checkpoint(rows, Vec::new())).await.unwrap_or(Err(LeaseLost))
     }
 
     /// Commits stored files in the place of others, as the commit after `head`.
@@ -237,13 +239,13 @@ impl Writer<'_> {
         removed: &[Arc<FileEntry>],
     ) -> Result<(), LeaseLost> {
         let head = ArchiveHead { epoch: head.epoch + 1, ..head };
-        let removed = Vec::from_iter(removed.iter().map(|file| id_of(file)));
+        let removed = Vec::from_iter(removed.iter().map(|file| blob_id(file)));
         let mut rows =
             Vec::from_iter(added.iter().map(FileRow::to_row).chain(removed.iter().copied().map(FileRow::deletion_row)));
         let journal =
             JournalEntry { at_ms: self.node.now_ms(), added: added.iter().map(|row| row.id).collect(), removed };
         rows.extend([journal.to_row(head.epoch), head.to_row()]);
-        self.report(rows).await?;
+        self.checkpoint(rows).await?;
         self.refresh().await?;
         assert!(self.head().epoch >= head.epoch, "a checkpoint is applied on its node before it returns");
         Ok(())
@@ -255,18 +257,18 @@ impl Writer<'_> {
         let policy = Arc::clone(&self.policy);
         let archive = Arc::clone(&catalog.archive);
         let store = async {
-            let flush = blocking(move || archive.flush(|tenant| !policy.is_erased(tenant))).await?;
+            let flush = run_archive_io(move || archive.flush(|tenant| !policy.is_erased(tenant))).await?;
             let Some(Flush { files, checkpoint }) = flush else { return Ok(None) };
             io::Result::Ok(Some((catalog.store(files).await?, checkpoint)))
         };
         let stored = match store.await {
             Ok(stored) => stored,
-            Err(error) => return Ok(self.worker.note_write(self.node, Err(error))),
+            Err(error) => return Ok(self.worker.record_write_result(self.node, Err(error))),
         };
         if let Some((mut rows, checkpoint)) = stored {
-            if self.node.home_group().machine.has_defect(defects::POSITIONS_APART) {
+            if self.node.home_group().machine.has_defect(defects::POSITIONS_COMMITTED_LATE) {
                 self.commit(self.head(), &std::mem::take(&mut rows), &[]).await?;
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
             let head = ArchiveHead {
                 next_sequences: checkpoint.next,
@@ -275,31 +277,33 @@ impl Writer<'_> {
             };
             self.commit(head, &rows, &[]).await?;
         }
-        Ok(self.worker.note_write(self.node, Ok(())))
+        Ok(self.worker.record_write_result(self.node, Ok(())))
     }
 
     /// Takes one step with the archive of a node. After an error, that waits for the next maintenance.
-    async fn take_over(&mut self, from: NodeId) -> Result<(), LeaseLost> {
+    async fn takeover_step(&mut self, from: NodeId) -> Result<(), LeaseLost> {
         let node = self.node;
         let archive = &self.worker.catalog.archive;
-        match node.call(from, &HandOver(self.head().epoch)).await {
-            Ok(Step::Behind(next)) if next.iter().any(|(stream, next)| archive.next_sequence(stream) < *next) => {
+        match node.call(from, &HandOverCall(self.head().epoch)).await {
+            Ok(HandOverStep::Behind(next))
+                if next.iter().any(|(stream, next)| archive.next_sequence(stream) < *next) =>
+            {
                 self.reader.read(archive).await;
             }
-            Ok(Step::Behind(_)) if !self.flush().await? => self.reader.pause(RETRY).await,
-            Ok(Step::Behind(_)) => {}
-            Ok(Step::Lacking(rows)) if rows.is_empty() => {}
-            Ok(Step::Lacking(rows)) => self.commit(self.head(), &rows, &[]).await?,
-            Ok(Step::Done(summary)) => {
+            Ok(HandOverStep::Behind(_)) if !self.flush().await? => self.reader.pause(RETRY_DELAY).await,
+            Ok(HandOverStep::Behind(_)) => {}
+            Ok(HandOverStep::Missing(rows)) if rows.is_empty() => {}
+            Ok(HandOverStep::Missing(rows)) => self.commit(self.head(), &rows, &[]).await?,
+            Ok(HandOverStep::Done(summary)) => {
                 self.end_takeover(from, summary).await?;
-                self.handing_over.pop();
+                self.pending_handovers.pop();
             }
-            Err(_) => drop(self.handing_over.pop()),
+            Err(_) => drop(self.pending_handovers.pop()),
         }
         Ok(())
     }
 
-    async fn end_takeover(&mut self, from: NodeId, summary: Summary) -> Result<(), LeaseLost> {
+    async fn end_takeover(&mut self, from: NodeId, summary: HandOverSummary) -> Result<(), LeaseLost> {
         let node = self.node;
         let head = self.head();
         // A local archive that ends before the region's archive starts does not close the gap between them.
@@ -308,12 +312,14 @@ impl Writer<'_> {
             self.commit(ArchiveHead { inherited_since_ms: Some(since_ms), ..head }, &[], &[]).await?;
         }
         let name = node.node_name(from);
-        let Summary { events, damaged_files, .. } = summary;
+        let HandOverSummary { events, damaged_files, .. } = summary;
         let values =
             Some((None, Some(serde_json::json!({"rows": events, "damaged_files": damaged_files}).to_string())));
         let draft =
             AuditDraft { values, ..policy::draft(node, audit::Action::ArchiveAdopt, format!("nodes/{name}/archive")) };
-        if node.write_audit(TenantId::PLATFORM, draft).await.is_ok() && node.call(from, &GiveUp).await.is_ok() {
+        if node.write_audit(TenantId::PLATFORM, draft).await.is_ok()
+            && node.call(from, &RetireArchiveCall).await.is_ok()
+        {
             tracing::info!(from = name, events, damaged_files, "the region has taken over the archive of a node");
         }
         Ok(())
@@ -321,7 +327,7 @@ impl Writer<'_> {
 }
 
 /// Returns the positions that both have reached.
-fn earliest(mut one: Positions, other: Positions) -> Positions {
-    one.iter_mut().for_each(|(stream, next)| *next = (*next).min(other.get(stream).copied().unwrap_or(0)));
-    one
+fn min_positions(mut left: Positions, right: Positions) -> Positions {
+    left.iter_mut().for_each(|(stream, next)| *next = (*next).min(right.get(stream).copied().unwrap_or(0)));
+    left
 }

@@ -4,11 +4,11 @@
 //! values. [`report`] collects the counts of the region, and [`watch`] notices when a source of this node degrades. One
 //! node of the [`region`] audits that, and detects senders that fall silent or lag (`activity`).
 
+mod activity;
 mod counts;
 mod fields;
 pub mod region;
 pub mod report;
-mod rhythm;
 pub mod routes;
 mod share;
 pub mod watch;
@@ -41,26 +41,26 @@ impl Sources {
     }
 
     /// Reports that the events of a source become dead letters because of their tenant.
-    pub(crate) fn note_refusal(&self, source: &str, why: &str) {
-        self.counts.lock().note_fault(
+    pub(crate) fn record_refusal(&self, source: &str, reason: &str) {
+        self.counts.lock().record_fault(
             self.node.now_ms(),
             (PLATFORM, source),
             "tenant".into(),
-            format!("unread: {why}"),
+            format!("unread: {reason}"),
         );
     }
 
     /// Watches the sources of the topology that runs from now on.
-    pub(crate) fn follow(&self, monitor: PipelineMonitor, topology: &Topology) {
+    pub(crate) fn set_pipeline(&self, monitor: PipelineMonitor, topology: &Topology) {
         *self.pipeline.lock() = Some((monitor, topology.clone()));
     }
 
     /// Counts an event on its way to detection, or with `None` one that became a dead letter.
     pub(crate) fn count(&self, tenant: Option<&str>, source: &str, event: Option<&Event>) {
-        let what = if event.is_some_and(Event::is_understood) { "understood" } else { "unknown" };
+        let outcome = if event.is_some_and(Event::is_understood) { "understood" } else { "unknown" };
         // Clients choose the names of their sources, so these are no labels.
         let label = if source.starts_with(API_PREFIX) { API_PREFIX } else { source };
-        self.node.metrics.source_events.with_label_values(&[label, what]).inc();
+        self.node.metrics.source_events.with_label_values(&[label, outcome]).inc();
         let now_ms = self.node.world.clock.wall_ms();
         self.counts.lock().count(now_ms, tenant.unwrap_or(PLATFORM), source, event);
     }

@@ -2,9 +2,9 @@
 //! match.
 
 use super::Sources;
-use super::counts::Reading;
-use crate::permission::may_see_alerts;
-use crate::types::{SourceReport, SourceView, UnfedRules};
+use super::counts::CountsSnapshot;
+use crate::permission::authorise_alert_read;
+use crate::types::{InactiveRules, SourceReport, SourceView};
 use api::ApiResult;
 use api::types::Requester;
 use detection::LogSource;
@@ -20,51 +20,51 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Asks for the counts of a tenant, or of all. The response is a [`Reading`] as JSON.
+/// Asks for the counts of a tenant, or of all. The response is a [`CountsSnapshot`] as JSON.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Tally(pub Option<String>);
+pub(super) struct GetCountsCall(pub Option<String>);
 
-impl Call for Tally {
+impl Call for GetCountsCall {
     const NAME: &'static str = "sources.tally";
     const TIMEOUT: Duration = Duration::from_secs(2);
     type Response = Vec<u8>;
 }
 
 impl Sources {
-    pub async fn report(&self, who: &Requester) -> ApiResult<SourceReport> {
+    pub async fn report(&self, requester: &Requester) -> ApiResult<SourceReport> {
         let node = &*self.node;
-        let tenant = may_see_alerts(node, who, "detection/sources").await?;
+        let tenant = authorise_alert_read(node, requester, "detection/sources").await?;
         let members = node.region_nodes();
-        let readings = join_all(members.iter().map(|one| self.reading(one.id, tenant.as_deref()))).await;
-        let mut all = Reading::default();
+        let snapshots = join_all(members.iter().map(|item| self.fetch_counts(item.id, tenant.as_deref()))).await;
+        let mut combined = CountsSnapshot::default();
         let mut unreached = Vec::new();
-        for (member, reading) in members.iter().zip(readings) {
-            match reading {
-                Some(Reading { sources, samples }) => {
-                    all.sources.extend(sources);
-                    all.samples.extend(samples);
+        for (member, snapshot) in members.iter().zip(snapshots) {
+            match snapshot {
+                Some(CountsSnapshot { sources, samples }) => {
+                    combined.sources.extend(sources);
+                    combined.samples.extend(samples);
                 }
                 None => unreached.push(member.name.clone()),
             }
         }
-        let Reading { mut sources, samples } = all;
-        sources.sort_by_cached_key(|one: &SourceView| (one.tenant.clone(), one.source.clone()));
+        let CountsSnapshot { mut sources, samples } = combined;
+        sources.sort_by_cached_key(|item: &SourceView| (item.tenant.clone(), item.source.clone()));
         let rules = Arc::clone(&self.rules.borrow().rules);
         // Thousands of rules take too long for the threads of requests.
-        let judged = node.world.background.spawn(async move {
+        let analysis = node.world.background.spawn(async move {
             // The platform's own events always arrive.
             let known = with_samples(EventCatalog::platform().with_samples([]), samples);
             match tenant {
-                Some(tenant) => grouped(&rules.for_tenant(&tenant), &known),
-                None => grouped(&rules, &known),
+                Some(tenant) => group_unmatchable_rules(&rules.for_tenant(&tenant), &known),
+                None => group_unmatchable_rules(&rules, &known),
             }
         });
-        let unfed = judged.await.map_err(|error| internal_problem("the rules cannot be checked", &error))?;
+        let unfed = analysis.await.map_err(|error| internal_problem("the rules cannot be checked", &error))?;
         Ok(SourceReport { region: node.region.name.clone(), sources, unfed, unreached })
     }
 
-    async fn reading(&self, of: NodeId, tenant: Option<&str>) -> Option<Reading> {
-        serde_json::from_slice(&self.node.call(of, &Tally(tenant.map(str::to_owned))).await.ok()?).ok()
+    async fn fetch_counts(&self, node_id: NodeId, tenant: Option<&str>) -> Option<CountsSnapshot> {
+        serde_json::from_slice(&self.node.call(node_id, &GetCountsCall(tenant.map(str::to_owned))).await.ok()?).ok()
     }
 }
 
@@ -80,17 +80,20 @@ pub(super) fn with_samples(mut known: EventCatalog, samples: Vec<(LogSource, BTr
 }
 
 /// Returns the rules that cannot match, by reason. Those that lack fields come first.
-fn grouped(rules: &RuleSet, known: &EventCatalog) -> Vec<UnfedRules> {
+fn group_unmatchable_rules(rules: &RuleSet, known: &EventCatalog) -> Vec<InactiveRules> {
     let mut groups: BTreeMap<(bool, String, Vec<String>), Vec<String>> = BTreeMap::new();
-    for one in find_inactive_rules(rules, known) {
-        let name = one.header.name.as_ref().unwrap_or(&one.header.reference.id).to_string();
-        groups.entry((one.missing_fields.is_empty(), label(one.source), one.missing_fields)).or_default().push(name);
+    for rule in find_inactive_rules(rules, known) {
+        let name = rule.header.name.as_ref().unwrap_or(&rule.header.reference.id).to_string();
+        groups
+            .entry((rule.missing_fields.is_empty(), log_source_label(rule.source), rule.missing_fields))
+            .or_default()
+            .push(name);
     }
-    groups.into_iter().map(|((_, log_source, fields), rules)| UnfedRules { log_source, fields, rules }).collect()
+    groups.into_iter().map(|((_, log_source, fields), rules)| InactiveRules { log_source, fields, rules }).collect()
 }
 
 /// Returns a log source as rules write it: `product: linux, service: sshd`.
-fn label(source: &LogSourceFilter) -> String {
+fn log_source_label(source: &LogSourceFilter) -> String {
     let parts = [("product", &source.product), ("category", &source.category), ("service", &source.service)];
     let parts: Vec<String> =
         parts.iter().filter_map(|(name, value)| value.as_ref().map(|value| format!("{name}: {value}"))).collect();

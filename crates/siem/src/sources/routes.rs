@@ -20,6 +20,6 @@ pub fn router() -> OpenApiRouter<Arc<Sources>> {
 ///
 /// Any node answers for its region. A tenant's own SOC sees the tenant's sources, and the rules that apply to it.
 #[utoipa::path(get, path = "/v1/detection/sources", tag = "detection", responses((status = 200, body = SourceReport)))]
-async fn sources(topic: State<Sources>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.report(&who).await?)
+async fn sources(topic: State<Sources>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.report(&requester).await?)
 }

@@ -1,6 +1,6 @@
 //! The task that notices when a source of this node gets worse. A rule makes an alert of the audit log entry.
 
-use super::counts::{Change, Loss};
+use super::counts::{Degradation, DegradationKind};
 use super::report::with_samples;
 use super::{PLATFORM, Sources};
 use detection::LogSource;
@@ -25,21 +25,21 @@ const REMINDER_CHECKS: u64 = 8_640;
 
 /// The input that a source of the pipeline has not read.
 #[derive(Default)]
-struct Unread {
+struct UnreadInput {
     checks: u64,
     lost: u64,
 }
 
-impl Unread {
+impl UnreadInput {
     /// Returns the kinds and the descriptions of the new faults.
     fn check(&mut self, is_down: bool, files: u64, lost: u64) -> Vec<(&'static str, String)> {
         self.checks = if is_down || files > 0 { self.checks + 1 } else { 0 };
         let lost = lost.saturating_sub(std::mem::replace(&mut self.lost, lost));
         let mut faults = Vec::new();
         if self.checks % REMINDER_CHECKS == UNREAD_CHECKS {
-            let what =
+            let description =
                 if is_down { "the source is down".into() } else { format!("{files} files wait or cannot be read") };
-            faults.push(("unread", what));
+            faults.push(("unread", description));
         }
         faults.extend((lost > 0).then(|| ("lost", format!("{lost} files or datagrams were lost"))));
         faults
@@ -52,32 +52,35 @@ pub async fn run(topic: Arc<Sources>) {
     let mut unread = BTreeMap::new();
     loop {
         tokio::time::sleep(node.world.until_next_tick(CHECK_INTERVAL)).await;
-        for change in topic.changes() {
-            let tenant = change.tenant.clone();
-            let source = change.source.clone();
-            let is_share = matches!(change.loss, Loss::Share { .. });
+        for degradation in topic.take_degradations() {
+            let tenant = degradation.tenant.clone();
+            let source = degradation.source.clone();
+            let is_share = matches!(degradation.kind, DegradationKind::Share { .. });
             let rules = Arc::clone(&topic.rules.borrow().rules);
-            let judged = node.world.background.spawn(async move { reason(&rules, change) });
-            let Ok(Some(why)) = judged.await else { continue };
-            topic.raise(&tenant, &source, if is_share { "share".into() } else { why.clone() }, why);
+            let described = node.world.background.spawn(async move { describe_degradation(&rules, degradation) });
+            let Ok(Some(reason)) = described.await else { continue };
+            topic.record_fault(&tenant, &source, if is_share { "share".into() } else { reason.clone() }, reason);
         }
         topic.check_pipeline(&mut unread);
     }
 }
 
-pub(super) async fn record(node: &Node, tenant: &str, source: &str, why: String) {
+pub(super) async fn audit_degradation(node: &Node, tenant: &str, source: &str, reason: String) {
     let entry = platform_draft(node, audit::Action::SourceDegrade, format!("sources/{source}"));
-    propose_with_retry(node, &Command::Audit(AuditDraft { tenant: Some(tenant.into()), refused: Some(why), ..entry }))
-        .await;
+    propose_with_retry(
+        node,
+        &Command::Audit(AuditDraft { tenant: Some(tenant.into()), refused: Some(reason), ..entry }),
+    )
+    .await;
 }
 
 impl Sources {
     /// Leaves a fault to the watcher of the region.
-    fn raise(&self, tenant: &str, source: &str, kind: String, why: String) {
-        self.counts.lock().note_fault(self.node.world.clock.wall_ms(), (tenant, source), kind, why);
+    fn record_fault(&self, tenant: &str, source: &str, kind: String, reason: String) {
+        self.counts.lock().record_fault(self.node.world.clock.wall_ms(), (tenant, source), kind, reason);
     }
 
-    fn check_pipeline(&self, unread: &mut BTreeMap<Arc<str>, Unread>) {
+    fn check_pipeline(&self, unread: &mut BTreeMap<Arc<str>, UnreadInput>) {
         let Some((monitor, topology)) = self.pipeline.lock().clone() else { return };
         let counters = monitor.status().sources;
         let down = monitor.failed_components();
@@ -85,59 +88,60 @@ impl Sources {
         for source in &topology.sources {
             let Some(counts) = counters.get(&source.name) else { continue };
             let state = unread.entry(Arc::clone(&source.name)).or_default();
-            for (kind, what) in state.check(down.contains(&source.name), counts["unread_files"], counts["lost"]) {
-                let why = format!("unread: {what} on {}", self.node.local.name);
-                self.raise(source.tenant.as_deref().unwrap_or(PLATFORM), &source.name, kind.into(), why);
+            for (kind, description) in state.check(down.contains(&source.name), counts["unread_files"], counts["lost"])
+            {
+                let reason = format!("unread: {description} on {}", self.node.local.name);
+                self.record_fault(source.tenant.as_deref().unwrap_or(PLATFORM), &source.name, kind.into(), reason);
             }
         }
     }
 
-    fn changes(&self) -> Vec<Change> {
+    fn take_degradations(&self) -> Vec<Degradation> {
         let now_ms = self.node.world.clock.wall_ms();
         let control = self.node.control();
         let mut counts = self.counts.lock();
         counts.expire(now_ms, |tenant| tenant == PLATFORM || control.tenant(tenant).is_some());
-        counts.take_changes(now_ms)
+        counts.take_degradations(now_ms)
     }
 }
 
 /// Describes a change, or returns `None` if no rule is affected by it.
-fn reason(rules: &RuleSet, change: Change) -> Option<String> {
-    match change.loss {
-        Loss::Share { latest, usual } => {
+fn describe_degradation(rules: &RuleSet, degradation: Degradation) -> Option<String> {
+    match degradation.kind {
+        DegradationKind::Share { latest, usual } => {
             Some(format!("{:.0}% of its events are understood, usually {:.0}%", latest * 100.0, usual * 100.0))
         }
-        Loss::Fields { log_source, stopped, arriving } => {
-            let needed = needed(rules, &change.tenant, &log_source, &stopped, arriving);
-            let named: Vec<String> = needed.into_iter().take(FIELDS_NAMED_MAX).collect();
-            (!named.is_empty()).then(|| format!("fields that rules need no longer arrive: {}", named.join(", ")))
+        DegradationKind::Fields { log_source, stopped, arriving } => {
+            let needed = missing_required_fields(rules, &degradation.tenant, &log_source, &stopped, arriving);
+            let listed: Vec<String> = needed.into_iter().take(FIELDS_NAMED_MAX).collect();
+            (!listed.is_empty()).then(|| format!("fields that rules need no longer arrive: {}", listed.join(", ")))
         }
     }
 }
 
 /// Returns the fields without which rules no longer match a tenant's events of a log source.
-fn needed(
+fn missing_required_fields(
     rules: &RuleSet,
     tenant: &str,
     source: &LogSource,
     stopped: &BTreeSet<String>,
     mut fields: BTreeSet<String>,
 ) -> BTreeSet<String> {
-    let judge =
+    let unmatchable_with =
         |fields| find_inactive_rules(rules, &with_samples(EventCatalog::default(), vec![(source.clone(), fields)]));
     // The wildcard of a log source with too many names would stand for the stopped fields too.
     fields.retain(|name| !name.ends_with('*'));
-    let before = judge(fields.union(stopped).cloned().collect::<BTreeSet<String>>());
-    let before: BTreeSet<_> = before.iter().map(|one| (&one.header.file, one.header.line)).collect();
+    let before = unmatchable_with(fields.union(stopped).cloned().collect::<BTreeSet<String>>());
+    let before: BTreeSet<_> = before.iter().map(|rule| (&rule.header.file, rule.header.line)).collect();
     let applies = |audience: &Audience| match audience {
         Audience::Platform => true,
         Audience::Tenants => tenant != PLATFORM,
-        Audience::Tenant(only) => **only == *tenant,
+        Audience::Tenant(owner) => **owner == *tenant,
     };
-    let after = judge(fields).into_iter().filter(|one| applies(&one.header.audience));
+    let after = unmatchable_with(fields).into_iter().filter(|rule| applies(&rule.header.audience));
     after
-        .filter(|one| !before.contains(&(&one.header.file, one.header.line)))
-        .flat_map(|one| one.missing_fields)
+        .filter(|rule| !before.contains(&(&rule.header.file, rule.header.line)))
+        .flat_map(|rule| rule.missing_fields)
         .collect()
 }
 
@@ -146,10 +150,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_stay_unread_and_new_losses_are_faults_once() {
-        let mut unread = Unread::default();
+    fn unread_files_and_losses_are_reported_once() {
+        let mut unread = UnreadInput::default();
         assert!((0..100).all(|check| unread.check(false, check % UNREAD_CHECKS / 4, 0).is_empty()));
-        let faults: Vec<_> = (0..100).flat_map(|_| unread.check(false, 48, 2)).map(|(_, what)| what).collect();
+        let faults: Vec<_> =
+            (0..100).flat_map(|_| unread.check(false, 48, 2)).map(|(_, description)| description).collect();
         assert_eq!(faults, ["2 files or datagrams were lost", "48 files wait or cannot be read"]);
     }
 }

@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 
 /// An entity and the number of events that involve it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Concerned {
+#[schema(as = Concerned)]
+pub struct EntityEventCount {
     /// The entity's kind and name, such as `user:ann`.
     pub entity: String,
     /// The number of events.
@@ -17,13 +18,14 @@ pub struct Concerned {
 
 /// The entities of one kind that an alert or incident involves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct About {
+#[schema(as = About)]
+pub struct EntityKindSummary {
     /// The kind: `user`, `address`, `number`, `host`, `badge`, `session`, `tenant`, `node` or `region`.
     pub kind: String,
     /// The number of listed entities of this kind. `others` tells whether there are more.
     pub count: u64,
     /// The entities with the most events, at most three.
-    pub first: Vec<Concerned>,
+    pub first: Vec<EntityEventCount>,
     /// Whether there are more entities of this kind than are stored.
     pub others: bool,
 }
@@ -54,7 +56,7 @@ pub struct AlertView {
     /// The time of the most recent of them, in Unix milliseconds.
     pub last_event_ms: u64,
     /// A summary of the entities involved.
-    pub about: Vec<About>,
+    pub about: Vec<EntityKindSummary>,
     /// The alert that replaces this one, if a late event invalidated it.
     pub superseded_by: Option<String>,
 }
@@ -72,7 +74,7 @@ pub struct AlertDetail {
     /// The entities involved, including those of events that continued the burst: kind and name, such as `user:ann`.
     pub entities: Vec<String>,
     /// The same entities with the number of events for each.
-    pub concerned: Vec<Concerned>,
+    pub concerned: Vec<EntityEventCount>,
     /// The number of further involvements of entities that are not listed because there are too many.
     pub not_named: u64,
     /// The rule's description, as loaded by the responding node.
@@ -141,7 +143,7 @@ pub struct AlertList {
     pub next: Option<String>,
     /// With `counts=true`: the alerts of all pages by rule, most first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub counts: Vec<AlertsOfRule>,
+    pub counts: Vec<RuleAlertCount>,
     /// The reason why the filter may match nothing, such as a name that does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
@@ -149,7 +151,8 @@ pub struct AlertList {
 
 /// The alerts of one rule that match a filter.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct AlertsOfRule {
+#[schema(as = AlertsOfRule)]
+pub struct RuleAlertCount {
     /// The rule's id.
     pub rule: String,
     /// The rule's title in its newest alert.

@@ -1,6 +1,6 @@
 //! The status of detection: active rules, rules on trial, counters and backlog.
 
-use super::alert::Concerned;
+use super::alert::EntityEventCount;
 use super::severity::Severity;
 use api::types::PageBounds;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ pub struct DetectionStatus {
     /// The node that responded.
     pub node: String,
     /// The rules that this node has loaded.
-    pub rules: KnownRules,
+    pub rules: LoadedRules,
     /// All shards of the detector.
     pub shards: Vec<ShardStatus>,
     /// The limits of tenants' rules: an entry for each configured tenant, then one for all others. Empty if only the
@@ -25,7 +25,8 @@ pub struct DetectionStatus {
 
 /// The set of rules that a node has loaded.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct KnownRules {
+#[schema(as = KnownRules)]
+pub struct LoadedRules {
     /// A hash of everything in the rules that alerts depend on.
     pub set: String,
     /// The number of rules on single events.
@@ -70,7 +71,7 @@ pub struct ShardReport {
     /// active.
     pub phase: String,
     /// The rules on trial.
-    pub trial: Option<RulesOnTrial>,
+    pub trial: Option<RolloutView>,
     /// Rules that failed their trial. They are not tried again until they change.
     pub rejected: Option<RejectedRules>,
     /// The number of alerts that rules with `shadow: true` would have raised, for the hundred rules with the most.
@@ -90,7 +91,8 @@ pub struct ShardReport {
 
 /// Rules on trial.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct RulesOnTrial {
+#[schema(as = RulesOnTrial)]
+pub struct RolloutView {
     /// A hash of the rules.
     pub set: String,
     /// The start of this phase of the trial, in Unix milliseconds.
@@ -102,12 +104,13 @@ pub struct RulesOnTrial {
     /// The number of rules that are new or changed in meaning.
     pub new: u64,
     /// The hundred of them with the most alerts.
-    pub rules: Vec<RuleOnTrial>,
+    pub rules: Vec<RolloutRuleView>,
 }
 
 /// A rule on trial.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct RuleOnTrial {
+#[schema(as = RuleOnTrial)]
+pub struct RolloutRuleView {
     /// The rule's id.
     pub rule: String,
     /// The number of alerts that the rule raised, or would have raised, in this phase.
@@ -216,12 +219,13 @@ pub struct RuleView {
     /// The rollout status as text: `in charge`, `on trial in shadow`…
     pub status: String,
     /// The progress of the rule's trial; `null` if it is not on trial.
-    pub trial: Option<RuleTrial>,
+    pub trial: Option<RuleRolloutProgress>,
 }
 
 /// The progress of a rule's trial. Each rule has its own time: edits of unrelated rules do not change it.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct RuleTrial {
+#[schema(as = RuleTrial)]
+pub struct RuleRolloutProgress {
     /// The phase: `shadow`, then `watched` after the rule became active.
     pub phase: String,
     /// The start of the phase, in Unix milliseconds.
@@ -247,7 +251,7 @@ pub struct RuleDetail {
     /// The content of that file, if the responding node has it.
     pub runbook_text: Option<String>,
     /// The rules on single events that this rule is made of. Exceptions are written for these.
-    pub made_of: Vec<RuleSource>,
+    pub made_of: Vec<BaseRuleView>,
     /// The other rules that alert from the same events, so that an exception silences them too. Only for the platform.
     #[serde(default)]
     pub shares_events_with: Vec<String>,
@@ -255,7 +259,7 @@ pub struct RuleDetail {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pack_folder: Option<String>,
     /// The first alerts that the rule would have raised in shadow mode, at most five.
-    pub would_raise: Vec<WouldRaise>,
+    pub would_raise: Vec<ShadowAlertView>,
     /// The fields of events that can name a `user`, an `address`, a `host` or a `badge`, for writing an exception.
     #[serde(default)]
     pub entity_fields: BTreeMap<String, Vec<String>>,
@@ -290,7 +294,8 @@ pub struct RuleException {
 
 /// A rule on single events and its log source.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct RuleSource {
+#[schema(as = RuleSource)]
+pub struct BaseRuleView {
     /// The rule's name, or its id if it has no name.
     pub rule: String,
     /// The product of the log source.
@@ -303,7 +308,8 @@ pub struct RuleSource {
 
 /// An alert that a rule in shadow mode would have raised.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct WouldRaise {
+#[schema(as = WouldRaise)]
+pub struct ShadowAlertView {
     /// The time of its first event, in Unix milliseconds.
     pub first_ms: u64,
     /// The time of its last event, in Unix milliseconds.
@@ -311,13 +317,14 @@ pub struct WouldRaise {
     /// The number of its events.
     pub events: u64,
     /// The entities that most of the events involve.
-    pub concerned: Vec<Concerned>,
+    pub concerned: Vec<EntityEventCount>,
 }
 
 /// A request to activate a rule that is on trial.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ChargeRule {
+#[schema(as = ChargeRule)]
+pub struct PromoteRule {
     /// The reason, for the audit trail.
     #[schema(max_length = 2048)]
     pub why: Option<String>,
@@ -332,7 +339,7 @@ pub struct SourceReport {
     /// Each source on each node that has received its events, by tenant and name.
     pub sources: Vec<SourceView>,
     /// The rules of the responding node that cannot match, by reason. Those that lack fields come first.
-    pub unfed: Vec<UnfedRules>,
+    pub unfed: Vec<InactiveRules>,
     /// The nodes that did not respond. Their sources are missing, so rules may be listed wrongly.
     pub unreached: Vec<String>,
 }
@@ -365,7 +372,8 @@ pub struct SourceView {
 
 /// Rules and correlations that cannot match for the same reason.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct UnfedRules {
+#[schema(as = UnfedRules)]
+pub struct InactiveRules {
     /// The log source that they read, such as `product: linux, service: sshd`, or `any`.
     pub log_source: String,
     /// The fields that they need and its events lack. Empty if no event of the log source arrives.

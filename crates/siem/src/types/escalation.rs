@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// An example policy for the OpenAPI document.
-const POLICY: &str = r#"version = 1
+const EXAMPLE_POLICY: &str = r#"version = 1
 [[person]]
 login = "ann"
 email = "ann@example.org"
@@ -41,7 +41,7 @@ pub struct PolicyView {
 #[serde(deny_unknown_fields)]
 pub struct ApplyPolicy {
     /// The document, in TOML.
-    #[schema(min_length = 1, max_length = 49152, example = json!(POLICY))]
+    #[schema(min_length = 1, max_length = 49152, example = json!(EXAMPLE_POLICY))]
     pub text: String,
     /// The reason for the change.
     #[schema(max_length = 2048)]

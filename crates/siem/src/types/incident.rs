@@ -1,7 +1,7 @@
 //! Received events, and incidents as the API returns them.
 
-use super::alert::{About, AlertView, Concerned};
-use super::incident_act::ClockView;
+use super::alert::{AlertView, EntityEventCount, EntityKindSummary};
+use super::incident_action::DeadlineView;
 use super::severity::{IncidentStatus, Priority, Severity};
 use api::types::{Etag, PageBounds};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,8 @@ use utoipa::ToSchema;
 
 /// The result of sending events. They are stored durably and will be evaluated.
 #[derive(Clone, Debug, Serialize, ToSchema)]
-pub struct Ingested {
+#[schema(as = Ingested)]
+pub struct IngestResponse {
     /// The number of events in the request.
     pub accepted: u64,
     /// The number of them that had been received before. They are stored only once.
@@ -121,7 +122,7 @@ pub struct IncidentSummary {
     /// The number of its alerts.
     pub alert_count: u64,
     /// A summary of the entities involved, for all incidents that the row stands for.
-    pub about: Vec<About>,
+    pub about: Vec<EntityKindSummary>,
     /// The ids of the other incidents that this row stands for, at most 500, if `alike` was requested.
     pub alike: Vec<String>,
     /// The earliest open reporting deadline, in Unix milliseconds; `null` if there is none.
@@ -149,9 +150,9 @@ pub struct IncidentView {
     /// The entities involved and their connections.
     pub graph: EntityGraph,
     /// All stored entities with the least number of events for each, including those that the graph omits.
-    pub concerned: Vec<Concerned>,
+    pub concerned: Vec<EntityEventCount>,
     /// The legal and contractual reporting deadlines.
-    pub clocks: Vec<ClockView>,
+    pub clocks: Vec<DeadlineView>,
     /// The post-mortem: what happened, why, and what prevents it from happening again.
     pub post_mortem: Option<String>,
     /// The ids of incidents that were merged into this one.
@@ -310,7 +311,7 @@ pub struct IncidentNote {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Timeline {
     /// The events, alerts and actions.
-    pub moments: Vec<Moment>,
+    pub moments: Vec<TimelineEntry>,
     /// The least number of events that are not listed: those beyond the size limit, and the rest of a burst.
     pub left_out: u64,
 }
@@ -318,7 +319,8 @@ pub struct Timeline {
 /// An item of a timeline.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", tag = "kind")]
-pub enum Moment {
+#[schema(as = Moment)]
+pub enum TimelineEntry {
     /// An event of one or more alerts.
     #[schema(title = "MomentOfEvent")]
     Event {
@@ -357,7 +359,7 @@ pub enum Moment {
     },
 }
 
-impl Moment {
+impl TimelineEntry {
     pub(crate) const fn time_ms(&self) -> u64 {
         match self {
             Self::Event { time_ms, .. } | Self::Alert { time_ms, .. } | Self::Act { time_ms, .. } => *time_ms,

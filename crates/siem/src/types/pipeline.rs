@@ -96,7 +96,8 @@ pub struct DeadLetterView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"node": "eu-1", "component": "firewall"}))]
-pub struct ChosenLetters {
+#[schema(as = ChosenLetters)]
+pub struct DeadLetterSelection {
     /// The node that stores them. Other nodes refuse the request.
     #[schema(min_length = 1, max_length = 512)]
     pub node: String,
@@ -116,7 +117,8 @@ pub struct ChosenLetters {
 
 /// The result of an operation on dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
-pub struct LettersDone {
+#[schema(as = LettersDone)]
+pub struct DeadLettersAffected {
     /// The number of dead letters affected.
     pub count: u64,
     /// The number of dead letters that were left because only a sample of the event is stored.

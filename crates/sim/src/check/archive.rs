@@ -21,7 +21,7 @@ type Archived = BTreeMap<(String, u64), u64>;
 pub async fn has_each_event_once(world: &World) -> Result<(), String> {
     let all = Vec::from_iter(world.handles.lock().values().map(|handle| Arc::clone(&handle.topics)));
     let mut regions = BTreeMap::new();
-    for topics in all.iter().filter(|topics| topics.search.archive().is_some()) {
+    for topics in all.iter().filter(|topics| topics.search.archive_worker().is_some()) {
         let streams = streams::names(&topics.node).into_iter().filter(|stream| streams::is_local(&topics.node, stream));
         let ends = streams.map(|stream| (streams::head(&topics.node, &stream), stream)).collect::<Vec<_>>();
         let until = Instant::now() + WITHIN;
@@ -43,7 +43,7 @@ pub async fn has_each_event_once(world: &World) -> Result<(), String> {
 }
 
 async fn is_written(topics: &Topics, ends: &[(u64, String)]) -> Result<(), String> {
-    let worker = topics.search.archive().expect("the node has an archive");
+    let worker = topics.search.archive_worker().expect("the node has an archive");
     worker.catalog.refresh().await.map_err(|error| error.to_string())?;
     let behind = ends.iter().find(|(end, stream)| worker.first_unwritten(stream) < *end);
     behind.map_or(Ok(()), |(end, stream)| {
@@ -52,7 +52,7 @@ async fn is_written(topics: &Topics, ends: &[(u64, String)]) -> Result<(), Strin
 }
 
 async fn read(topics: &Topics) -> Result<Archived, String> {
-    let catalog = &topics.search.archive().expect("the node has an archive").catalog;
+    let catalog = &topics.search.archive_worker().expect("the node has an archive").catalog;
     let mut files = Vec::new();
     catalog.refresh().await.map_err(|error| error.to_string())?;
     for file in catalog.archive.files() {
@@ -75,11 +75,13 @@ async fn read(topics: &Topics) -> Result<Archived, String> {
 /// Only the events of an erased tenant may be missing.
 fn compare(topics: &Topics, ends: &[(u64, String)], archived: &Archived) -> Result<(), String> {
     let node = &topics.node;
-    let worker = topics.search.archive().expect("the node has an archive");
+    let worker = topics.search.archive_worker().expect("the node has an archive");
     let erased = worker.policy(node).map_err(|error| error.to_string())?.erased;
     for (end, stream) in ends {
         let mut from = 0;
-        while let turn @ streams::Turn { last: Some(last), .. } = streams::turn(node, None, stream, from) {
+        while let turn @ streams::StreamBatch { last: Some(last), .. } =
+            streams::read_batch_or_empty(node, None, stream, from)
+        {
             for (sequence, taken) in turn.events.into_iter().filter(|(sequence, _)| sequence < end) {
                 let Some(taken) = taken else { continue };
                 let entry = serde_json::from_slice::<serde_json::Value>(&taken.raw.bytes).unwrap_or_default();

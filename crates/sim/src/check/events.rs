@@ -15,8 +15,8 @@ use machine::keys;
 use model::codec::decode;
 use model::{Record, TenantId, Value};
 use pipeline::sink::Topic;
-use siem::detection::record::SUPERSEDED_BY;
-use siem::ingest::event_log::Taken;
+use siem::detection::transactions::SUPERSEDED_BY;
+use siem::ingest::event_log::LoggedEvent;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ fn deduplicated(node: &replica::Node) -> Vec<Event> {
     let mut known = BTreeSet::new();
     let event = |(sequence, bytes): (u64, Vec<u8>)| {
         let position = Some(Position { stream: stream.as_str().into(), sequence });
-        let taken = Taken::read(&bytes).ok()?;
+        let taken = LoggedEvent::decode(&bytes).ok()?;
         let raw = RawEvent { position, ..taken.raw.clone() };
         let event = detection::normalise::normalise_for(&raw, taken.owner()).ok()?;
         let is_new = event.text("metadata.uid").is_none_or(|uid| known.insert(uid.to_owned()));
@@ -154,7 +154,7 @@ pub fn undelivered(node: &replica::Node, outside: &ExternalSink) -> Option<Strin
 pub fn misfiled(node: &replica::Node) -> Vec<String> {
     let stored = stored(node);
     let mut filed = BTreeMap::<String, u32>::new();
-    for incident in siem::incidents::cache::incidents(node).unwrap_or_default() {
+    for incident in siem::incidents::cache::load_incidents(node).unwrap_or_default() {
         for alert in incident.alerts.keys() {
             *filed.entry(alert.to_string()).or_default() += 1;
         }

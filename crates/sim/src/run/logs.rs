@@ -33,7 +33,7 @@ pub(super) fn shape(seed: u64) -> Shape {
         is_elastic: false,
         nodes: NODES,
         groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(50)),
-        rules: RuleSnapshot::of(setup::rules()),
+        rules: RuleSnapshot::new(setup::rules()),
         sizes: machine::ChunkSizes::default(),
         has_backups: false,
         without_destination: None,

@@ -36,7 +36,7 @@ pub(crate) fn shape(swarm: &Swarm) -> Shape {
         is_elastic: false,
         nodes: nodes_of(seed),
         groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(30)),
-        rules: RuleSnapshot::of(detection::rules::RuleSet::default()),
+        rules: RuleSnapshot::new(detection::rules::RuleSet::default()),
         sizes: machine::ChunkSizes { chunk_bytes: PIECE_BYTES },
         bootstrap: setup::bootstrap(seed, true),
         has_backups: swarm.has(Feature::Backups),

@@ -9,7 +9,7 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Stylize as _};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Paragraph, Wrap};
-use siem::types::{EntityGraph, IncidentStatus, IncidentSummary, IncidentView, Moment, Severity, Timeline};
+use siem::types::{EntityGraph, IncidentStatus, IncidentSummary, IncidentView, Severity, Timeline, TimelineEntry};
 
 /// The help screen: each key with its explanation.
 const KEYS: [(&str, &str); 19] = [
@@ -142,13 +142,15 @@ fn detail(frame: &mut Frame<'_>, area: Rect, state: &State, open: &Open, now_ms:
 }
 
 fn timeline(timeline: &Timeline) -> Vec<Line<'static>> {
-    let line = |moment: &Moment| {
+    let line = |moment: &TimelineEntry| {
         let (time_ms, kind, description) = match moment {
-            Moment::Event { time_ms, text, entities, .. } => (time_ms, "event  ".dim(), show::event(text, entities)),
-            Moment::Alert { time_ms, title, severity, .. } => {
+            TimelineEntry::Event { time_ms, text, entities, .. } => {
+                (time_ms, "event  ".dim(), show::event(text, entities))
+            }
+            TimelineEntry::Alert { time_ms, title, severity, .. } => {
                 (time_ms, Span::styled("alert  ", colour(&text(severity))), format!("{title} [{}]", text(severity)))
             }
-            Moment::Act { time_ms, note: one, .. } => (time_ms, "action ".fg(Color::Green), note(one)),
+            TimelineEntry::Act { time_ms, note: one, .. } => (time_ms, "action ".fg(Color::Green), note(one)),
         };
         Line::from(vec![format!("{}  ", time(*time_ms)).dim(), kind, plain(&description).into()])
     };

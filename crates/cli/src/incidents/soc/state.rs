@@ -8,8 +8,8 @@ use crate::terminal::show::{now_ms, parse_span, short, text};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::{Value, json};
 use siem::types::{
-    Assign, Close, Comment, IncidentList, IncidentStatus, IncidentSummary, IncidentView, Merge, SetStatus, Suppress,
-    Timeline,
+    Assign, Close, Comment, IncidentList, IncidentStatus, IncidentSummary, IncidentView, Merge, MuteIncident,
+    SetStatus, Timeline,
 };
 
 /// The maximum number of rows in the list.
@@ -420,7 +420,7 @@ impl State {
         match parse_span(span) {
             Ok(span_ms) if !why.trim().is_empty() => {
                 let until_ms = now_ms().saturating_add(span_ms);
-                self.act("suppress", json!(Suppress { until_ms, why: why.trim().to_owned() }), false)
+                self.act("suppress", json!(MuteIncident { until_ms, why: why.trim().to_owned() }), false)
             }
             _ => {
                 self.subject = None;

@@ -4,7 +4,7 @@ use crate::connection::Remote;
 use crate::terminal::show::{self, cells, list, plain, text, time};
 use clap::Subcommand;
 use holdfast_client::encode;
-use siem::types::{ChargeRule, RuleDetail, RuleList, RuleView, WouldRaise};
+use siem::types::{PromoteRule, RuleDetail, RuleList, RuleView, ShadowAlertView};
 
 const PATH: &str = "/v1/detection/rules";
 
@@ -41,7 +41,7 @@ pub async fn run(command: &Command) -> anyhow::Result<()> {
         }
         Command::Promote { rule, reason, remote } => {
             let path = format!("{PATH}/{}/charge", encode(rule));
-            let body = ChargeRule { why: reason.clone() };
+            let body = PromoteRule { why: reason.clone() };
             remote.print(&remote.connect().await?.post(&path, &body).await?, promoted)
         }
     }
@@ -84,8 +84,9 @@ fn describe(detail: RuleDetail) -> String {
             trial.alerts
         ));
     }
-    let row =
-        |one: &WouldRaise| cells![time(one.last_ms), one.events, list(one.concerned.iter().map(|one| &one.entity))];
+    let row = |one: &ShadowAlertView| {
+        cells![time(one.last_ms), one.events, list(one.concerned.iter().map(|one| &one.entity))]
+    };
     let rows = detail.would_raise.iter().map(row);
     let raised =
         show::section("The first alerts that it would have raised", ["last event", "events", "entities"], rows);

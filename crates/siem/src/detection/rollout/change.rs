@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// The phase that rules have entered. The usual order is `Shadow`, `Active`, `Settled`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum PhaseChangeKind {
     /// The rules run in shadow.
     Shadow,
     /// The rules are active, and watched.
@@ -29,27 +29,27 @@ pub(crate) enum Kind {
 
 /// A change of several rules at the same time.
 #[derive(Clone, Debug)]
-pub(crate) struct Change {
-    pub(crate) kind: Kind,
+pub(crate) struct PhaseChange {
+    pub(crate) kind: PhaseChangeKind,
     /// The identity of the first changed rules.
     set: RuleSetId,
     rules: Vec<Arc<str>>,
     faults: Vec<AbortReason>,
 }
 
-impl Change {
-    pub fn of<'a>(
-        kind: Kind,
+impl PhaseChange {
+    pub fn new<'a>(
+        kind: PhaseChangeKind,
         set: RuleSetId,
         rules: impl IntoIterator<Item = &'a Arc<str>>,
-        why: Option<AbortReason>,
+        fault: Option<AbortReason>,
     ) -> Self {
-        Self { kind, set, rules: rules.into_iter().cloned().collect(), faults: why.into_iter().collect() }
+        Self { kind, set, rules: rules.into_iter().cloned().collect(), faults: fault.into_iter().collect() }
     }
 
     /// Replaces the ids of the first rules by their names.
-    pub fn named(mut self, rules: &RuleSet) -> Self {
-        for id in self.rules.iter_mut().take(NAMED_MAX) {
+    pub fn with_rule_names(mut self, rules: &RuleSet) -> Self {
+        for id in self.rules.iter_mut().take(LISTED_MAX) {
             if let Some(name) = rules.header(id).and_then(|header| header.name.clone()) {
                 *id = name;
             }
@@ -73,19 +73,19 @@ impl Change {
     }
 
     /// Returns the reason why the new rules failed, or `None` if they did not.
-    pub(crate) fn refusal(&self) -> Option<String> {
+    pub(crate) fn failure_reason(&self) -> Option<String> {
         self.is_failure().then(|| self.reasons())
     }
 
     fn reasons(&self) -> String {
-        let mut all: Vec<Arc<str>> = self.faults.iter().map(|fault| fault_text(fault).into()).collect();
-        all.dedup();
-        join_first(&all, "; ")
+        let mut texts: Vec<Arc<str>> = self.faults.iter().map(|fault| fault_text(fault).into()).collect();
+        texts.dedup();
+        join_first(&texts, "; ")
     }
 
     /// Returns an alert if the new rules have failed, since people rely on the rules that they requested.
-    pub fn alert(&self, now_ms: u64) -> Option<Alert> {
-        let why = self.refusal()?;
+    pub fn failure_alert(&self, now_ms: u64) -> Option<Alert> {
+        let reason = self.failure_reason()?;
         let event = EventSummary {
             id: EventId::from_bytes(*self.set.as_bytes().first_chunk().expect("a hash has 32 bytes")),
             time_ms: now_ms,
@@ -100,14 +100,14 @@ impl Change {
             semantic_hash: self.set,
             tags: Vec::new(),
         };
-        let key = BTreeMap::from([("why".to_owned(), why)]);
+        let key = BTreeMap::from([("why".to_owned(), reason)]);
         Some(Alert::new("platform".into(), reference, Severity::Medium, key, vec![event]))
     }
 }
 
-fn join_first(all: &[Arc<str>], separator: &str) -> String {
-    let first = all[..all.len().min(NAMED_MAX)].join(separator);
-    match all.len().saturating_sub(NAMED_MAX) {
+fn join_first(texts: &[Arc<str>], separator: &str) -> String {
+    let first = texts[..texts.len().min(LISTED_MAX)].join(separator);
+    match texts.len().saturating_sub(LISTED_MAX) {
         0 => first,
         more => format!("{first}{separator}and {more} more"),
     }
@@ -126,17 +126,17 @@ pub(super) fn fault_text(fault: &AbortReason) -> String {
     }
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for PhaseChange {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let became = match self.kind {
-            Kind::Shadow => "on trial in shadow",
-            Kind::Active => "in charge, and watched",
-            Kind::Settled => "in charge",
-            Kind::Immediate => "in charge at once",
-            Kind::RolledBack => "rolled back",
-            Kind::Discarded => "discarded",
+        let label = match self.kind {
+            PhaseChangeKind::Shadow => "on trial in shadow",
+            PhaseChangeKind::Active => "in charge, and watched",
+            PhaseChangeKind::Settled => "in charge",
+            PhaseChangeKind::Immediate => "in charge at once",
+            PhaseChangeKind::RolledBack => "rolled back",
+            PhaseChangeKind::Discarded => "discarded",
         };
-        write!(formatter, "{became}")?;
+        write!(formatter, "{label}")?;
         if !self.rules.is_empty() {
             write!(formatter, ": {}", join_first(&self.rules, ", "))?;
         }

@@ -7,10 +7,10 @@ use detection::report::Forecast;
 use detection::{Severity, SourceKind};
 use proptest::prelude::*;
 
-fn rules_of(threshold: u32, level: &str, more: &str) -> Arc<RuleSet> {
+fn threshold_rules_with(threshold: u32, level: &str, extra_yaml: &str) -> Arc<RuleSet> {
     let text = format!(
         "title: Knock\nname: knock\nlogsource: {{product: doors}}\ndetection: {{s: {{door: '*'}}, condition: s}}\n\
-         level: low\n---\ntitle: Knocks\nname: knocks\nlevel: {level}\n{more}correlation: {{type: event_count, \
+         level: low\n---\ntitle: Knocks\nname: knocks\nlevel: {level}\n{extra_yaml}correlation: {{type: event_count, \
          rules: [knock], group-by: [door], timespan: 5m, condition: {{gte: {threshold}}}}}\n"
     );
     let (rules, errors) = detection::rules::load_texts(vec![("a.yml".into(), text)]);
@@ -18,12 +18,12 @@ fn rules_of(threshold: u32, level: &str, more: &str) -> Arc<RuleSet> {
     Arc::new(rules)
 }
 
-fn rules(threshold: u32) -> Arc<RuleSet> {
-    rules_of(threshold, "medium", "")
+fn threshold_rules(threshold: u32) -> Arc<RuleSet> {
+    threshold_rules_with(threshold, "medium", "")
 }
 
 /// Returns independent rules on single events, each for a door of its own.
-fn doors(doors: &[&str]) -> Arc<RuleSet> {
+fn door_rules(doors: &[&str]) -> Arc<RuleSet> {
     let rule = |door: &&str| {
         let name = door.split(',').next().unwrap();
         let text = format!(
@@ -37,29 +37,29 @@ fn doors(doors: &[&str]) -> Arc<RuleSet> {
     Arc::new(rules)
 }
 
-fn knock_at(number: u64, door: u64) -> RawEvent {
+fn knock_event(number: u64, door: u64) -> RawEvent {
     let text = format!("{{\"product\":\"doors\",\"door\":\"d{door}\",\"time\":{}}}", 1_000 + number);
     let position = Some(detection::Position { stream: "events/eu".into(), sequence: number });
     RawEvent { source: SourceKind::Ndjson, received_ms: 1_000 + number, position, bytes: Bytes::from(text) }
 }
 
 /// A shard without a node: its detector and its rollout.
-struct Shard {
+struct TestShard {
     rollouts: Rollouts,
     detector: Detector,
-    number: u64,
+    next_sequence: u64,
 }
 
-impl Shard {
-    fn new(known: Arc<RuleSet>, limits: RolloutLimits) -> Self {
-        let detector = Detector::new(Arc::clone(&known), DetectorOptions::default());
-        Self { rollouts: Rollouts::new(known, limits), detector, number: 0 }
+impl TestShard {
+    fn new(initial: Arc<RuleSet>, limits: RolloutLimits) -> Self {
+        let detector = Detector::new(Arc::clone(&initial), DetectorOptions::default());
+        Self { rollouts: Rollouts::new(initial, limits), detector, next_sequence: 0 }
     }
 
     fn knock(&mut self, now_ms: u64, door: u64) -> Vec<Effect> {
         let mut effects = Vec::new();
-        let raw = knock_at(self.number, door);
-        self.number += 1;
+        let raw = knock_event(self.next_sequence, door);
+        self.next_sequence += 1;
         self.detector.process_raw(now_ms, &raw, &mut effects).unwrap();
         self.rollouts.process(now_ms, &raw, detection::EventOwner::FromEvent);
         self.rollouts.observe(now_ms, 1, &effects);
@@ -72,18 +72,18 @@ impl Shard {
     }
 
     /// Requests rules whose forecast is not available yet.
-    fn propose_early(&mut self, now_ms: u64, new: &Arc<RuleSet>) {
+    fn propose_without_forecast(&mut self, now_ms: u64, new: &Arc<RuleSet>) {
         self.rollouts.propose(now_ms, Arc::clone(new), None);
     }
 
     /// Applies the decisions, and returns the changes as text.
-    fn settle(&mut self) -> Vec<String> {
-        let told = self.rollouts.changes();
+    fn apply_changes(&mut self) -> Vec<String> {
+        let changes = self.rollouts.take_changes();
         self.rollouts.apply(&mut self.detector);
-        told.iter().map(ToString::to_string).collect()
+        changes.iter().map(ToString::to_string).collect()
     }
 
-    fn works_with(&self, rules: &RuleSet) -> bool {
+    fn is_active(&self, rules: &RuleSet) -> bool {
         self.detector.rules().content_hash() == rules.content_hash()
             && self.rollouts.active().content_hash() == rules.content_hash()
     }
@@ -94,329 +94,338 @@ fn limits(shadow_ms: u64) -> RolloutLimits {
 }
 
 #[test]
-fn new_rules_run_in_shadow_and_then_are_in_charge() {
-    let old = rules(3);
-    let new = rules(4);
-    let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
+fn new_rules_run_in_shadow_then_activate() {
+    let old = threshold_rules(3);
+    let new = threshold_rules(4);
+    let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
     shard.propose(0, &old);
-    assert_eq!(shard.settle(), Vec::<String>::new(), "the same rules are nothing new");
+    assert_eq!(shard.apply_changes(), Vec::<String>::new(), "the same rules are nothing new");
     shard.propose(0, &new);
     shard.rollouts.tick(5_000, 5_000);
-    assert_eq!(shard.settle(), ["on trial in shadow: knocks"]);
-    assert!(shard.works_with(&old));
+    assert_eq!(shard.apply_changes(), ["on trial in shadow: knocks"]);
+    assert!(shard.is_active(&old));
     shard.rollouts.tick(10_000, 10_000);
-    assert_eq!(shard.settle(), ["in charge, and watched: knocks"]);
-    assert!(shard.works_with(&new));
+    assert_eq!(shard.apply_changes(), ["in charge, and watched: knocks"]);
+    assert!(shard.is_active(&new));
 }
 
 #[test]
-fn an_edit_of_another_rule_neither_begins_a_trial_again_nor_ends_it() {
-    let mut shard = Shard::new(doors(&["d1"]), limits(10_000));
-    shard.propose(0, &doors(&["d1", "d2"]));
-    assert_eq!(shard.settle(), ["on trial in shadow: d2"]);
+fn unrelated_edit_does_not_affect_rollout() {
+    let mut shard = TestShard::new(door_rules(&["d1"]), limits(10_000));
+    shard.propose(0, &door_rules(&["d1", "d2"]));
+    assert_eq!(shard.apply_changes(), ["on trial in shadow: d2"]);
     // One rule is added, one is edited, and one is removed again.
-    shard.propose(4_000, &doors(&["d1", "d2", "d3"]));
-    assert_eq!(shard.settle(), ["on trial in shadow: d3"]);
-    shard.propose(8_000, &doors(&["d1, d9", "d2", "d3"]));
-    shard.settle();
-    let last = doors(&["d1, d9", "d2"]);
+    shard.propose(4_000, &door_rules(&["d1", "d2", "d3"]));
+    assert_eq!(shard.apply_changes(), ["on trial in shadow: d3"]);
+    shard.propose(8_000, &door_rules(&["d1, d9", "d2", "d3"]));
+    shard.apply_changes();
+    let last = door_rules(&["d1, d9", "d2"]);
     shard.propose(9_000, &last);
-    shard.settle();
-    let trial = shard.rollouts.status(9_000).trial.unwrap();
-    let rule_phase = |rule: &str| (trial.phases[rule].since_ms, trial.phases[rule].until_ms);
+    shard.apply_changes();
+    let rollout = shard.rollouts.status(9_000).rollout.unwrap();
+    let rule_phase = |rule: &str| (rollout.phases[rule].since_ms, rollout.phases[rule].until_ms);
     assert_eq!((rule_phase("d2"), rule_phase("d1")), ((0, 10_000), (8_000, 18_000)));
     shard.rollouts.tick(10_000, 10_000);
-    assert_eq!(shard.settle(), ["in charge, and watched: d2"]);
+    assert_eq!(shard.apply_changes(), ["in charge, and watched: d2"]);
     assert_eq!((shard.knock(10_001, 2).len(), shard.knock(10_001, 9).len()), (1, 0));
     shard.rollouts.tick(18_000, 18_000);
-    assert_eq!(shard.settle(), ["in charge, and watched: d1"]);
-    assert!(shard.works_with(&last));
+    assert_eq!(shard.apply_changes(), ["in charge, and watched: d1"]);
+    assert!(shard.is_active(&last));
     assert_eq!(shard.knock(18_001, 9).len(), 1);
 }
 
 #[test]
-fn a_rule_that_raises_too_much_does_not_keep_others_out_of_charge() {
-    let mut shard = Shard::new(doors(&["d1"]), limits(10_000));
-    let new = doors(&["d1", "d2", "d3"]);
+fn noisy_rule_does_not_block_other_rules() {
+    let mut shard = TestShard::new(door_rules(&["d1"]), limits(10_000));
+    let new = door_rules(&["d1", "d2", "d3"]);
     shard.propose(0, &new);
-    shard.settle();
+    shard.apply_changes();
     (0..6).for_each(|number| assert!(shard.knock(number, 2).is_empty()));
-    let told = shard.settle();
-    assert!(told.len() == 1 && told[0].starts_with("discarded: d2 (d2 raised"), "{told:?}");
+    let changes = shard.apply_changes();
+    assert!(changes.len() == 1 && changes[0].starts_with("discarded: d2 (d2 raised"), "{changes:?}");
     shard.rollouts.tick(10_000, 10_000);
-    assert_eq!(shard.settle(), ["in charge, and watched: d3"]);
+    assert_eq!(shard.apply_changes(), ["in charge, and watched: d3"]);
     assert_eq!((shard.knock(10_001, 2).len(), shard.knock(10_001, 3).len()), (0, 1));
     let rejected = shard.rollouts.status(10_001).rejected.unwrap();
     assert_eq!(rejected.rules, [Arc::from("d2")]);
     // The rule is tried again only after its semantic hash has changed.
-    shard.propose(10_002, &doors(&["d1", "d2", "d3", "d4"]));
-    assert_eq!(shard.settle(), ["on trial in shadow: d4"]);
-    shard.propose(10_003, &doors(&["d1", "d2, d7", "d3", "d4"]));
-    assert_eq!(shard.settle(), ["on trial in shadow: d2"]);
+    shard.propose(10_002, &door_rules(&["d1", "d2", "d3", "d4"]));
+    assert_eq!(shard.apply_changes(), ["on trial in shadow: d4"]);
+    shard.propose(10_003, &door_rules(&["d1", "d2, d7", "d3", "d4"]));
+    assert_eq!(shard.apply_changes(), ["on trial in shadow: d2"]);
 }
 
 #[test]
-fn a_rule_that_somebody_wants_in_charge_comes_into_charge_at_once_and_is_watched() {
-    let mut shard = Shard::new(doors(&["d1"]), limits(10_000));
-    let new = doors(&["d1", "d2", "d3"]);
-    shard.propose_early(5_000, &new);
-    shard.settle();
-    let meaning = new.header("d2").unwrap().reference.semantic_hash;
-    let wanted = Promotion { rule: "d2".into(), meaning, at_ms: 4_000, by: "ann".into(), why: None };
-    let other = Promotion { meaning: shard.rollouts.active_id, ..wanted.clone() };
-    shard.rollouts.promote(6_000, &[other]);
-    assert_eq!(shard.settle(), Vec::<String>::new(), "the promotion is for another version of the rule");
-    shard.rollouts.promote(6_000, &[wanted]);
-    assert_eq!(shard.settle(), ["in charge, and watched: d2"]);
+fn promoted_rule_activates_immediately_and_is_watched() {
+    let mut shard = TestShard::new(door_rules(&["d1"]), limits(10_000));
+    let new = door_rules(&["d1", "d2", "d3"]);
+    shard.propose_without_forecast(5_000, &new);
+    shard.apply_changes();
+    let semantic_hash = new.header("d2").unwrap().reference.semantic_hash;
+    let promotion = Promotion { rule: "d2".into(), semantic_hash, at_ms: 4_000, by: "ann".into(), why: None };
+    let outdated = Promotion { semantic_hash: shard.rollouts.active_id, ..promotion.clone() };
+    shard.rollouts.promote(6_000, &[outdated]);
+    assert_eq!(shard.apply_changes(), Vec::<String>::new(), "the promotion is for another version of the rule");
+    shard.rollouts.promote(6_000, &[promotion]);
+    assert_eq!(shard.apply_changes(), ["in charge, and watched: d2"]);
     assert_eq!((shard.knock(6_001, 2).len(), shard.knock(6_001, 3).len()), (1, 0));
     (0..5).for_each(|_| assert_eq!(shard.knock(6_002, 2).len(), 1));
     shard.propose(6_003, &new);
-    let told = shard.settle();
-    assert!(told.len() == 1 && told[0].starts_with("rolled back: d2"), "{told:?}");
+    let changes = shard.apply_changes();
+    assert!(changes.len() == 1 && changes[0].starts_with("rolled back: d2"), "{changes:?}");
     assert_eq!(shard.knock(6_004, 2).len(), 0);
 }
 
 #[test]
-fn a_rule_that_is_taken_away_is_gone_at_once() {
-    let mut shard = Shard::new(doors(&["d1", "d2"]), limits(10_000));
-    let less = doors(&["d1"]);
-    shard.propose(0, &less);
-    assert_eq!(shard.settle(), ["in charge at once: d2"]);
-    assert!(shard.works_with(&less) && shard.rollouts.phase() == "steady");
+fn removed_rule_deactivates_immediately() {
+    let mut shard = TestShard::new(door_rules(&["d1", "d2"]), limits(10_000));
+    let fewer = door_rules(&["d1"]);
+    shard.propose(0, &fewer);
+    assert_eq!(shard.apply_changes(), ["in charge at once: d2"]);
+    assert!(shard.is_active(&fewer) && shard.rollouts.phase() == "steady");
 }
 
 #[test]
-fn rules_that_would_raise_too_much_never_come_into_charge_and_are_not_tried_again() {
-    let old = rules(3);
-    let new = rules(1);
-    let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
+fn noisy_shadow_rules_are_discarded_without_retry() {
+    let old = threshold_rules(3);
+    let new = threshold_rules(1);
+    let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
     shard.propose(0, &new);
-    shard.settle();
+    shard.apply_changes();
     for number in 0..6 {
         shard.knock(number, number);
     }
-    let changes = shard.rollouts.changes();
-    assert!(changes.len() == 1 && changes[0].kind == Kind::Discarded, "{changes:?}");
-    assert!(changes[0].refusal().unwrap().contains("knocks") && changes[0].alert(0).is_some(), "{changes:?}");
-    shard.settle();
-    assert!(shard.works_with(&old));
+    let changes = shard.rollouts.take_changes();
+    assert!(changes.len() == 1 && changes[0].kind == PhaseChangeKind::Discarded, "{changes:?}");
+    assert!(
+        changes[0].failure_reason().unwrap().contains("knocks") && changes[0].failure_alert(0).is_some(),
+        "{changes:?}"
+    );
+    shard.apply_changes();
+    assert!(shard.is_active(&old));
     shard.propose(10, &new);
-    assert_eq!(shard.settle(), Vec::<String>::new());
+    assert_eq!(shard.apply_changes(), Vec::<String>::new());
     // The repaired rule has the same semantic hash, and is accepted nevertheless.
-    let repaired = rules_of(1, "medium", "shadow: true\n");
+    let repaired = threshold_rules_with(1, "medium", "shadow: true\n");
     shard.propose(20, &repaired);
-    assert_eq!(shard.settle(), ["in charge at once: knock, knocks"], "a rule in shadow raises nothing");
-    assert!(shard.works_with(&repaired));
+    assert_eq!(shard.apply_changes(), ["in charge at once: knock, knocks"], "a rule in shadow raises nothing");
+    assert!(shard.is_active(&repaired));
 }
 
 #[test]
-fn what_is_raised_in_no_rules_name_says_nothing_about_rules_that_are_watched() {
-    let old = rules(3);
-    let new = rules(4);
-    let mut shard = Shard::new(old, limits(10_000));
+fn coverage_alerts_do_not_trigger_rollback() {
+    let old = threshold_rules(3);
+    let new = threshold_rules(4);
+    let mut shard = TestShard::new(old, limits(10_000));
     shard.propose(0, &new);
-    shard.settle();
+    shard.apply_changes();
     shard.rollouts.tick(10_000, 10_000);
-    assert_eq!(shard.settle(), ["in charge, and watched: knocks"]);
+    assert_eq!(shard.apply_changes(), ["in charge, and watched: knocks"]);
     let degraded =
         |n: u64| detection::engine::coverage_degraded_alert("platform".into(), n, "a", format!("{n} were lost"));
     let effects: Vec<Effect> = (0..100).map(|n| Effect::Alert(Arc::new(degraded(n)))).collect();
     shard.rollouts.observe(10_001, 100, &effects);
-    assert_eq!(shard.settle(), Vec::<String>::new());
-    assert!(shard.works_with(&new));
+    assert_eq!(shard.apply_changes(), Vec::<String>::new());
+    assert!(shard.is_active(&new));
 }
 
 #[test]
-fn what_a_backtest_saw_may_be_raised_and_until_it_is_known_rules_stay_in_shadow() {
+fn rules_stay_in_shadow_until_forecast_decides() {
     for (expected, change) in [(24_000, "in charge"), (0, "discarded")] {
-        let old = rules(3);
-        let new = rules(1);
-        let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
-        shard.propose_early(0, &new);
-        shard.settle();
+        let old = threshold_rules(3);
+        let new = threshold_rules(1);
+        let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
+        shard.propose_without_forecast(0, &new);
+        shard.apply_changes();
         (0..100).for_each(|number| assert_eq!(shard.knock(number, number), Vec::new()));
         shard.rollouts.tick(50_000, 50_000);
-        assert_eq!(shard.settle(), Vec::<String>::new(), "no decision without a forecast");
-        assert!(shard.works_with(&old));
-        let of = |rule: &str| (rule.into(), Forecast::new(expected, 86_400_000));
-        let forecast = Forecasts::from([of("knocks"), of("another shard's")]);
+        assert_eq!(shard.apply_changes(), Vec::<String>::new(), "no decision without a forecast");
+        assert!(shard.is_active(&old));
+        let forecast_for = |rule: &str| (rule.into(), Forecast::new(expected, 86_400_000));
+        let forecast = Forecasts::from([forecast_for("knocks"), forecast_for("another shard's")]);
         shard.rollouts.propose(50_000, Arc::clone(&new), Some(&forecast));
-        let told = shard.settle();
-        assert!(told.len() == 1 && told[0].starts_with(change), "{told:?}");
+        let changes = shard.apply_changes();
+        assert!(changes.len() == 1 && changes[0].starts_with(change), "{changes:?}");
     }
 }
 
 #[test]
-fn rules_in_charge_that_raise_too_much_are_rolled_back() {
-    let old = rules(3);
-    let new = rules(1);
-    let mut shard = Shard::new(Arc::clone(&old), limits(0));
+fn noisy_active_rules_are_rolled_back() {
+    let old = threshold_rules(3);
+    let new = threshold_rules(1);
+    let mut shard = TestShard::new(Arc::clone(&old), limits(0));
     shard.propose(0, &new);
-    shard.settle();
+    shard.apply_changes();
     shard.rollouts.tick(0, 0);
-    shard.settle();
-    assert!(shard.works_with(&new));
+    shard.apply_changes();
+    assert!(shard.is_active(&new));
     for number in 0..6 {
         shard.knock(10, number);
     }
-    let changes = shard.rollouts.changes();
-    assert!(changes.len() == 1 && changes[0].kind == Kind::RolledBack && changes[0].alert(0).is_some(), "{changes:?}");
-    shard.settle();
-    assert!(shard.works_with(&old));
+    let changes = shard.rollouts.take_changes();
+    assert!(
+        changes.len() == 1 && changes[0].kind == PhaseChangeKind::RolledBack && changes[0].failure_alert(0).is_some(),
+        "{changes:?}"
+    );
+    shard.apply_changes();
+    assert!(shard.is_active(&old));
 }
 
 #[test]
-fn rules_may_change_again_while_those_before_are_watched() {
-    let sets = [rules(3), rules(4), rules(5)];
-    let mut shard = Shard::new(Arc::clone(&sets[0]), limits(10_000));
-    for (place, now_ms) in [(1, 0), (2, 20_000)] {
-        shard.propose(now_ms, &sets[place]);
-        shard.settle();
+fn watched_rules_can_change_again() {
+    let sets = [threshold_rules(3), threshold_rules(4), threshold_rules(5)];
+    let mut shard = TestShard::new(Arc::clone(&sets[0]), limits(10_000));
+    for (index, now_ms) in [(1, 0), (2, 20_000)] {
+        shard.propose(now_ms, &sets[index]);
+        shard.apply_changes();
         shard.rollouts.tick(now_ms + 10_000, now_ms + 10_000);
-        shard.settle();
-        assert!(shard.works_with(&sets[place]), "{place}");
+        shard.apply_changes();
+        assert!(shard.is_active(&sets[index]), "{index}");
     }
 }
 
 #[test]
-fn a_change_that_is_taken_back_is_over_in_shadow_and_in_charge() {
-    let old = rules(3);
-    let new = rules(4);
-    let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
+fn revert_ends_rollout_in_either_phase() {
+    let old = threshold_rules(3);
+    let new = threshold_rules(4);
+    let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
     shard.propose(0, &new);
-    shard.settle();
+    shard.apply_changes();
     shard.propose(1_000, &old);
-    let changes = shard.rollouts.changes();
-    assert!(changes.len() == 1 && changes[0].kind == Kind::Discarded, "{changes:?}");
-    assert!(changes[0].alert(0).is_none() && changes[0].refusal().is_none(), "a revert is not a failure");
+    let changes = shard.rollouts.take_changes();
+    assert!(changes.len() == 1 && changes[0].kind == PhaseChangeKind::Discarded, "{changes:?}");
+    assert!(
+        changes[0].failure_alert(0).is_none() && changes[0].failure_reason().is_none(),
+        "a revert is not a failure"
+    );
     shard.rollouts.tick(20_000, 20_000);
-    shard.settle();
-    assert!(shard.works_with(&old));
+    shard.apply_changes();
+    assert!(shard.is_active(&old));
     // The change is undone, and then requested again.
     shard.propose(20_000, &new);
-    shard.settle();
+    shard.apply_changes();
     shard.rollouts.tick(30_000, 30_000);
-    shard.settle();
-    assert!(shard.works_with(&new));
+    shard.apply_changes();
+    assert!(shard.is_active(&new));
     shard.propose(31_000, &old);
-    shard.settle();
-    assert!(shard.works_with(&old), "the previous rules need no rollout");
+    shard.apply_changes();
+    assert!(shard.is_active(&old), "the previous rules need no rollout");
 }
 
 #[test]
-fn rules_that_mean_the_same_take_their_place_at_once() {
-    let old = rules(2);
-    let new = rules_of(2, "high", "");
-    let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
+fn same_semantic_hash_skips_rollout() {
+    let old = threshold_rules(2);
+    let new = threshold_rules_with(2, "high", "");
+    let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
     shard.knock(0, 7);
     shard.propose(0, &new);
-    assert_eq!(shard.settle(), ["in charge at once"]);
-    assert!(shard.works_with(&new));
+    assert_eq!(shard.apply_changes(), ["in charge at once"]);
+    assert!(shard.is_active(&new));
     let effects = shard.knock(1, 7);
     assert!(matches!(&effects[..], [Effect::Alert(alert)] if alert.severity == Severity::High), "{effects:?}");
 }
 
 #[test]
-fn what_began_under_one_set_goes_on_under_the_next_and_back_again() {
-    let old = rules(3);
-    let new = rules(4);
-    let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
+fn correlation_state_survives_activation_and_rollback() {
+    let old = threshold_rules(3);
+    let new = threshold_rules(4);
+    let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
     shard.propose(0, &new);
-    shard.settle();
+    shard.apply_changes();
     (0..2).for_each(|_| assert!(shard.knock(1, 1).is_empty()));
     shard.rollouts.tick(10_000, 10_000);
-    shard.settle();
-    assert!(shard.works_with(&new));
+    shard.apply_changes();
+    assert!(shard.is_active(&new));
     // The fourth event raises the alert, counting those that were seen in shadow.
     (0..2).for_each(|_| assert_eq!(shard.knock(10_001, 2), Vec::new()));
     assert_eq!(shard.knock(10_001, 1), Vec::new());
     assert_eq!(shard.knock(10_002, 1).len(), 1);
     shard.propose(10_003, &old);
-    shard.settle();
-    assert!(shard.works_with(&old));
+    shard.apply_changes();
+    assert!(shard.is_active(&old));
     assert_eq!(shard.knock(10_004, 2).len(), 1, "two of the three knocks came under the reverted rules");
 }
 
 /// An action on a shard.
 #[derive(Clone, Debug)]
-enum Happening {
+enum ShardAction {
     Propose(usize),
     /// The forecast for the last requested rules becomes available.
-    Foretell(u64),
+    Forecast(u64),
     Knock(u64),
     Tick(u64),
     /// The node carries out the decisions.
-    Settle,
+    Apply,
 }
 
-fn happenings() -> impl Strategy<Value = Vec<Happening>> {
-    let one = prop_oneof![
-        (0..6_usize).prop_map(Happening::Propose),
-        (0..9_u64).prop_map(Happening::Knock),
-        prop_oneof![Just(0_u64), Just(10_000)].prop_map(Happening::Foretell),
-        prop_oneof![Just(100_u64), Just(10_000), Just(50_000), Just(100_000)].prop_map(Happening::Tick),
-        Just(Happening::Settle),
+fn action_sequences() -> impl Strategy<Value = Vec<ShardAction>> {
+    let action = prop_oneof![
+        (0..6_usize).prop_map(ShardAction::Propose),
+        (0..9_u64).prop_map(ShardAction::Knock),
+        prop_oneof![Just(0_u64), Just(10_000)].prop_map(ShardAction::Forecast),
+        prop_oneof![Just(100_u64), Just(10_000), Just(50_000), Just(100_000)].prop_map(ShardAction::Tick),
+        Just(ShardAction::Apply),
     ];
-    proptest::collection::vec(one, 0..60)
+    proptest::collection::vec(action, 0..60)
 }
 
 proptest! {
     #[test]
-    fn whatever_happens_a_set_is_in_charge_and_in_the_end_the_one_asked_for(actions in happenings()) {
+    fn random_actions_converge_on_requested_rules(actions in action_sequences()) {
         let sets = [
-            rules(1), rules(3), rules(4), rules_of(3, "high", ""), rules_of(4, "low", "shadow: true\n"),
-            rules_of(1, "low", "shadow: true\n"),
+            threshold_rules(1), threshold_rules(3), threshold_rules(4), threshold_rules_with(3, "high", ""), threshold_rules_with(4, "low", "shadow: true\n"),
+            threshold_rules_with(1, "low", "shadow: true\n"),
         ];
-        let mut shard = Shard::new(Arc::clone(&sets[1]), limits(10_000));
+        let mut shard = TestShard::new(Arc::clone(&sets[1]), limits(10_000));
         let mut now_ms = 0;
-        let mut asked = Arc::clone(&sets[1]);
-        for happening in actions {
-            match happening {
-                Happening::Propose(place) => {
-                    asked = Arc::clone(&sets[place]);
-                    shard.propose_early(now_ms, &asked);
+        let mut requested = Arc::clone(&sets[1]);
+        for action in actions {
+            match action {
+                ShardAction::Propose(index) => {
+                    requested = Arc::clone(&sets[index]);
+                    shard.propose_without_forecast(now_ms, &requested);
                 }
-                Happening::Foretell(alerts) => {
+                ShardAction::Forecast(alerts) => {
                     let forecast = Forecasts::from([("knocks".into(), Forecast::new(alerts, 86_400_000))]);
-                    shard.rollouts.propose(now_ms, Arc::clone(&asked), Some(&forecast));
+                    shard.rollouts.propose(now_ms, Arc::clone(&requested), Some(&forecast));
                 }
-                Happening::Knock(door) => {
+                ShardAction::Knock(door) => {
                     shard.knock(now_ms, door);
                 }
-                Happening::Tick(ms) => {
+                ShardAction::Tick(ms) => {
                     now_ms += ms;
                     shard.detector.step(now_ms, detection::engine::Input::Tick, &mut Vec::new());
                     shard.rollouts.tick(now_ms, now_ms);
                 }
-                Happening::Settle => {
-                    shard.settle();
+                ShardAction::Apply => {
+                    shard.apply_changes();
                 }
             }
             let active = shard.rollouts.active().fingerprint();
             prop_assert!(sets.iter().any(|set| set.fingerprint() == active), "the active set was requested");
-            prop_assert!(shard.rollouts.parts.len() <= 1, "dependent rules form one group");
+            prop_assert!(shard.rollouts.groups.len() <= 1, "dependent rules form one group");
         }
         // From here on, only the forecast arrives and time passes.
-        shard.propose(now_ms, &asked);
+        shard.propose(now_ms, &requested);
         for _ in 0..3 {
             now_ms += 100_000;
             shard.rollouts.tick(now_ms, now_ms);
-            shard.settle();
+            shard.apply_changes();
         }
         let is_rejected = shard.rollouts.status(now_ms).rejected.is_some();
-        prop_assert!(is_rejected != shard.works_with(&asked));
-        prop_assert_eq!((shard.rollouts.phase(), shard.rollouts.secondary.is_none()), ("steady", true));
+        prop_assert!(is_rejected != shard.is_active(&requested));
+        prop_assert_eq!((shard.rollouts.phase(), shard.rollouts.shadow_detector.is_none()), ("steady", true));
     }
 }
 
 #[test]
-fn only_the_first_stored_rules_need_no_trial() {
-    let mut shard = Shard::new(Arc::default(), limits(600_000));
-    let first = rules(3);
-    for new in [&first, &rules(2)] {
-        shard.rollouts.begin_with(new);
+fn only_initial_rules_skip_rollout() {
+    let mut shard = TestShard::new(Arc::default(), limits(600_000));
+    let first = threshold_rules(3);
+    for new in [&first, &threshold_rules(2)] {
+        shard.rollouts.activate_initial(new);
         shard.propose(1_000, new);
-        shard.settle();
-        assert!(shard.works_with(&first));
+        shard.apply_changes();
+        assert!(shard.is_active(&first));
     }
 }

@@ -1,10 +1,10 @@
 //! Reads the region's streams for a shard, and passes their events to its detectors.
 
-use super::Runner;
-use crate::detection::probed::is_of_probe;
-use crate::ingest::event_log::Taken;
-use crate::ingest::follower::Followed;
-use crate::ingest::streams::{self, Turn};
+use super::ShardRunner;
+use crate::detection::probe_filter::is_probe_event;
+use crate::ingest::event_log::LoggedEvent;
+use crate::ingest::follower::RemoteLogState;
+use crate::ingest::streams::{self, StreamBatch};
 use detection::engine::Effect;
 use machine::command::Command;
 use machine::draft::AuditDraft;
@@ -13,7 +13,7 @@ use replica::leases::handle::propose_with_retry;
 
 /// The result of reading one batch of every stream.
 #[derive(Default)]
-pub(super) struct Round {
+pub(super) struct ReadRound {
     pub count: usize,
     /// Whether more events may be waiting.
     pub has_more: bool,
@@ -21,69 +21,70 @@ pub(super) struct Round {
     pub gaps: Vec<(String, u64, u64)>,
 }
 
-impl Runner {
+impl ShardRunner {
     /// Reads one batch of every stream, and passes its events to the detectors.
-    pub(super) fn read(&mut self, effects: &mut Vec<Effect>) -> Round {
+    pub(super) fn read_streams(&mut self, effects: &mut Vec<Effect>) -> ReadRound {
         let now_ms = self.lease.node.world.clock.wall_ms();
-        let mut round = Round::default();
-        let mut read_ms = now_ms;
-        let names = streams::detected(&self.lease.node);
-        self.gauges.keep(&names);
+        let mut round = ReadRound::default();
+        let mut watermark_ms = now_ms;
+        let names = streams::detection_names(&self.lease.node);
+        self.metrics.retain_streams(&names);
         for stream in names {
-            let Some((from, turn)) = self.next_batch(&stream, &mut read_ms) else { continue };
+            let Some((from, batch)) = self.next_batch(&stream, &mut watermark_ms) else { continue };
             // With a backlog, for example after an outage, the detector's time advances only to the last event read.
-            let mut behind_ms = 0;
-            if turn.is_full {
+            let mut lag_ms = 0;
+            if batch.is_full {
                 round.has_more = true;
-                let last = turn.newest_ms();
-                read_ms = read_ms.min(last.unwrap_or(0));
-                behind_ms = now_ms.saturating_sub(last.unwrap_or(now_ms));
+                let last = batch.newest_ms();
+                watermark_ms = watermark_ms.min(last.unwrap_or(0));
+                lag_ms = now_ms.saturating_sub(last.unwrap_or(now_ms));
             }
-            self.gauges.lag(&stream, behind_ms);
-            if let Some(last) = turn.last {
+            self.metrics.set_lag(&stream, lag_ms);
+            if let Some(last) = batch.last {
                 self.cursor.next.insert(stream.clone(), last + 1);
                 self.is_dirty = true;
             }
             let mut next = from;
-            for (sequence, event) in turn.events {
+            for (sequence, event) in batch.events {
                 if sequence > next && streams::is_audit(&stream) {
                     round.gaps.push((stream.clone(), next, sequence - 1));
                 }
                 next = sequence + 1;
                 round.count += 1;
                 match event {
-                    Some(event) if is_of_probe(&event.raw) => {}
+                    Some(event) if is_probe_event(&event.raw) => {}
                     Some(event) => self.process(&event, effects),
-                    None => self.gauges.rejected("unreadable"),
+                    None => self.metrics.count_rejected("unreadable"),
                 }
             }
         }
         self.detector.flush(now_ms, effects);
-        self.read_ms = self.read_ms.max(read_ms);
+        self.watermark_ms = self.watermark_ms.max(watermark_ms);
         round
     }
 
     /// Returns the next batch of a stream, and the position at which it should start. Lowers `watermark_ms` to the time
     /// from which the stream may have entries that this node has not seen.
-    fn next_batch(&mut self, stream: &str, read_ms: &mut u64) -> Option<(u64, Turn)> {
+    fn next_batch(&mut self, stream: &str, watermark_ms: &mut u64) -> Option<(u64, StreamBatch)> {
         let node = &*self.lease.node;
         let addresses = self.addresses.as_deref();
         let position = self.cursor.next.get(stream).copied().unwrap_or(0);
-        if let Some(Followed { batch, read_ms: known_ms, overdue_ms }) = self.follower.take(addresses, stream, position)
+        if let Some(RemoteLogState { batch, watermark_ms: stream_watermark_ms, overdue_ms }) =
+            self.follower.take_remote(addresses, stream, position)
         {
-            *read_ms = known_ms.min(*read_ms);
+            *watermark_ms = stream_watermark_ms.min(*watermark_ms);
             if let Some(overdue_ms) = overdue_ms {
-                self.gauges.lag(stream, overdue_ms);
+                self.metrics.set_lag(stream, overdue_ms);
             }
             return batch;
         }
         // Entries that retention has purged are skipped, and are no gap.
-        let from = streams::first(node, stream).map(|first| position.max(first));
-        match from.and_then(|from| Ok((from, streams::try_turn(node, addresses, stream, from)?))) {
+        let from = streams::first_position(node, stream).map(|first| position.max(first));
+        match from.and_then(|from| Ok((from, streams::read_batch(node, addresses, stream, from)?))) {
             Ok(batch) => Some(batch),
             Err(error) => {
                 tracing::error!(%error, stream, "a stream cannot be read; retrying");
-                *read_ms = self.read_ms.min(*read_ms);
+                *watermark_ms = self.watermark_ms.min(*watermark_ms);
                 None
             }
         }
@@ -102,12 +103,12 @@ impl Runner {
         }
     }
 
-    fn process(&mut self, event: &Taken, effects: &mut Vec<Effect>) {
+    fn process(&mut self, event: &LoggedEvent, effects: &mut Vec<Effect>) {
         let raw = &event.raw;
         let owner = event.owner();
         let now_ms = self.lease.node.world.clock.wall_ms();
         if let Err(reject) = self.detector.process_raw_batched(now_ms, raw, owner, effects) {
-            self.gauges.rejected(reject.reason.label());
+            self.metrics.count_rejected(reject.reason.label());
             tracing::debug!(position = ?raw.position, reason = %reject.reason, "an event was rejected");
         }
         self.rollouts.process(now_ms, raw, owner);

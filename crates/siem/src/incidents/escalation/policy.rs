@@ -8,7 +8,7 @@ use replica::Node;
 use serde::{Deserialize, Serialize};
 
 /// The prefix of the policies' keys.
-const PREFIX: &str = "escalation/";
+const KEY_PREFIX: &str = "escalation/";
 /// The version of the stored format.
 pub(crate) const VERSION: u32 = 1;
 
@@ -26,21 +26,21 @@ pub(crate) struct PolicyDocument {
 impl PolicyDocument {
     /// Returns the key of a revision. Keys count down, so that the newest revision comes first.
     pub fn key(revision: u64) -> String {
-        format!("{PREFIX}{:016x}", u64::MAX - revision)
+        format!("{KEY_PREFIX}{:016x}", u64::MAX - revision)
     }
 
-    pub fn config(&self) -> Result<EscalationConfig, Vec<incidents::escalation::PolicyError>> {
+    pub fn parse(&self) -> Result<EscalationConfig, Vec<incidents::escalation::PolicyError>> {
         incidents::escalation::parse("policy", self.text.as_bytes())
     }
 }
 
 /// Returns the latest policy document that this node has.
-pub(crate) fn policy_document(node: &Node) -> ApiResult<Option<PolicyDocument>> {
-    node.first_json_record(platform::POLICIES, PREFIX)
+pub(crate) fn load_policy(node: &Node) -> ApiResult<Option<PolicyDocument>> {
+    node.first_json_record(platform::POLICIES, KEY_PREFIX)
 }
 
 pub(crate) fn active_mutes(node: &Node) -> ApiResult<Vec<Mute>> {
     let now_ms = node.world.clock.wall_ms();
-    let all = node.json_records::<Mute>(platform::MUTES, "")?;
-    Ok(all.into_iter().map(|(_, _, mute)| mute).filter(|mute| now_ms < mute.until_ms).collect())
+    let records = node.json_records::<Mute>(platform::MUTES, "")?;
+    Ok(records.into_iter().map(|(_, _, mute)| mute).filter(|mute| now_ms < mute.until_ms).collect())
 }

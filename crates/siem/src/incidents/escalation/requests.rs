@@ -1,9 +1,9 @@
 //! Requests for escalation: the policy, the people on call and the running escalations.
 
-use super::policy::{PolicyDocument, VERSION, policy_document};
-use super::reach::unreached;
+use super::policy::{PolicyDocument, VERSION, load_policy};
+use super::reachability::unreachable_contacts;
 use crate::incidents::Incidents;
-use crate::permission::{may_manage, may_see};
+use crate::permission::{authorise_manage, authorise_read};
 use crate::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCallView, PolicyView};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
@@ -15,49 +15,49 @@ use machine::draft::AuditDraft;
 
 const WARNINGS_MAX: usize = 100;
 /// The highest number of escalations in a response.
-const SHOWN_MAX: usize = 500;
+const LISTED_MAX: usize = 500;
 
 impl PolicyDocument {
-    fn view(self, topic: &Incidents) -> ApiResult<PolicyView> {
+    fn into_view(self, topic: &Incidents) -> ApiResult<PolicyView> {
         let etag = Etag::new(self.revision.to_string()).ok_or(Problem::Internal)?;
-        let config = self.config().unwrap_or_default();
-        let unreached = unreached(&config, &topic.sinks.current()).into_iter();
-        let unreached = unreached.map(|(policy, who)| format!("policy {policy}: no sink can page {who}"));
+        let config = self.parse().unwrap_or_default();
+        let unreachable = unreachable_contacts(&config, &topic.sinks.current()).into_iter();
+        let unreachable = unreachable.map(|(policy, contact)| format!("policy {policy}: no sink can page {contact}"));
         let unknown = config.policies.iter().flat_map(|policy| &policy.tenants).chain(&config.join_by_tenant);
         let unknown = unknown.filter(|tenant| topic.node.control().tenant(tenant).is_none());
         let unknown = unknown.map(|tenant| format!("there is no tenant {tenant}"));
-        let warnings = config.warnings().into_iter().chain(unreached).chain(unknown).take(WARNINGS_MAX).collect();
+        let warnings = config.warnings().into_iter().chain(unreachable).chain(unknown).take(WARNINGS_MAX).collect();
         let Self { revision, text, by, at_ms, why, .. } = self;
         Ok(PolicyView { revision, text, by, applied_ms: at_ms, why, warnings, etag })
     }
 }
 
 impl Incidents {
-    pub async fn escalation_policy(&self, who: &Requester) -> ApiResult<PolicyView> {
-        may_see(&self.node, who, "escalation/policy").await?;
-        policy_document(&self.node)?.ok_or(Problem::not_found("policy"))?.view(self)
+    pub async fn escalation_policy(&self, requester: &Requester) -> ApiResult<PolicyView> {
+        authorise_read(&self.node, requester, "escalation/policy").await?;
+        load_policy(&self.node)?.ok_or(Problem::not_found("policy"))?.into_view(self)
     }
 
     /// Replaces the escalation policy if the new one is valid and the precondition holds. As with records, replacing an
     /// existing policy needs a precondition.
     pub async fn apply_escalation_policy(
         &self,
-        who: &Requester,
+        requester: &Requester,
         request: ApplyPolicy,
         precondition: Precondition,
     ) -> ApiResult<PolicyView> {
-        let what = "escalation/policy";
-        may_manage(&self.node, who, what).await?;
-        let done = self.replace_policy(who, request, precondition).await;
-        self.node.audit_if_rejected(who, audit::Action::EscalationPolicy, what.to_owned(), done).await
+        let resource = "escalation/policy";
+        authorise_manage(&self.node, requester, resource).await?;
+        let result = self.replace_policy(requester, request, precondition).await;
+        self.node.audit_if_rejected(requester, audit::Action::EscalationPolicy, resource.to_owned(), result).await
     }
 
     /// Lists who is on call at a time; now if `at_ms` is `None`.
-    pub async fn on_call(&self, who: &Requester, at_ms: Option<u64>) -> ApiResult<OnCallList> {
-        may_see(&self.node, who, "escalation/on-call").await?;
+    pub async fn on_call(&self, requester: &Requester, at_ms: Option<u64>) -> ApiResult<OnCallList> {
+        authorise_read(&self.node, requester, "escalation/on-call").await?;
         let at_ms = at_ms.unwrap_or_else(|| self.node.world.clock.wall_ms());
-        let config = match policy_document(&self.node)? {
-            Some(document) => document.config().unwrap_or_default(),
+        let config = match load_policy(&self.node)? {
+            Some(document) => document.parse().unwrap_or_default(),
             None => EscalationConfig::default(),
         };
         let schedules = config.schedules.values().map(|schedule| {
@@ -72,27 +72,27 @@ impl Incidents {
         Ok(OnCallList { at_ms, schedules: schedules.collect() })
     }
 
-    pub async fn escalations(&self, who: &Requester) -> ApiResult<EscalationList> {
-        may_see(&self.node, who, "escalations").await?;
+    pub async fn list_escalations(&self, requester: &Requester) -> ApiResult<EscalationList> {
+        authorise_read(&self.node, requester, "escalations").await?;
         let runs = self.node.json_records::<EscalationRun>(platform::ESCALATIONS, "")?;
         let mut runs: Vec<EscalationRun> = runs.into_iter().map(|(_, _, run)| run).collect();
         runs.sort_by_key(|run| {
             let is_over = matches!(run.status, RunStatus::Stopped(_));
             (is_over, std::cmp::Reverse(run.started_ms), run.incident)
         });
-        Ok(EscalationList { escalations: runs.into_iter().take(SHOWN_MAX).map(view).collect() })
+        Ok(EscalationList { escalations: runs.into_iter().take(LISTED_MAX).map(escalation_view).collect() })
     }
 
     async fn replace_policy(
         &self,
-        who: &Requester,
+        requester: &Requester,
         request: ApplyPolicy,
         precondition: Precondition,
     ) -> ApiResult<PolicyView> {
         // Revisions count from 1, so 0 means that there is no policy yet.
-        let current = policy_document(&self.node)?.map_or(0, |document| document.revision);
+        let current = load_policy(&self.node)?.map_or(0, |document| document.revision);
         let is_current = |tags: &[Etag]| tags.iter().any(|tag| tag.as_str() == current.to_string());
-        let holds = match &precondition {
+        let is_satisfied = match &precondition {
             Precondition::Unstated if current > 0 => return Err(Problem::PreconditionRequired),
             Precondition::Unstated => true,
             Precondition::Exists => current > 0,
@@ -103,18 +103,18 @@ impl Incidents {
             // No header gives a filter.
             Precondition::If(..) => false,
         };
-        if !holds {
+        if !is_satisfied {
             return Err(Problem::PreconditionFailed { operation: None });
         }
         let document = PolicyDocument {
             version: VERSION,
             revision: current + 1,
             text: request.text,
-            by: who.session.account().login.as_str().to_owned(),
+            by: requester.session.account().login.as_str().to_owned(),
             at_ms: self.node.now_ms(),
             why: request.why,
         };
-        document.config().map_err(|errors| {
+        document.parse().map_err(|errors| {
             let violation = |error: &incidents::escalation::PolicyError| Violation {
                 at: format!("line {}", error.line),
                 message: error.reason.to_string(),
@@ -122,17 +122,17 @@ impl Incidents {
             Problem::Invalid { violations: errors.iter().map(violation).collect() }
         })?;
         let resource = Some(format!("escalation/policy/{}", document.revision));
-        let draft = AuditDraft { resource, ..self.node.caller_draft(who, audit::Action::EscalationPolicy) };
+        let draft = AuditDraft { resource, ..self.node.caller_draft(requester, audit::Action::EscalationPolicy) };
         let key = PolicyDocument::key(document.revision);
         // A concurrent change uses the same key, so that only one of them succeeds.
         match self.node.store_json(platform::POLICIES, key, WriteCondition::Absent, &document, draft).await {
             Err(Problem::Conflict { .. }) => Err(Problem::PreconditionFailed { operation: None }),
-            other => other.and_then(|()| document.view(self)),
+            other => other.and_then(|()| document.into_view(self)),
         }
     }
 }
 
-fn view(run: EscalationRun) -> EscalationView {
+fn escalation_view(run: EscalationRun) -> EscalationView {
     let (status, stopped_by) = match run.status {
         RunStatus::Running => ("running", None),
         RunStatus::Muted => ("quiet", None),

@@ -8,12 +8,12 @@
 //! A `EscalationRun` is the stored state of one incident's escalation, and its `RunStatus` says whether it continues. Reminders
 //! are pages about an incident's legal reporting deadlines, and are independent of runs.
 
-use super::policy::{active_mutes, policy_document};
-use super::reach::{self, recipients};
-use crate::incidents::cache::Cache;
+use super::policy::{active_mutes, load_policy};
+use super::reachability::{self, recipients};
+use crate::incidents::cache::IncidentCache;
 use crate::incidents::change_log;
-use crate::incidents::outbox::page::{self, PAGE, PageRecord};
-use crate::incidents::tickets::stored::unsent_tickets;
+use crate::incidents::outbox::page::{self, PAGE_KEY_PREFIX, PageRecord};
+use crate::incidents::tickets::records::merged_ticket_notifications;
 use api::ApiResult;
 use api::problem::Problem;
 use async_trait::async_trait;
@@ -42,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The author of these entries in the history of incidents.
-const BY: &str = "escalation";
+const AUTHOR: &str = "escalation";
 /// The maximum and the minimum time between two checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(200);
@@ -50,39 +50,42 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(200);
 /// the same deduplication keys.
 const OTHER_REGION_DELAY_MS: u64 = 120_000;
 /// The interval at which tickets are checked for concurrent changes of several regions.
-const TICKETS_EVERY_MS: u64 = 10_000;
+const TICKET_CHECK_INTERVAL_MS: u64 = 10_000;
 /// The maximum number of reminders in one transaction, below its limits for operations and bytes.
-const REMINDERS_AT_ONCE: usize = 32;
+const REMINDER_BATCH_MAX: usize = 32;
 /// The maximum number of entities that a notification names.
-const NAMED_MAX: usize = 8;
+const ENTITIES_MAX: usize = 8;
 
-pub struct Escalation {
-    pub(crate) cache: Arc<Cache>,
+pub struct EscalationTask {
+    pub(crate) cache: Arc<IncidentCache>,
     pub(crate) sinks: NotificationSinks,
 }
 
 #[async_trait]
-impl LeasedTask for Escalation {
+impl LeasedTask for EscalationTask {
     fn name(&self) -> String {
         "escalation".into()
     }
 
     async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let mut planner = Planner::default();
+        let mut planner = EscalationPlanner::default();
         let mut tickets_due_ms = 0u64;
-        let mut unreached = Vec::new();
-        let _gauges = Gauges(Arc::clone(&lease.node.metrics));
+        let mut unreachable = Vec::new();
+        let _gauges = GaugeGuard(Arc::clone(&lease.node.metrics));
         loop {
             let Ok(wait) = planner.run_due(self, &mut lease).await else { return LeaseLost };
             // The sinks change without the policy.
-            let found = planner.policy.as_ref().map(|(_, config)| reach::unreached(config, &self.sinks.current()));
-            if let Some(found) = found.filter(|found| *found != unreached) {
-                reach::observe(&lease.node, &found);
-                unreached = found;
+            let current = planner
+                .policy
+                .as_ref()
+                .map(|(_, config)| reachability::unreachable_contacts(config, &self.sinks.current()));
+            if let Some(current) = current.filter(|current| *current != unreachable) {
+                reachability::report_unreachable(&lease.node, &current);
+                unreachable = current;
             }
             let now_ms = lease.node.now_ms();
             if now_ms >= tickets_due_ms {
-                tickets_due_ms = now_ms.saturating_add(TICKETS_EVERY_MS);
+                tickets_due_ms = now_ms.saturating_add(TICKET_CHECK_INTERVAL_MS);
                 if notify_tickets(&self.cache, &mut lease).await.is_err() {
                     return LeaseLost;
                 }
@@ -95,9 +98,9 @@ impl LeasedTask for Escalation {
 }
 
 /// The incident metrics. They are reset when this node loses the lease, since only the leaseholder reports them.
-struct Gauges(Arc<Metrics>);
+struct GaugeGuard(Arc<Metrics>);
 
-impl Drop for Gauges {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.incidents.reset();
         self.0.reporting_deadlines.reset();
@@ -108,155 +111,169 @@ impl Drop for Gauges {
 /// A cache between two checks: planning is skipped until the records differ from `read_at`, or `next_due_ms` is
 /// reached.
 #[derive(Default)]
-struct Planner {
+struct EscalationPlanner {
     read_at: Option<VersionVector>,
-    next_ms: u64,
+    next_due_ms: u64,
     /// The escalation policies and their revision.
     policy: Option<(u64, EscalationConfig)>,
 }
 
 /// Returns the weights for the risk of incidents under the given policies.
-pub(crate) fn weights(config: &EscalationConfig) -> RiskWeights {
-    let usual = RiskWeights::default();
+pub(crate) fn risk_weights(config: &EscalationConfig) -> RiskWeights {
+    let defaults = RiskWeights::default();
     RiskWeights {
         assets: config.assets.clone(),
-        half_life_ms: config.half_life_ms.unwrap_or(usual.half_life_ms),
-        ..usual
+        half_life_ms: config.half_life_ms.unwrap_or(defaults.half_life_ms),
+        ..defaults
     }
 }
 
 /// An incident that may need pages, with the properties that they show.
-struct Candidate {
+struct PageCandidate {
     state: EscalationState,
     opened_in: Option<RegionId>,
     title: String,
     entities: Vec<String>,
     /// The tenants whose events the incident is about.
     tenants: Vec<String>,
-    alerts: usize,
+    alert_count: usize,
 }
 
 /// A step, and its pages as the outbox sends them.
-type PlannedStep = (Step, Vec<Notification>);
+type PlannedStep = (EscalationStep, Vec<Notification>);
 
 /// The changes of one step, which are stored atomically.
-struct Step {
+struct EscalationStep {
     run: EscalationRun,
     /// The status of the stored run, if there is one.
     previous: Option<RunStatus>,
-    notifications: Vec<DuePage>,
+    pages: Vec<DuePage>,
     /// The targets of earlier pages that no sink accepted in time.
-    missed: Vec<String>,
+    missed_targets: Vec<String>,
 }
 
-impl Planner {
+impl EscalationPlanner {
     /// Stores the due steps and reminders. Returns how long to wait, unless something changes before.
-    async fn run_due(&mut self, task: &Escalation, lease: &mut LeaseHandle) -> Result<Duration, LeaseLost> {
+    async fn run_due(&mut self, task: &EscalationTask, lease: &mut LeaseHandle) -> Result<Duration, LeaseLost> {
         let node = Arc::clone(&lease.node);
         let now_ms = node.now_ms();
         // Read before the records, which are therefore at least as new.
         let vector = node.home_group().machine.vector(node.tenant_partition(TenantId::PLATFORM));
-        if self.read_at.as_ref() != Some(&vector) || now_ms >= self.next_ms {
+        if self.read_at.as_ref() != Some(&vector) || now_ms >= self.next_due_ms {
             match self.plan(task, &node, now_ms).await {
                 Ok((steps, reminders, next_ms)) => {
                     let mut all_stored = true;
                     for step in steps {
-                        all_stored &= store(&task.cache, lease, step).await?;
+                        all_stored &= store_step(&task.cache, lease, step).await?;
                     }
                     for reminders in reminders {
                         store_reminders(lease, reminders).await?;
                     }
                     // If a step was not stored, everything is planned again from the current state.
                     self.read_at = Some(vector).filter(|_| all_stored);
-                    self.next_ms = next_ms;
+                    self.next_due_ms = next_ms;
                 }
-                Err(problem) => {
-                    tracing::error!(%problem, "nobody can be paged: the incidents cannot be read");
+                Err(error) => {
+                    tracing::error!(%error, "nobody can be paged: the incidents cannot be read");
                     return Ok(POLL_INTERVAL);
                 }
             }
         }
-        let left_ms = self.next_ms.saturating_sub(node.now_ms());
-        Ok(Duration::from_millis(left_ms).min(POLL_INTERVAL))
+        let remaining_ms = self.next_due_ms.saturating_sub(node.now_ms());
+        Ok(Duration::from_millis(remaining_ms).min(POLL_INTERVAL))
     }
 
     /// Returns the due steps, the due reminders of each incident, and the time at which the next one is due.
     async fn plan(
         &mut self,
-        task: &Escalation,
+        task: &EscalationTask,
         node: &Node,
         now_ms: u64,
     ) -> ApiResult<(Vec<PlannedStep>, Vec<Vec<Notification>>, u64)> {
         let config = self.policy(node)?;
         let mutes = active_mutes(node)?;
-        let weights = config.has_conditions().then(|| weights(config));
+        let weights = config.has_conditions().then(|| risk_weights(config));
         let runs = node.json_records::<EscalationRun>(platform::ESCALATIONS, "")?;
         let runs: BTreeMap<IncidentId, EscalationRun> =
             runs.into_iter().map(|(_, _, run)| (run.incident, run)).collect();
         // Collect the reminders, and the incidents that may need a step: those that nobody has acknowledged, ended or
         // merged (`stop`), and those whose stored run has yet to be stopped.
-        let candidates = task.cache.look(|engine| {
-            observe(node, config, engine.iter(), now_ms);
+        let candidates = task.cache.read(|engine| {
+            update_gauges(node, config, engine.iter(), now_ms);
             let is_running = |id| runs.get(&id).is_some_and(|run| !matches!(run.status, RunStatus::Stopped(_)));
-            let all = engine.iter().map(|incident| Candidate::of(incident, (&mutes[..], weights.as_ref()), now_ms));
-            let candidates = all.filter(|item| item.state.stop_reason.is_none() || is_running(item.state.incident));
-            let reminded = engine.iter().filter(|incident| incident.merged_into.is_none());
-            let reminded = reminded.map(|incident| (incident, wait_ms(node, opened_in(incident))));
+            let all_candidates =
+                engine.iter().map(|incident| PageCandidate::new(incident, (&mutes[..], weights.as_ref()), now_ms));
+            let candidates = all_candidates
+                .filter(|candidate| candidate.state.stop_reason.is_none() || is_running(candidate.state.incident));
+            let with_delay = engine.iter().filter(|incident| incident.merged_into.is_none());
+            let with_delay = with_delay.map(|incident| (incident, region_delay_ms(node, opened_in(incident))));
             let mut reminders = Vec::new();
-            let mut next = u64::MAX;
-            for (incident, wait_ms) in reminded {
-                let (due, next_ms) = due_reminders(config, incident, now_ms.saturating_sub(wait_ms));
-                reminders.push(due.iter().map(|one| reminder(incident, one)).collect::<Vec<Notification>>());
-                next = next.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(wait_ms)));
+            let mut next_due_ms = u64::MAX;
+            for (incident, delay_ms) in with_delay {
+                let (due, next_ms) = due_reminders(config, incident, now_ms.saturating_sub(delay_ms));
+                reminders.push(
+                    due.iter().map(|entry| reminder_notification(incident, entry)).collect::<Vec<Notification>>(),
+                );
+                next_due_ms = next_due_ms.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(delay_ms)));
             }
-            (candidates.collect::<Vec<Candidate>>(), reminders, next)
+            (candidates.collect::<Vec<PageCandidate>>(), reminders, next_due_ms)
         });
-        let (candidates, mut reminders, mut next) = candidates.await?;
+        let (candidates, mut reminders, mut next_due_ms) = candidates.await?;
         // Drop the reminders that are stored already.
         let is_new = |reminder: &Notification| {
             !matches!(node.json_record::<Notification>(platform::NOTIFICATIONS, &reminder.key), Ok(Some(_)))
         };
         reminders.iter_mut().for_each(|due| due.retain(is_new));
-        let mut steps: Vec<(Step, Candidate)> = Vec::new();
-        for item in candidates {
-            let wait_ms = wait_ms(node, item.opened_in);
+        let mut steps: Vec<(EscalationStep, PageCandidate)> = Vec::new();
+        for candidate in candidates {
+            let delay_ms = region_delay_ms(node, candidate.opened_in);
             // The delay is implemented by evaluating the incident at an earlier time.
-            let now_ms = now_ms.saturating_sub(wait_ms);
-            let stored = runs.get(&item.state.incident);
+            let now_ms = now_ms.saturating_sub(delay_ms);
+            let stored = runs.get(&candidate.state.incident);
             // Stop waiting for pages that have an outcome or have timed out; the latter become `timed_out`.
             let updated = stored.map(|run| run.settle_deliveries(now_ms, |id| has_outcome(node, id)));
-            let (known, late) = updated.map_or((None, Vec::new()), |(run, late)| (Some(run), late));
-            let RunUpdate { run, notifications, next_ms } = advance(known.as_ref(), config, &item.state, now_ms);
-            next = next.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(wait_ms)));
+            let (current, timed_out) = updated.map_or((None, Vec::new()), |(run, timed_out)| (Some(run), timed_out));
+            let RunUpdate { run, notifications, next_ms } = advance(current.as_ref(), config, &candidate.state, now_ms);
+            next_due_ms = next_due_ms.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(delay_ms)));
             // There is a step to store if `advance` has changed the run, or else if the outcomes of pages have.
-            if let Some(run) = run.or_else(|| known.filter(|known| Some(known) != stored)) {
+            if let Some(run) = run.or_else(|| current.filter(|current| Some(current) != stored)) {
                 let is_over = matches!(run.status, RunStatus::Stopped(_));
-                let missed = late.iter().filter(|_| !is_over).map(|id| target_of(node, *id)).collect();
-                steps.push((Step { run, previous: stored.map(|known| known.status), notifications, missed }, item));
+                let missed = timed_out.iter().filter(|_| !is_over).map(|id| page_target(node, *id)).collect();
+                steps.push((
+                    EscalationStep {
+                        run,
+                        previous: stored.map(|current| current.status),
+                        pages: notifications,
+                        missed_targets: missed,
+                    },
+                    candidate,
+                ));
             }
         }
         // Each page says how many pages of its tenant go to its channel at once, so that the outbox can combine them.
-        let mut together: BTreeMap<(&str, &Channel), usize> = BTreeMap::new();
-        for (step, item) in &steps {
-            for one in &step.notifications {
-                *together.entry((&item.state.tenant, &one.channel)).or_default() += 1;
+        let mut burst_sizes: BTreeMap<(&str, &Channel), usize> = BTreeMap::new();
+        for (step, candidate) in &steps {
+            for entry in &step.pages {
+                *burst_sizes.entry((&candidate.state.tenant, &entry.channel)).or_default() += 1;
             }
         }
-        let pages_of = |(step, item): &(Step, Candidate)| {
-            let page = |one: &DuePage| page_notification(item, one, together[&(&*item.state.tenant, &one.channel)]);
-            step.notifications.iter().map(page).collect()
+        let build_pages = |(step, candidate): &(EscalationStep, PageCandidate)| {
+            let page = |entry: &DuePage| {
+                page_notification(candidate, entry, burst_sizes[&(&*candidate.state.tenant, &entry.channel)])
+            };
+            step.pages.iter().map(page).collect()
         };
-        let pages: Vec<Vec<Notification>> = steps.iter().map(pages_of).collect();
-        Ok((steps.into_iter().map(|(step, _)| step).zip(pages).collect(), reminders, next))
+        let pages: Vec<Vec<Notification>> = steps.iter().map(build_pages).collect();
+        Ok((steps.into_iter().map(|(step, _)| step).zip(pages).collect(), reminders, next_due_ms))
     }
 
     /// Returns the escalation policies that were applied last. Without any, nobody is paged.
     fn policy(&mut self, node: &Node) -> ApiResult<&EscalationConfig> {
-        let revision = policy_document(node)?.map(|document| (document.revision, document));
+        let revision = load_policy(node)?.map(|document| (document.revision, document));
         let (revision, document) = revision.map_or((0, None), |(revision, document)| (revision, Some(document)));
-        if self.policy.as_ref().map(|(known, _)| *known) != Some(revision) {
+        if self.policy.as_ref().map(|(cached, _)| *cached) != Some(revision) {
             let applied_ms = document.as_ref().map_or(0, |document| document.at_ms);
-            let config = document.map_or(Ok(EscalationConfig::default()), |document| document.config()).unwrap_or_else(
+            let config = document.map_or(Ok(EscalationConfig::default()), |document| document.parse()).unwrap_or_else(
                 |errors| {
                     // The document was checked before it was stored, but perhaps by another version of Holdfast.
                     tracing::error!(first = ?errors.first().map(ToString::to_string), "the policy cannot be decoded");
@@ -272,35 +289,35 @@ impl Planner {
 
 /// Returns whether the outcome of a notification is known: accepted, permanently rejected or withdrawn.
 fn has_outcome(node: &Node, id: NotificationId) -> bool {
-    matches!(node.json_record::<PageRecord>(platform::PAGES, &format!("{PAGE}{id}")), Ok(Some(_)))
+    matches!(node.json_record::<PageRecord>(platform::PAGES, &format!("{PAGE_KEY_PREFIX}{id}")), Ok(Some(_)))
 }
 
-pub(crate) fn outcome(node: &Node, id: NotificationId) -> &'static str {
-    let record = node.json_record::<PageRecord>(platform::PAGES, &format!("{PAGE}{id}"));
+pub(crate) fn page_outcome(node: &Node, id: NotificationId) -> &'static str {
+    let record = node.json_record::<PageRecord>(platform::PAGES, &format!("{PAGE_KEY_PREFIX}{id}"));
     record.ok().flatten().map_or("waits", |(_, record)| record.outcome())
 }
 
-fn target_of(node: &Node, id: NotificationId) -> String {
-    let found = node.json_record::<Notification>(platform::NOTIFICATIONS, &format!("{PAGE}{id}"));
-    found.ok().flatten().map(|(_, notification)| page::target(&notification)).unwrap_or_default()
+fn page_target(node: &Node, id: NotificationId) -> String {
+    let record = node.json_record::<Notification>(platform::NOTIFICATIONS, &format!("{PAGE_KEY_PREFIX}{id}"));
+    record.ok().flatten().map(|(_, notification)| page::page_target(&notification)).unwrap_or_default()
 }
 
-impl Candidate {
+impl PageCandidate {
     /// Computes the incident's risk only if weights are given.
-    fn of(incident: &Incident, (mutes, weights): (&[Mute], Option<&RiskWeights>), now_ms: u64) -> Self {
+    fn new(incident: &Incident, (mutes, weights): (&[Mute], Option<&RiskWeights>), now_ms: u64) -> Self {
         let state = weights.map_or_else(
             || EscalationState::from_incident(incident),
             |weights| EscalationState::with_risk(incident, weights, now_ms),
         );
         let state = EscalationState { muted_until_ms: muted_until_ms(incident, mutes, now_ms), ..state };
-        let tenants = incident.entities.iter().filter(|one| one.kind == detection::EntityKind::Tenant);
+        let tenants = incident.entities.iter().filter(|candidate| candidate.kind == detection::EntityKind::Tenant);
         Self {
             state,
             opened_in: opened_in(incident),
             title: incident.title.to_string(),
-            entities: incident.entities.iter().take(NAMED_MAX).map(entity::qualified_name).collect(),
-            tenants: tenants.take(NAMED_MAX).map(|one| one.name.to_string()).collect(),
-            alerts: incident.alerts.len(),
+            entities: incident.entities.iter().take(ENTITIES_MAX).map(entity::qualified_name).collect(),
+            tenants: tenants.take(ENTITIES_MAX).map(|candidate| candidate.name.to_string()).collect(),
+            alert_count: incident.alerts.len(),
         }
     }
 }
@@ -311,14 +328,18 @@ fn opened_in(incident: &Incident) -> Option<RegionId> {
 
 /// Returns the delay of this region's steps for an incident. There is none in the region that opened it, or in the one
 /// that has replaced that region.
-fn wait_ms(node: &Node, opened_in: Option<RegionId>) -> u64 {
+fn region_delay_ms(node: &Node, opened_in: Option<RegionId>) -> u64 {
     let is_other = |region: RegionId| region != node.region.id && !node.represented_regions().contains(&region);
     if opened_in.is_some_and(is_other) { OTHER_REGION_DELAY_MS } else { 0 }
 }
 
 /// Stores a step: the escalation's state, its pages and their entries in the incident's history. Stores nothing and
 /// returns `false` if people have stopped or resumed the escalation meanwhile: the step must then be planned again.
-async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedStep) -> Result<bool, LeaseLost> {
+async fn store_step(
+    cache: &IncidentCache,
+    lease: &mut LeaseHandle,
+    (step, pages): PlannedStep,
+) -> Result<bool, LeaseLost> {
     let node = Arc::clone(&lease.node);
     let id = step.run.incident;
     let draft = platform_draft(&node, audit::Action::EscalationStep, format!("escalations/{id}"));
@@ -335,37 +356,40 @@ async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedSte
     });
     let operations: ApiResult<Vec<_>> = std::iter::once(run).chain(pages).collect();
     let Ok(operations) = operations else { return Ok(true) };
-    let notified = step.notifications.iter().map(|one| IncidentInput::Command {
+    let notified = step.pages.iter().map(|due| IncidentInput::Command {
         incident: id,
-        by: BY.into(),
+        by: AUTHOR.into(),
         reason: None,
         expected_versions: None,
         command: IncidentCommand::Notified {
-            notification: one.id,
-            target: page::target_name(&one.target, one.person.as_deref()),
+            notification: due.id,
+            target: page::target_name(&due.target, due.person.as_deref()),
         },
     });
-    let missed = step.missed.iter().map(|target| page::not_notified(id, BY, target.clone(), "no sink took it in time"));
+    let missed = step
+        .missed_targets
+        .iter()
+        .map(|target| page::not_notified_command(id, AUTHOR, target.clone(), "no sink took it in time"));
     let inputs: Vec<IncidentInput> = notified.chain(missed).collect();
     let stops = matches!(step.run.status, RunStatus::Stopped(_));
     let is_as_planned = |engine: &IncidentEngine| {
-        engine.get(id).is_some_and(|now| EscalationState::from_incident(now).stop_reason.is_some() == stops)
+        engine.get(id).is_some_and(|current| EscalationState::from_incident(current).stop_reason.is_some() == stops)
     };
     let writes = vec![platform_transaction(operations, draft.clone())];
-    if !cache.report(lease, Vec::new(), writes, &inputs, &draft, is_as_planned).await? {
+    if !cache.checkpoint(lease, Vec::new(), writes, &inputs, &draft, is_as_planned).await? {
         return Ok(false);
     }
-    count(&node, &step);
+    record_step_metrics(&node, &step);
     Ok(true)
 }
 
 /// Updates metrics and writes logs after a step was stored.
-fn count(node: &Node, step: &Step) {
+fn record_step_metrics(node: &Node, step: &EscalationStep) {
     let pages = &node.metrics.pages;
     let id = step.run.incident;
-    pages.with_label_values(&["queued"]).inc_by(step.notifications.len() as u64);
-    pages.with_label_values(&["untold"]).inc_by(step.missed.len() as u64);
-    for target in &step.missed {
+    pages.with_label_values(&["queued"]).inc_by(step.pages.len() as u64);
+    pages.with_label_values(&["untold"]).inc_by(step.missed_targets.len() as u64);
+    for target in &step.missed_targets {
         tracing::error!(incident = %id, target_of_call = target, "no sink accepted a page in time");
     }
     let was_running = step.previous.is_some_and(|previous| !matches!(previous, RunStatus::Stopped(_)));
@@ -380,19 +404,23 @@ fn count(node: &Node, step: &Step) {
 }
 
 /// Stores notifications about tickets that two regions changed at the same time.
-async fn notify_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), LeaseLost> {
+async fn notify_tickets(cache: &IncidentCache, lease: &mut LeaseHandle) -> Result<(), LeaseLost> {
     let node = Arc::clone(&lease.node);
     if node.known_topology.with(|topology| topology.cluster.regions.len() == 1 && topology.former_regions.is_empty()) {
         return Ok(());
     }
-    let notifications = unsent_tickets(cache).await.unwrap_or_default();
-    for one in notifications {
-        let Ok(operation) =
-            put_operation(platform::NOTIFICATIONS, one.key.clone(), WriteCondition::Absent, &one, one.key.clone())
-        else {
+    let notifications = merged_ticket_notifications(cache).await.unwrap_or_default();
+    for notification in notifications {
+        let Ok(operation) = put_operation(
+            platform::NOTIFICATIONS,
+            notification.key.clone(),
+            WriteCondition::Absent,
+            &notification,
+            notification.key.clone(),
+        ) else {
             continue;
         };
-        let draft = platform_draft(&node, audit::Action::TicketUpdate, one.key.clone());
+        let draft = platform_draft(&node, audit::Action::TicketUpdate, notification.key.clone());
         lease.checkpoint(Vec::new(), vec![platform_transaction(vec![operation], draft)]).await?;
     }
     Ok(())
@@ -402,11 +430,17 @@ async fn notify_tickets(cache: &Cache, lease: &mut LeaseHandle) -> Result<(), Le
 async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notification>) -> Result<(), LeaseLost> {
     let node = Arc::clone(&lease.node);
     // A transaction has a size limit, and the reminders of one incident must not block those of others.
-    for some in reminders.chunks(REMINDERS_AT_ONCE) {
-        let put = |one: &Notification| {
-            put_operation(platform::NOTIFICATIONS, one.key.clone(), WriteCondition::Absent, one, one.key.clone())
+    for chunk in reminders.chunks(REMINDER_BATCH_MAX) {
+        let put = |notification: &Notification| {
+            put_operation(
+                platform::NOTIFICATIONS,
+                notification.key.clone(),
+                WriteCondition::Absent,
+                notification,
+                notification.key.clone(),
+            )
         };
-        let operations: Vec<_> = some.iter().filter_map(|one| put(one).ok()).collect();
+        let operations: Vec<_> = chunk.iter().filter_map(|notification| put(notification).ok()).collect();
         let count = operations.len() as u64;
         let draft = platform_draft(&node, audit::Action::EscalationStep, "escalations/reminders".to_owned());
         lease.checkpoint(Vec::new(), vec![platform_transaction(operations, draft)]).await?;
@@ -415,70 +449,70 @@ async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notification>) 
     Ok(())
 }
 
-fn reminder(incident: &Incident, one: &Reminder) -> Notification {
-    let (to, receiver) = recipients(&one.channel);
-    let gone = match one.mark {
+fn reminder_notification(incident: &Incident, due: &Reminder) -> Notification {
+    let (to, receiver) = recipients(&due.channel);
+    let elapsed = match due.mark {
         ReminderMark::Half => "half of the time to report is gone",
         ReminderMark::ThreeQuarters => "three quarters of the time to report are gone",
         ReminderMark::Over => "the time to report is OVER",
     };
     let body = serde_json::json!({
-        "incident": one.incident,
+        "incident": due.incident,
         "title": incident.title,
         "severity": incident.severity.name(),
         "tenant": incident.tenant,
-        "clock": one.deadline,
-        "subject": one.subject,
-        "mark": one.mark,
-        "due_ms": one.due_ms,
-        "target": one.target,
-        "person": one.person,
+        "clock": due.deadline,
+        "subject": due.subject,
+        "mark": due.mark,
+        "due_ms": due.due_ms,
+        "target": due.target,
+        "person": due.person,
         "receiver": receiver,
     });
     Notification {
-        key: format!("reminder/{}", one.id),
+        key: format!("reminder/{}", due.id),
         topic: Topic::Page,
         tenant: incident.tenant.to_string(),
-        at_ms: one.at_ms,
+        at_ms: due.at_ms,
         severity: incident.severity,
-        subject: format!("[{}] {}: {gone} ({})", incident.severity.name(), incident.title, one.subject),
+        subject: format!("[{}] {}: {elapsed} ({})", incident.severity.name(), incident.title, due.subject),
         to,
         body: body.to_string(),
     }
 }
 
-fn page_notification(candidate: &Candidate, one: &DuePage, together: usize) -> Notification {
+fn page_notification(candidate: &PageCandidate, due: &DuePage, burst_size: usize) -> Notification {
     let severity = candidate.state.severity;
-    let within_ms = one.acknowledge_by_ms.saturating_sub(one.due_ms);
+    let within_ms = due.acknowledge_by_ms.saturating_sub(due.due_ms);
     let prompt = match within_ms {
         0 => "nobody has acknowledged".to_owned(),
         _ => format!("acknowledge within {}", span(within_ms)),
     };
-    let (to, receiver) = recipients(&one.channel);
+    let (to, receiver) = recipients(&due.channel);
     let body = serde_json::json!({
-        "incident": one.incident,
+        "incident": due.incident,
         "title": candidate.title,
         "severity": severity.name(),
         "tenant": candidate.state.tenant,
         "cause": candidate.state.cause,
-        "alerts": candidate.alerts,
+        "alerts": candidate.alert_count,
         "entities": candidate.entities,
         "tenants": candidate.tenants,
-        "policy": one.policy,
-        "round": one.round + 1,
-        "step": one.step + 1,
-        "target": one.target,
-        "person": one.person,
+        "policy": due.policy,
+        "round": due.round + 1,
+        "step": due.step + 1,
+        "target": due.target,
+        "person": due.person,
         "receiver": receiver,
-        "together": together,
-        "due_ms": one.due_ms,
-        "acknowledge_by_ms": one.acknowledge_by_ms,
+        "together": burst_size,
+        "due_ms": due.due_ms,
+        "acknowledge_by_ms": due.acknowledge_by_ms,
     });
     Notification {
-        key: format!("{PAGE}{}", one.id),
+        key: format!("{PAGE_KEY_PREFIX}{}", due.id),
         topic: Topic::Page,
         tenant: candidate.state.tenant.to_string(),
-        at_ms: one.due_ms,
+        at_ms: due.due_ms,
         severity,
         subject: format!("[{}] {}: {prompt}", severity.name(), candidate.title),
         to,
@@ -487,24 +521,29 @@ fn page_notification(candidate: &Candidate, one: &DuePage, together: usize) -> N
 }
 
 /// Updates the metrics of incidents and reporting deadlines.
-fn observe<'a>(node: &Node, config: &EscalationConfig, incidents: impl Iterator<Item = &'a Incident>, now_ms: u64) {
+fn update_gauges<'a>(
+    node: &Node,
+    config: &EscalationConfig,
+    incidents: impl Iterator<Item = &'a Incident>,
+    now_ms: u64,
+) {
     let incident_gauge = &node.metrics.incidents;
-    let clock_gauge = &node.metrics.reporting_deadlines;
+    let deadline_gauge = &node.metrics.reporting_deadlines;
     incident_gauge.reset();
     for state in ["running", "overdue", "nobody_reminded"] {
-        clock_gauge.with_label_values(&[state]).set(0);
+        deadline_gauge.with_label_values(&[state]).set(0);
     }
     for incident in incidents.filter(|incident| incident.merged_into.is_none()) {
         incident_gauge.with_label_values(&[&*variant_name(&incident.status), incident.severity.name()]).inc();
-        let open = |clock: &ReportingDeadline| match clock.state(now_ms) {
+        let open = |deadline: &ReportingDeadline| match deadline.state(now_ms) {
             DeadlineState::Running { .. } => Some("running"),
             DeadlineState::Overdue { .. } => Some("overdue"),
             _ => None,
         };
-        incident.deadlines.iter().filter_map(open).for_each(|state| clock_gauge.with_label_values(&[state]).inc());
+        incident.deadlines.iter().filter_map(open).for_each(|state| deadline_gauge.with_label_values(&[state]).inc());
         if config.critical_policy(&incident.tenant).is_none() {
-            let open = incident.deadlines.iter().filter(|clock| clock.is_open()).count();
-            clock_gauge.with_label_values(&["nobody_reminded"]).add(i64::try_from(open).unwrap_or(i64::MAX));
+            let open = incident.deadlines.iter().filter(|deadline| deadline.is_open()).count();
+            deadline_gauge.with_label_values(&["nobody_reminded"]).add(i64::try_from(open).unwrap_or(i64::MAX));
         }
     }
 }

@@ -21,11 +21,11 @@ const BURST_WAIT_MS: u64 = 3_000;
 /// The age at which a notification that was never accepted is given up.
 const AGE_MS_MAX: u64 = 24 * 3_600_000;
 /// The backoff after the first failed attempt. It doubles each time, up to the maximum.
-const PAUSE_MS_MIN: u64 = 500;
+const BACKOFF_MS_MIN: u64 = 500;
 /// The maximum backoff of a notification, and of a sink that accepts nothing.
-const PAUSE_MS_MAX: u64 = 60_000;
+const BACKOFF_MS_MAX: u64 = 60_000;
 /// The maximum backoff of a lane of pages whose sink accepts nothing.
-const PAGE_PAUSE_MS_MAX: u64 = 10_000;
+const PAGE_BACKOFF_MS_MAX: u64 = 10_000;
 
 /// Each sink has two lanes, so that pages to people never wait for other notifications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,13 +35,13 @@ pub enum Lane {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Item {
-    pub(super) source: Source,
+pub(super) struct QueueItem {
+    pub(super) source: SourceRecord,
     pub(super) notification: Notification,
     /// The time since which it waits to be sent, in milliseconds since 1970.
-    pub(super) since_ms: u64,
+    pub(super) queued_ms: u64,
     /// The sink's last error.
-    pub(super) reason: String,
+    pub(super) last_error: String,
     /// The contact and the size of the burst, if this page belongs to one.
     burst: Option<(String, usize)>,
     attempts: u32,
@@ -51,15 +51,15 @@ pub(super) struct Item {
 
 /// A record of the platform that a notification reports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Source {
+pub(crate) struct SourceRecord {
     pub(crate) table: TableId,
     pub(crate) key: String,
 }
 
-impl Item {
-    pub fn new(source: Source, notification: Notification, since_ms: u64) -> Self {
-        let burst = page::burst(&notification);
-        Self { source, notification, since_ms, reason: String::new(), burst, attempts: 0, retry_ms: since_ms }
+impl QueueItem {
+    pub fn new(source: SourceRecord, notification: Notification, queued_ms: u64) -> Self {
+        let burst = page::burst_key(&notification);
+        Self { source, notification, queued_ms, last_error: String::new(), burst, attempts: 0, retry_ms: queued_ms }
     }
 
     /// Returns the contact, if this page belongs to a burst.
@@ -68,47 +68,47 @@ impl Item {
     }
 
     /// Returns the time until which it waits for the rest of its burst.
-    fn waits_until_ms(&self) -> u64 {
-        if self.burst.is_some() { self.since_ms.saturating_add(BURST_WAIT_MS) } else { 0 }
+    fn burst_deadline_ms(&self) -> u64 {
+        if self.burst.is_some() { self.queued_ms.saturating_add(BURST_WAIT_MS) } else { 0 }
     }
 
-    pub(super) fn with_reason(self, reason: String) -> Self {
-        Self { reason, ..self }
+    pub(super) fn with_error(self, last_error: String) -> Self {
+        Self { last_error, ..self }
     }
 }
 
-pub(super) struct Queue {
+pub(super) struct OutboxQueue {
     lane: Lane,
-    incoming: VecDeque<Item>,
+    incoming: VecDeque<QueueItem>,
     /// The postponed notifications, by key.
-    postponed: BTreeMap<String, Item>,
+    postponed: BTreeMap<String, QueueItem>,
     /// The number of failed attempts since the sink last accepted something.
     failures: u32,
     /// The time before which the lane sends nothing.
     retry_ms: u64,
 }
 
-impl Queue {
+impl OutboxQueue {
     pub const fn new(lane: Lane) -> Self {
         Self { lane, incoming: VecDeque::new(), postponed: BTreeMap::new(), failures: 0, retry_ms: 0 }
     }
 
     /// Adds a notification, unless one with the same key is here already.
-    pub fn push(&mut self, item: Item) {
-        if !self.has(&item.notification.key) {
+    pub fn push(&mut self, item: QueueItem) {
+        if !self.contains(&item.notification.key) {
             self.incoming.push_back(item);
         }
     }
 
-    pub fn restore(&mut self, item: Item) {
+    pub fn restore(&mut self, item: QueueItem) {
         self.postponed.insert(item.notification.key.clone(), item);
     }
 
-    pub fn has(&self, key: &str) -> bool {
+    pub fn contains(&self, key: &str) -> bool {
         self.postponed.contains_key(key) || self.incoming.iter().any(|item| item.notification.key == key)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Item> {
+    pub fn iter(&self) -> impl Iterator<Item = &QueueItem> {
         self.incoming.iter().chain(self.postponed.values())
     }
 
@@ -126,7 +126,7 @@ impl Queue {
     }
 
     /// Returns the notifications to send now: new ones before postponed ones. Pages go one by one, or as a burst.
-    pub fn next(&mut self, now_ms: u64) -> Vec<Item> {
+    pub fn next_batch(&mut self, now_ms: u64) -> Vec<QueueItem> {
         if now_ms < self.retry_ms {
             return Vec::new();
         }
@@ -136,17 +136,23 @@ impl Queue {
         if !self.incoming.is_empty() {
             return self.incoming.drain(..BATCH_MAX.min(self.incoming.len())).collect();
         }
-        let due = self.due(now_ms);
+        let due = self.due_keys(now_ms);
         due.into_iter().take(BATCH_MAX).filter_map(|key| self.postponed.remove(&key)).collect()
     }
 
     /// Returns the first new page that is ready, or else the first due one, together with the rest of its burst.
-    fn next_pages(&mut self, now_ms: u64) -> Vec<Item> {
+    fn next_pages(&mut self, now_ms: u64) -> Vec<QueueItem> {
         // A new page is ready if it is in no burst, if its wait is over, or if its whole burst or a full batch is here.
         let mut arrived: BTreeMap<&str, usize> = BTreeMap::new();
-        self.incoming.iter().filter_map(Item::contact).for_each(|contact| *arrived.entry(contact).or_default() += 1);
-        let is_complete = |(to, size): &(String, usize)| arrived.get(to.as_str()) >= Some(&(*size).min(BATCH_MAX));
-        let is_ready = |item: &Item| now_ms >= item.waits_until_ms() || item.burst.as_ref().is_some_and(is_complete);
+        self.incoming
+            .iter()
+            .filter_map(QueueItem::contact)
+            .for_each(|contact| *arrived.entry(contact).or_default() += 1);
+        let is_complete = |(burst_contact, size): &(String, usize)| {
+            arrived.get(burst_contact.as_str()) >= Some(&(*size).min(BATCH_MAX))
+        };
+        let is_ready =
+            |item: &QueueItem| now_ms >= item.burst_deadline_ms() || item.burst.as_ref().is_some_and(is_complete);
         if let Some(index) = self.incoming.iter().position(is_ready) {
             let Some(first) = self.incoming.remove(index) else { return Vec::new() };
             let mut batch = vec![first];
@@ -156,16 +162,16 @@ impl Queue {
             }
             return batch;
         }
-        let mut due = self.due(now_ms).into_iter();
+        let mut due = self.due_keys(now_ms).into_iter();
         let Some(first) = due.next().and_then(|key| self.postponed.remove(&key)) else { return Vec::new() };
         let joins = |key: &String| first.contact().is_some() && self.postponed[key].contact() == first.contact();
         let others: Vec<String> = due.filter(joins).take(BATCH_MAX - 1).collect();
-        let others: Vec<Item> = others.into_iter().filter_map(|key| self.postponed.remove(&key)).collect();
+        let others: Vec<QueueItem> = others.into_iter().filter_map(|key| self.postponed.remove(&key)).collect();
         std::iter::once(first).chain(others).collect()
     }
 
     /// Returns the keys of the postponed notifications that are due, in the order in which they became due.
-    fn due(&self, now_ms: u64) -> Vec<String> {
+    fn due_keys(&self, now_ms: u64) -> Vec<String> {
         let mut due: Vec<(u64, String)> = self
             .postponed
             .iter()
@@ -177,14 +183,14 @@ impl Queue {
     }
 
     /// Returns the time at which the next notification is due.
-    pub(super) fn next_ms(&self) -> Option<u64> {
-        let incoming = self.incoming.iter().map(Item::waits_until_ms);
+    pub(super) fn next_due_ms(&self) -> Option<u64> {
+        let incoming = self.incoming.iter().map(QueueItem::burst_deadline_ms);
         let first = incoming.chain(self.postponed.values().map(|item| item.retry_ms)).min()?;
         Some(first.max(self.retry_ms))
     }
 
     /// Puts back notifications that were not attempted.
-    pub(super) fn put_back(&mut self, items: Vec<Item>) {
+    pub(super) fn put_back(&mut self, items: Vec<QueueItem>) {
         for item in items.into_iter().rev() {
             self.incoming.push_front(item);
         }
@@ -197,26 +203,26 @@ impl Queue {
     }
 
     /// Postpones a notification that the sink has rejected, if the rejection could not be stored.
-    pub(super) fn hold(&mut self, mut item: Item, now_ms: u64) {
-        item.retry_ms = now_ms.saturating_add(PAUSE_MS_MAX);
+    pub(super) fn postpone_rejected(&mut self, mut item: QueueItem, now_ms: u64) {
+        item.retry_ms = now_ms.saturating_add(BACKOFF_MS_MAX);
         self.restore(item);
     }
 
     /// Pauses the lane because the sink accepts nothing now, at least for as long as the sink has asked for.
     pub fn back_off(&mut self, wait: Duration, now_ms: u64) {
         let min_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        let max_ms = if self.lane == Lane::Pages { PAGE_PAUSE_MS_MAX } else { PAUSE_MS_MAX };
-        self.retry_ms = now_ms.saturating_add(pause_ms(self.failures, max_ms).max(min_ms));
+        let max_ms = if self.lane == Lane::Pages { PAGE_BACKOFF_MS_MAX } else { BACKOFF_MS_MAX };
+        self.retry_ms = now_ms.saturating_add(backoff_ms(self.failures, max_ms).max(min_ms));
         self.failures = self.failures.saturating_add(1);
     }
 
     /// Postpones a notification. Returns one that is given up: this one if it is too old, or the oldest page if too
     /// many are postponed.
-    pub(super) fn postpone(&mut self, mut item: Item, reason: String, now_ms: u64) -> Option<Item> {
-        item.retry_ms = now_ms.saturating_add(pause_ms(item.attempts, PAUSE_MS_MAX));
+    pub(super) fn postpone(&mut self, mut item: QueueItem, error: String, now_ms: u64) -> Option<QueueItem> {
+        item.retry_ms = now_ms.saturating_add(backoff_ms(item.attempts, BACKOFF_MS_MAX));
         item.attempts = item.attempts.saturating_add(1);
-        item.reason = reason;
-        if now_ms.saturating_sub(item.since_ms) >= AGE_MS_MAX {
+        item.last_error = error;
+        if now_ms.saturating_sub(item.queued_ms) >= AGE_MS_MAX {
             return Some(item);
         }
         self.postponed.insert(item.notification.key.clone(), item);
@@ -224,16 +230,16 @@ impl Queue {
     }
 
     /// Removes and returns the oldest postponed notification, if there are more than `count_max`.
-    pub(super) fn evict_oldest(&mut self, count_max: usize) -> Option<Item> {
-        let oldest = self.postponed.iter().map(|(key, item)| (item.since_ms, key)).min();
+    pub(super) fn evict_oldest(&mut self, count_max: usize) -> Option<QueueItem> {
+        let oldest = self.postponed.iter().map(|(key, item)| (item.queued_ms, key)).min();
         let (_, oldest) = oldest.filter(|_| self.postponed.len() > count_max)?;
         let oldest = oldest.clone();
         self.postponed.remove(&oldest)
     }
 }
 
-fn pause_ms(attempts: u32, max_ms: u64) -> u64 {
-    PAUSE_MS_MIN.saturating_mul(1 << attempts.min(16)).min(max_ms)
+fn backoff_ms(attempts: u32, max_ms: u64) -> u64 {
+    BACKOFF_MS_MIN.saturating_mul(1 << attempts.min(16)).min(max_ms)
 }
 
 #[cfg(test)]
@@ -243,116 +249,116 @@ mod tests {
     use pipeline::sink::Topic;
     use proptest::prelude::*;
 
-    fn item(key: &str, since_ms: u64) -> Item {
+    fn item(key: &str, queued_ms: u64) -> QueueItem {
         let notification = Notification {
             key: key.into(),
             topic: Topic::Page,
             tenant: "acme".into(),
-            at_ms: since_ms,
+            at_ms: queued_ms,
             severity: Severity::High,
             subject: String::new(),
             to: Vec::new(),
             body: "{}".into(),
         };
-        Item::new(Source { table: TableId::new(6), key: key.into() }, notification, since_ms)
+        QueueItem::new(SourceRecord { table: TableId::new(6), key: key.into() }, notification, queued_ms)
     }
 
-    fn keys(items: &[Item]) -> Vec<&str> {
+    fn keys(items: &[QueueItem]) -> Vec<&str> {
         items.iter().map(|item| item.notification.key.as_str()).collect()
     }
 
     // Invariant (incidents): A receiver that asks to retry later does not delay others.
     #[test]
-    fn one_receiver_that_says_later_keeps_nobody_else_waiting() {
-        let mut queue = Queue::new(Lane::Pages);
+    fn postponed_receiver_does_not_delay_others() {
+        let mut queue = OutboxQueue::new(Lane::Pages);
         ["ann", "bob"].into_iter().for_each(|key| queue.push(item(key, 0)));
-        let ann = queue.next(0).pop().unwrap();
+        let ann = queue.next_batch(0).pop().unwrap();
         queue.back_off(Duration::ZERO, 0);
         assert_eq!(queue.postpone(ann, "mailbox full".into(), 0), None);
-        assert!(queue.next(499).is_empty(), "the lane backs off");
-        assert_eq!(keys(&queue.next(500)), ["bob"]);
+        assert!(queue.next_batch(499).is_empty(), "the lane backs off");
+        assert_eq!(keys(&queue.next_batch(500)), ["bob"]);
         queue.reset_backoff();
         assert!(queue.is_drained() && queue.has_room());
-        assert_eq!((queue.next_ms(), keys(&queue.next(500))), (Some(500), vec!["ann"]));
+        assert_eq!((queue.next_due_ms(), keys(&queue.next_batch(500))), (Some(500), vec!["ann"]));
     }
 
     #[test]
-    fn a_sink_is_left_alone_for_as_long_as_it_says() {
+    fn backoff_honours_retry_after() {
         for lane in [Lane::Pages, Lane::Other] {
-            let mut queue = Queue::new(lane);
+            let mut queue = OutboxQueue::new(lane);
             ["ann", "bob"].into_iter().for_each(|key| queue.push(item(key, 0)));
-            let mut items = queue.next(0);
+            let mut items = queue.next_batch(0);
             let ann = items.remove(0);
             queue.put_back(items);
             queue.back_off(Duration::from_secs(300), 0);
             assert_eq!(queue.postpone(ann, "answer 429".into(), 0), None);
-            assert!(queue.next(299_999).is_empty());
-            assert_eq!((queue.next_ms(), queue.next(300_000).len()), (Some(300_000), 1));
+            assert!(queue.next_batch(299_999).is_empty());
+            assert_eq!((queue.next_due_ms(), queue.next_batch(300_000).len()), (Some(300_000), 1));
         }
     }
 
     #[test]
-    fn many_calls_to_the_same_way_are_told_at_once_and_one_alone_waits_for_nobody() {
-        let page = |key: &str, receiver: &str, together: usize| {
+    fn bursts_are_batched_without_delaying_single_pages() {
+        let page = |key: &str, receiver: &str, burst_size: usize| {
             let mut item = item(&format!("page/{key}"), 0);
             item.notification.body = serde_json::json!({
                 "incident": detection::IncidentId::from_bytes([7; 16]),
                 "receiver": receiver,
-                "together": together,
+                "together": burst_size,
             })
             .to_string();
-            Item::new(item.source, item.notification, 0)
+            QueueItem::new(item.source, item.notification, 0)
         };
-        let mut queue = Queue::new(Lane::Pages);
+        let mut queue = OutboxQueue::new(Lane::Pages);
         ["a", "b", "c"].into_iter().for_each(|key| queue.push(page(key, "pager", 5)));
         queue.push(page("z", "other", 1));
-        assert_eq!(keys(&queue.next(1)), ["page/z"]);
-        assert!(queue.next(1).is_empty() && queue.has_room() && queue.next_ms() == Some(BURST_WAIT_MS));
+        assert_eq!(keys(&queue.next_batch(1)), ["page/z"]);
+        assert!(queue.next_batch(1).is_empty() && queue.has_room() && queue.next_due_ms() == Some(BURST_WAIT_MS));
         queue.push(page("x", "other", 5));
         ["d", "e"].into_iter().for_each(|key| queue.push(page(key, "pager", 5)));
-        let told = queue.next(1);
-        assert_eq!(keys(&told), ["page/a", "page/b", "page/c", "page/d", "page/e"]);
+        let burst = queue.next_batch(1);
+        assert_eq!(keys(&burst), ["page/a", "page/b", "page/c", "page/d", "page/e"]);
         queue.back_off(Duration::ZERO, 1);
-        told.into_iter().for_each(|item| assert!(queue.postpone(item, "busy".into(), 1).is_none()));
-        assert_eq!(queue.next(501).len(), 5, "they stay together");
-        assert_eq!(keys(&queue.next(BURST_WAIT_MS)), ["page/x"]);
+        burst.into_iter().for_each(|item| assert!(queue.postpone(item, "busy".into(), 1).is_none()));
+        assert_eq!(queue.next_batch(501).len(), 5, "they stay together");
+        assert_eq!(keys(&queue.next_batch(BURST_WAIT_MS)), ["page/x"]);
         // Pages to two contacts alternate. They are read until all pages to one contact are here.
-        let mut queue = Queue::new(Lane::Pages);
+        let mut queue = OutboxQueue::new(Lane::Pages);
         for number in 0..80 {
             assert!(queue.has_room());
             queue.push(page(&number.to_string(), ["pager", "other"][number % 2], 40));
         }
-        assert_eq!([queue.next(1).len(), queue.next(1).len()], [40, 40]);
+        assert_eq!([queue.next_batch(1).len(), queue.next_batch(1).len()], [40, 40]);
     }
 
     #[test]
-    fn what_nobody_takes_for_a_day_is_given_up_with_the_reason() {
-        let mut queue = Queue::new(Lane::Other);
+    fn notification_expires_after_one_day_with_last_error() {
+        let mut queue = OutboxQueue::new(Lane::Other);
         queue.push(item("a", 0));
         let mut now_ms = 0;
         let given_up = loop {
-            let item = queue.next(now_ms).pop().unwrap();
+            let item = queue.next_batch(now_ms).pop().unwrap();
             queue.back_off(Duration::ZERO, now_ms);
             if let Some(given_up) = queue.postpone(item, "answer 500".into(), now_ms) {
                 break given_up;
             }
-            now_ms = queue.next_ms().unwrap();
+            now_ms = queue.next_due_ms().unwrap();
         };
-        assert_eq!((given_up.reason.as_str(), queue.next_ms()), ("answer 500", None));
-        assert!((AGE_MS_MAX..AGE_MS_MAX + PAUSE_MS_MAX).contains(&now_ms), "{now_ms}");
+        assert_eq!((given_up.last_error.as_str(), queue.next_due_ms()), ("answer 500", None));
+        assert!((AGE_MS_MAX..AGE_MS_MAX + BACKOFF_MS_MAX).contains(&now_ms), "{now_ms}");
     }
 
     #[test]
-    fn a_call_finds_room_and_all_else_is_not_read_while_too_much_waits() {
-        for (lane, gives_up) in [(Lane::Pages, true), (Lane::Other, false)] {
-            let mut queue = Queue::new(lane);
+    fn full_queue_evicts_pages_but_blocks_other_lane() {
+        for (lane, evicts) in [(Lane::Pages, true), (Lane::Other, false)] {
+            let mut queue = OutboxQueue::new(lane);
             for number in 0..=POSTPONED_MAX as u64 {
-                let put_off = item(&number.to_string(), number);
-                let gone = queue.postpone(put_off, String::new(), number);
-                let expected = (gives_up && number == POSTPONED_MAX as u64).then_some("0");
-                assert_eq!(gone.as_ref().map(|item| item.notification.key.as_str()), expected);
+                let postponed = item(&number.to_string(), number);
+                let evicted = queue.postpone(postponed, String::new(), number);
+                let expected = (evicts && number == POSTPONED_MAX as u64).then_some("0");
+                assert_eq!(evicted.as_ref().map(|item| item.notification.key.as_str()), expected);
             }
-            assert_eq!(queue.has_room(), gives_up);
+            assert_eq!(queue.has_room(), evicts);
             while queue.evict_oldest(POSTPONED_MAX - 1).is_some() {}
             assert!(queue.has_room());
         }
@@ -360,25 +366,25 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_lost_and_nothing_is_told_twice(responses in proptest::collection::vec(any::<bool>(), 0..60)) {
-            let mut queue = Queue::new(Lane::Pages);
+        fn every_notification_is_delivered_once(responses in proptest::collection::vec(any::<bool>(), 0..60)) {
+            let mut queue = OutboxQueue::new(Lane::Pages);
             (0..20).for_each(|number| queue.push(item(&number.to_string(), 0)));
-            let mut told = Vec::new();
+            let mut delivered = Vec::new();
             let mut now_ms = 0;
             let mut responses = responses.into_iter();
-            while let Some(next_ms) = queue.next_ms() {
+            while let Some(next_ms) = queue.next_due_ms() {
                 now_ms = next_ms.max(now_ms);
-                let item = queue.next(now_ms).pop().unwrap();
+                let item = queue.next_batch(now_ms).pop().unwrap();
                 if responses.next().unwrap_or(true) {
                     queue.reset_backoff();
-                    told.push(item.notification.key.parse::<u32>().unwrap());
+                    delivered.push(item.notification.key.parse::<u32>().unwrap());
                 } else {
                     queue.back_off(Duration::ZERO, now_ms);
                     prop_assert!(queue.postpone(item, String::new(), now_ms).is_none());
                 }
             }
-            told.sort_unstable();
-            prop_assert_eq!(told, (0..20).collect::<Vec<u32>>());
+            delivered.sort_unstable();
+            prop_assert_eq!(delivered, (0..20).collect::<Vec<u32>>());
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! The stored record has no copy of the notification. It names the record to rebuild it from, which lives as long.
 
-use super::queue::{Item, Source};
+use super::queue::{QueueItem, SourceRecord};
 use api::ApiResult;
 use detection::Severity;
 use machine::command::{OperationChange, RecordOperation, RecordTransaction, WriteCondition};
@@ -29,7 +29,7 @@ pub struct RejectedNotification {
     version: u32,
     pub(crate) sink: String,
     pub key: String,
-    pub(crate) source: Source,
+    pub(crate) source: SourceRecord,
     /// The region whose outbox sent the notification.
     pub(crate) region: RegionId,
     pub topic: Topic,
@@ -41,12 +41,13 @@ pub struct RejectedNotification {
     pub(crate) refused_ms: u64,
     pub reason: String,
     /// Whether an operator wants it sent again.
-    pub(crate) is_asked_for: bool,
+    #[serde(rename = "is_asked_for")]
+    pub(crate) is_replay_requested: bool,
 }
 
 impl RejectedNotification {
-    pub(super) fn of(node: &Node, sink: &str, item: &Item) -> Self {
-        let cut = |text: &str| text.chars().take(TEXT_CHARACTERS_MAX).collect();
+    pub(super) fn new(node: &Node, sink: &str, item: &QueueItem) -> Self {
+        let truncate = |text: &str| text.chars().take(TEXT_CHARACTERS_MAX).collect();
         let notification = &item.notification;
         Self {
             version: VERSION,
@@ -55,19 +56,19 @@ impl RejectedNotification {
             source: item.source.clone(),
             region: node.region.id,
             topic: notification.topic,
-            tenant: cut(&notification.tenant),
+            tenant: truncate(&notification.tenant),
             severity: notification.severity,
-            subject: cut(&notification.subject),
+            subject: truncate(&notification.subject),
             at_ms: notification.at_ms,
             refused_ms: node.now_ms(),
-            reason: cut(&item.reason),
-            is_asked_for: false,
+            reason: truncate(&item.last_error),
+            is_replay_requested: false,
         }
     }
 
     /// Returns a copy that is marked to be sent again.
     pub(crate) fn for_replay(&self) -> Self {
-        Self { is_asked_for: true, ..self.clone() }
+        Self { is_replay_requested: true, ..self.clone() }
     }
 
     pub(crate) fn record_key(sink: &str, key: &str) -> String {
@@ -104,25 +105,25 @@ impl RejectedNotification {
 }
 
 /// Returns the rejected notifications ("dead letters") of one sink, or of all.
-pub fn letters(node: &Node, sink: Option<&str>) -> ApiResult<Vec<RejectedNotification>> {
+pub fn load_rejected(node: &Node, sink: Option<&str>) -> ApiResult<Vec<RejectedNotification>> {
     let prefix = sink.map(|sink| format!("{sink}/")).unwrap_or_default();
-    let found = node.json_records::<RejectedNotification>(platform::REJECTED_NOTIFICATIONS, &prefix)?;
-    Ok(found.into_iter().map(|(_, _, rejected)| rejected).collect())
+    let records = node.json_records::<RejectedNotification>(platform::REJECTED_NOTIFICATIONS, &prefix)?;
+    Ok(records.into_iter().map(|(_, _, rejected)| rejected).collect())
 }
 
 /// Returns the transactions that store a permanently rejected notification, with the reason in the audit log.
-pub(super) fn refused(node: &Node, sink: &str, item: &Item) -> ApiResult<Vec<RecordTransaction>> {
-    let rejected = RejectedNotification::of(node, sink, item);
+pub(super) fn rejection_writes(node: &Node, sink: &str, item: &QueueItem) -> ApiResult<Vec<RecordTransaction>> {
+    let rejected = RejectedNotification::new(node, sink, item);
     let mut writes = Vec::new();
-    let stored = letters(node, Some(sink))?;
+    let stored = load_rejected(node, Some(sink))?;
     if stored.len() >= REJECTED_MAX
         && let Some(oldest) = stored.iter().min_by_key(|rejected| rejected.refused_ms)
     {
         tracing::error!(sink, key = oldest.key, "too many notifications were rejected: the oldest is lost");
         node.metrics.notifications.with_label_values(&[sink, "lost"]).inc();
-        let why = Some(format!("more than {REJECTED_MAX} were refused"));
+        let reason = Some(format!("more than {REJECTED_MAX} were refused"));
         let draft =
-            AuditDraft { refused: why, ..platform_draft(node, audit::Action::NotificationRefused, String::new()) };
+            AuditDraft { refused: reason, ..platform_draft(node, audit::Action::NotificationRefused, String::new()) };
         writes.push(platform_transaction(vec![RejectedNotification::delete(sink, &oldest.key)], draft));
     }
     let action =

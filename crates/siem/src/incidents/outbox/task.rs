@@ -6,13 +6,13 @@
 //! Invariant: the stored position moves past a notification only after it was accepted, or atomically with the row or
 //! record that says that it was postponed, withdrawn or rejected. So none is lost.
 
-use super::page::{self, Outcome, PageRecord};
-use super::queue::{Item, Lane, POSTPONED_MAX, Queue, Source};
+use super::page::{self, PageOutcome, PageRecord};
+use super::queue::{Lane, OutboxQueue, POSTPONED_MAX, QueueItem, SourceRecord};
 use super::records::{from_entry, from_source};
-use super::rejected::{self, RejectedNotification, letters};
-use crate::incidents::cache::Cache;
-use crate::incidents::change_log::{self, ChangeLogEntry, POSITION, STORE_EVERY};
-use crate::incidents::tickets::stored::{self, ticket_response};
+use super::rejected::{self, RejectedNotification, load_rejected};
+use crate::incidents::cache::IncidentCache;
+use crate::incidents::change_log::{self, CHECKPOINT_CHANGES, ChangeLogEntry, POSITION_KEY};
+use crate::incidents::tickets::records::{self, sink_response_write};
 use api::ApiResult;
 use async_trait::async_trait;
 use incidents::IncidentInput;
@@ -32,8 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The key prefix of rows for postponed notifications. The notification's key follows.
-const WAITING: &[u8] = b"w";
-const WAITING_VERSION: u8 = 1;
+const POSTPONED_PREFIX: &[u8] = b"w";
+const POSTPONED_ROW_VERSION: u8 = 1;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The age of the oldest records that a new sink is notified about.
 const LOOK_BACK_MS: u64 = 3_600_000;
@@ -42,24 +42,24 @@ const LOOK_BACK_MS: u64 = 3_600_000;
 pub struct Outbox {
     sink: Arc<dyn Sink>,
     lane: Lane,
-    cache: Arc<Cache>,
+    cache: Arc<IncidentCache>,
 }
 
 /// The stored row of a postponed notification: format version, source, and the time since which it waits.
-type Waiting = (u8, Source, u64);
+type PostponedRow = (u8, SourceRecord, u64);
 
 impl Outbox {
     /// Returns the leased tasks of a sink: one for pages, which wait for nothing else, and one for the rest.
-    pub fn lanes(sink: &Arc<dyn Sink>, cache: &Arc<Cache>) -> [Self; 2] {
+    pub fn lanes(sink: &Arc<dyn Sink>, cache: &Arc<IncidentCache>) -> [Self; 2] {
         [Lane::Pages, Lane::Other].map(|lane| Self { sink: Arc::clone(sink), lane, cache: Arc::clone(cache) })
     }
 
     fn wants(&self, notification: &Notification) -> bool {
-        self.sends(notification) && self.sink.accepts(notification)
+        self.is_in_lane(notification) && self.sink.accepts(notification)
     }
 
     /// Returns whether this lane sends a notification, if the sink wants it.
-    fn sends(&self, notification: &Notification) -> bool {
+    fn is_in_lane(&self, notification: &Notification) -> bool {
         (notification.topic == Topic::Page) == (self.lane == Lane::Pages)
     }
 }
@@ -80,26 +80,26 @@ impl LeasedTask for Outbox {
 }
 
 /// Returns the keys of a sink's postponed notifications, and the time since which each waits.
-pub(crate) fn waiting(node: &Node, sink: &str) -> io::Result<Vec<(String, u64)>> {
-    let mut found = Vec::new();
+pub(crate) fn load_postponed(node: &Node, sink: &str) -> io::Result<Vec<(String, u64)>> {
+    let mut postponed = Vec::new();
     for task in [format!("sink/{sink}/calls"), format!("sink/{sink}")] {
-        for (key, row) in node.home_group().machine.task_rows(&task, WAITING)? {
-            if let Ok((WAITING_VERSION, _, since_ms)) = decode::<Waiting>(&row) {
-                found.push((String::from_utf8_lossy(&key[WAITING.len()..]).into_owned(), since_ms));
+        for (key, row) in node.home_group().machine.task_rows(&task, POSTPONED_PREFIX)? {
+            if let Ok((POSTPONED_ROW_VERSION, _, since_ms)) = decode::<PostponedRow>(&row) {
+                postponed.push((String::from_utf8_lossy(&key[POSTPONED_PREFIX.len()..]).into_owned(), since_ms));
             }
         }
     }
-    Ok(found)
+    Ok(postponed)
 }
 
 struct NotificationSender<'a> {
     lease: LeaseHandle,
     outbox: &'a Outbox,
-    queue: Queue,
+    queue: OutboxQueue,
     /// The position in the change log up to which entries were read.
     position: u64,
     /// The position that was stored last.
-    stored: u64,
+    checkpointed: u64,
     /// The time of the oldest change to notify about, in milliseconds since 1970.
     since_ms: u64,
     /// Whether there were notifications for this sink since the last stored position.
@@ -116,13 +116,13 @@ struct NotificationSender<'a> {
 
 impl<'a> NotificationSender<'a> {
     async fn run(lease: LeaseHandle, outbox: &'a Outbox) -> Result<std::convert::Infallible, LeaseLost> {
-        let stored = change_log::position(&lease, POSITION).await;
+        let stored = change_log::load_position(&lease, POSITION_KEY).await;
         let now_ms = lease.node.now_ms();
         let mut sender = Self {
             outbox,
-            queue: Queue::new(outbox.lane),
+            queue: OutboxQueue::new(outbox.lane),
             position: stored.unwrap_or(0),
-            stored: stored.unwrap_or(0),
+            checkpointed: stored.unwrap_or(0),
             since_ms: if stored.is_some() { 0 } else { now_ms.saturating_sub(LOOK_BACK_MS) },
             has_queued: false,
             rows: BTreeMap::new(),
@@ -143,18 +143,20 @@ impl<'a> NotificationSender<'a> {
 
     /// Queues the notifications that earlier leaseholders postponed, and deletes the rows of those that are gone.
     async fn restore(&mut self) -> ApiResult<()> {
-        let rows =
-            self.lease.rows(WAITING).map_err(|error| internal_problem("a task's state cannot be read", &error))?;
+        let rows = self
+            .lease
+            .rows(POSTPONED_PREFIX)
+            .map_err(|error| internal_problem("a task's state cannot be read", &error))?;
         for (key, value) in rows {
-            let Ok((WAITING_VERSION, source, since_ms)) = decode::<Waiting>(&value) else {
+            let Ok((POSTPONED_ROW_VERSION, source, since_ms)) = decode::<PostponedRow>(&value) else {
                 tracing::error!(key = %String::from_utf8_lossy(&key), "a postponed notification cannot be decoded");
                 continue;
             };
-            let name = String::from_utf8_lossy(&key[WAITING.len()..]).into_owned();
+            let name = String::from_utf8_lossy(&key[POSTPONED_PREFIX.len()..]).into_owned();
             match from_source(&self.outbox.cache, &source, &name).await? {
                 Some(notification) => {
                     self.postponed.insert(notification.key.clone());
-                    self.queue.restore(Item::new(source, notification, since_ms));
+                    self.queue.restore(QueueItem::new(source, notification, since_ms));
                 }
                 None => drop(self.rows.insert(key, None)),
             }
@@ -170,19 +172,20 @@ impl<'a> NotificationSender<'a> {
             match self.read_new().await {
                 Ok(has_read) => is_idle = !has_read,
                 // The position does not move, so the records are read again later.
-                Err(problem) => tracing::error!(%problem, task = self.lease.task(), "new notifications cannot be read"),
+                Err(error) => tracing::error!(%error, task = self.lease.task(), "new notifications cannot be read"),
             }
         }
-        let items = self.queue.next(node.now_ms());
+        let items = self.queue.next_batch(node.now_ms());
         if !items.is_empty() {
             is_idle = false;
             self.deliver(items).await;
         }
-        self.store().await?;
+        self.checkpoint().await?;
         if is_idle {
-            let left = self.queue.next_ms().map(|at_ms| at_ms.saturating_sub(node.now_ms()).max(1));
-            let left = left.map_or(Duration::MAX, Duration::from_millis).min(node.world.until_next_tick(POLL_INTERVAL));
-            change_log::wait_for_changes(&node, left).await;
+            let timeout = self.queue.next_due_ms().map(|at_ms| at_ms.saturating_sub(node.now_ms()).max(1));
+            let timeout =
+                timeout.map_or(Duration::MAX, Duration::from_millis).min(node.world.until_next_tick(POLL_INTERVAL));
+            change_log::wait_for_changes(&node, timeout).await;
         }
         Ok(())
     }
@@ -194,27 +197,28 @@ impl<'a> NotificationSender<'a> {
         let vector = node.home_group().machine.vector(node.tenant_partition(TenantId::PLATFORM));
         if self.replays_read_at.as_ref() != Some(&vector) {
             let sink = self.outbox.sink.name();
-            let is_replay = |one: &RejectedNotification| one.is_asked_for && one.region == node.region.id;
-            for rejection in letters(&node, Some(sink))?.into_iter().filter(is_replay) {
+            let is_replay =
+                |candidate: &RejectedNotification| candidate.is_replay_requested && candidate.region == node.region.id;
+            for rejection in load_rejected(&node, Some(sink))?.into_iter().filter(is_replay) {
                 // The sink's filter does not count, since an operator has asked for the notification.
                 let rebuilt = from_source(&self.outbox.cache, &rejection.source, &rejection.key).await?;
-                if let Some(notification) = rebuilt.filter(|one| self.outbox.sends(one)) {
-                    self.queue.push(Item::new(rejection.source, notification, node.now_ms()));
+                if let Some(notification) = rebuilt.filter(|candidate| self.outbox.is_in_lane(candidate)) {
+                    self.queue.push(QueueItem::new(rejection.source, notification, node.now_ms()));
                 }
             }
             self.replays_read_at = Some(vector);
         }
-        let read = change_log::after(&node, self.position);
-        let (entries, end) = read.map_err(|error| internal_problem("the change log cannot be read", &error))?;
+        let result = change_log::read_after(&node, self.position);
+        let (entries, end) = result.map_err(|error| internal_problem("the change log cannot be read", &error))?;
         let mut items = Vec::new();
         let outbox = self.outbox;
         // All pages are in the table of notifications, so their lane skips the other tables.
-        let may_be_of_lane =
-            |one: &&ChangeLogEntry| self.outbox.lane == Lane::Other || one.table == platform::NOTIFICATIONS;
-        for one in entries.iter().filter(may_be_of_lane).filter(|one| one.at_ms >= self.since_ms) {
-            for found in from_entry(&outbox.cache, one, |found| outbox.wants(found)).await? {
-                let source = Source { table: one.table, key: one.key.clone() };
-                items.push(Item::new(source, found, node.now_ms()));
+        let may_be_in_lane =
+            |candidate: &&ChangeLogEntry| self.outbox.lane == Lane::Other || candidate.table == platform::NOTIFICATIONS;
+        for candidate in entries.iter().filter(may_be_in_lane).filter(|candidate| candidate.at_ms >= self.since_ms) {
+            for built in from_entry(&outbox.cache, candidate, |built| outbox.wants(built)).await? {
+                let source = SourceRecord { table: candidate.table, key: candidate.key.clone() };
+                items.push(QueueItem::new(source, built, node.now_ms()));
             }
         }
         self.has_queued |= !items.is_empty();
@@ -225,36 +229,36 @@ impl<'a> NotificationSender<'a> {
     }
 
     /// Sends notifications in order until one is not accepted.
-    async fn deliver(&mut self, items: Vec<Item>) {
+    async fn deliver(&mut self, items: Vec<QueueItem>) {
         let node = Arc::clone(&self.lease.node);
-        let mut wanted = Vec::with_capacity(items.len());
+        let mut sendable = Vec::with_capacity(items.len());
         for mut item in items {
             // Later changes may have overtaken a postponed one, which must not bring an earlier status back.
             if item.notification.topic == Topic::Incident
                 && self.postponed.contains(&item.notification.key)
-                && let Ok(Some(present)) = from_source(&self.outbox.cache, &item.source, &item.notification.key).await
+                && let Ok(Some(current)) = from_source(&self.outbox.cache, &item.source, &item.notification.key).await
             {
-                item.notification = present;
+                item.notification = current;
             }
             match self.obsolete_reason(&item).await {
-                None => wanted.push(item),
-                Some(why) => self.on_withdrawn(&node, &item, &why),
+                None => sendable.push(item),
+                Some(obsolete) => self.on_withdrawn(&node, &item, &obsolete),
             }
         }
-        if wanted.is_empty() {
+        if sendable.is_empty() {
             return;
         }
-        let batch: Vec<Notification> = wanted.iter().map(|item| item.notification.clone()).collect();
+        let batch: Vec<Notification> = sendable.iter().map(|item| item.notification.clone()).collect();
         let combined = page::combine(&batch).filter(|_| self.outbox.lane == Lane::Pages && batch.len() > 1);
         if let Some(combined) = combined {
-            return self.deliver_combined(&node, wanted, &combined).await;
+            return self.deliver_combined(&node, sendable, &combined).await;
         }
         let (accepted, outcome) = self.outbox.sink.deliver(&batch).await;
-        let mut rest = wanted.split_off(accepted.min(wanted.len()));
-        if !wanted.is_empty() {
+        let mut rest = sendable.split_off(accepted.min(sendable.len()));
+        if !sendable.is_empty() {
             self.queue.reset_backoff();
         }
-        wanted.iter().for_each(|item| self.on_accepted(&node, item));
+        sendable.iter().for_each(|item| self.on_accepted(&node, item));
         // `sendable` now has the accepted ones. An error is about the first of `rest`; the others were not attempted.
         let Err(refused) = outcome else { return self.queue.put_back(rest) };
         if rest.is_empty() {
@@ -263,13 +267,13 @@ impl<'a> NotificationSender<'a> {
         let item = rest.remove(0);
         self.queue.put_back(rest);
         match refused {
-            SinkError::Permanent(reason) => self.on_rejected(&node, item.with_reason(reason)),
+            SinkError::Permanent(reason) => self.on_rejected(&node, item.with_error(reason)),
             refused => self.postpone(&node, vec![item], &refused),
         }
     }
 
     /// Sends several pages to the same contact as one. The sink's response counts for each of them.
-    async fn deliver_combined(&mut self, node: &Node, items: Vec<Item>, combined: &Notification) {
+    async fn deliver_combined(&mut self, node: &Node, items: Vec<QueueItem>, combined: &Notification) {
         let (accepted, outcome) = self.outbox.sink.deliver(std::slice::from_ref(combined)).await;
         match outcome {
             _ if accepted > 0 => {
@@ -278,132 +282,132 @@ impl<'a> NotificationSender<'a> {
             }
             Ok(()) => self.queue.put_back(items),
             Err(SinkError::Permanent(reason)) => {
-                items.into_iter().for_each(|item| self.on_rejected(node, item.with_reason(reason.clone())));
+                items.into_iter().for_each(|item| self.on_rejected(node, item.with_error(reason.clone())));
             }
             Err(refused) => self.postpone(node, items, &refused),
         }
     }
 
     /// Postpones notifications that the sink does not accept now. The lane backs off too, unless only these failed.
-    fn postpone(&mut self, node: &Node, items: Vec<Item>, refused: &SinkError) {
+    fn postpone(&mut self, node: &Node, items: Vec<QueueItem>, refused: &SinkError) {
         let Some((wait, reason)) = refused.retry_hint() else { return };
-        let is_only_these = matches!(refused, SinkError::TemporaryForItem(_));
-        if is_only_these {
+        let is_item_error = matches!(refused, SinkError::TemporaryForItem(_));
+        if is_item_error {
             self.queue.reset_backoff()
         } else {
             self.queue.back_off(wait, node.now_ms())
         }
         for item in items {
-            self.count("later");
+            self.count_outcome("later");
             tracing::warn!(sink = self.outbox.sink.name(), key = item.notification.key, reason, "delivery postponed");
             self.insert_row(&item);
             let given_up = self.queue.postpone(item, reason.to_owned(), node.now_ms());
             // A full queue stops reading, so one failing receiver must not fill it and block the others.
-            let beyond = || if is_only_these { self.queue.evict_oldest(POSTPONED_MAX - 1) } else { None };
-            if let Some(given_up) = given_up.or_else(beyond) {
-                let reason = format!("given up: {}", given_up.reason);
-                self.on_rejected(node, given_up.with_reason(reason));
+            let evict = || if is_item_error { self.queue.evict_oldest(POSTPONED_MAX - 1) } else { None };
+            if let Some(given_up) = given_up.or_else(evict) {
+                let reason = format!("given up: {}", given_up.last_error);
+                self.on_rejected(node, given_up.with_error(reason));
             }
         }
     }
 
-    async fn obsolete_reason(&self, item: &Item) -> Option<String> {
+    async fn obsolete_reason(&self, item: &QueueItem) -> Option<String> {
         if item.notification.topic != Topic::Page || !self.outbox.sink.can_page() {
             return None;
         }
         // If the incidents cannot be read, people are paged: one page too many is better than one too few.
         let others = self.queue.iter().map(|other| &other.notification);
-        self.outbox.cache.look(|engine| page::obsolete_reason(engine, &item.notification, others)).await.ok().flatten()
+        self.outbox.cache.read(|engine| page::obsolete_reason(engine, &item.notification, others)).await.ok().flatten()
     }
 
-    fn count(&self, what: &str) {
-        self.lease.node.metrics.notifications.with_label_values(&[self.outbox.sink.name(), what]).inc();
+    fn count_outcome(&self, label: &str) {
+        self.lease.node.metrics.notifications.with_label_values(&[self.outbox.sink.name(), label]).inc();
     }
 
-    fn on_accepted(&mut self, node: &Node, item: &Item) {
-        self.count("taken");
+    fn on_accepted(&mut self, node: &Node, item: &QueueItem) {
+        self.count_outcome("taken");
         self.delete_row(&item.notification.key);
-        self.record_page(node, &item.notification, Outcome::Taken, "taken");
+        self.record_page(node, &item.notification, PageOutcome::Taken, "taken");
         self.record_ticket(node, &item.notification, None);
         self.clear_rejections(node, &item.notification);
     }
 
-    fn on_withdrawn(&mut self, node: &Node, item: &Item, why: &str) {
-        self.count("withdrawn");
+    fn on_withdrawn(&mut self, node: &Node, item: &QueueItem, reason: &str) {
+        self.count_outcome("withdrawn");
         self.delete_row(&item.notification.key);
-        self.record_page(node, &item.notification, Outcome::Withdrawn, "withdrawn");
-        self.inputs.extend(page::not_sent(&item.notification, why));
+        self.record_page(node, &item.notification, PageOutcome::Withdrawn, "withdrawn");
+        self.inputs.extend(page::not_sent_command(&item.notification, reason));
         self.clear_rejections(node, &item.notification);
     }
 
-    fn on_rejected(&mut self, node: &Node, item: Item) {
+    fn on_rejected(&mut self, node: &Node, item: QueueItem) {
         let sink = self.outbox.sink.name();
-        match rejected::refused(node, sink, &item) {
+        match rejected::rejection_writes(node, sink, &item) {
             Ok(writes) => self.writes.extend(writes),
-            Err(problem) => {
+            Err(error) => {
                 // Keep it postponed, also for the next leaseholder: the next attempt stores the rejection.
-                tracing::error!(%problem, key = item.notification.key, "a rejected notification cannot be stored yet");
+                tracing::error!(%error, key = item.notification.key, "a rejected notification cannot be stored yet");
                 self.insert_row(&item);
-                return self.queue.hold(item, node.now_ms());
+                return self.queue.postpone_rejected(item, node.now_ms());
             }
         }
         tracing::error!(
             sink,
             key = item.notification.key,
-            reason = item.reason,
+            reason = item.last_error,
             "a notification was rejected permanently"
         );
-        self.count("refused");
+        self.count_outcome("refused");
         self.delete_row(&item.notification.key);
-        self.record_page(node, &item.notification, Outcome::Refused, "refused");
+        self.record_page(node, &item.notification, PageOutcome::Refused, "refused");
         if item.notification.topic == Topic::Page && self.outbox.sink.can_page() {
-            self.inputs.extend(page::not_sent(&item.notification, &format!("{sink}: {}", item.reason)));
+            self.inputs.extend(page::not_sent_command(&item.notification, &format!("{sink}: {}", item.last_error)));
         }
-        self.record_ticket(node, &item.notification, Some(item.reason));
+        self.record_ticket(node, &item.notification, Some(item.last_error));
     }
 
     /// Deletes the record of a rejected notification that is now accepted or no longer wanted. For a ticket, this
     /// includes the records of earlier revisions.
     fn clear_rejections(&mut self, node: &Node, notification: &Notification) {
         let sink = self.outbox.sink.name();
-        let revision = stored::parse_key(&notification.key);
+        let revision = records::parse_key(&notification.key);
         let ticket = notification.key.rsplit_once('/').filter(|_| revision.is_some());
         let prefix = ticket.map_or(notification.key.as_str(), |(ticket, _)| ticket);
-        let is_done = |rejection: &RejectedNotification| match (revision, stored::parse_key(&rejection.key)) {
+        let is_resolved = |rejection: &RejectedNotification| match (revision, records::parse_key(&rejection.key)) {
             (Some((_, sent)), Some((_, refused))) => refused <= sent,
             _ => rejection.key == notification.key,
         };
-        let found = node.json_records::<RejectedNotification>(
+        let records = node.json_records::<RejectedNotification>(
             platform::REJECTED_NOTIFICATIONS,
             &RejectedNotification::record_key(sink, prefix),
         );
-        let rejections = found.unwrap_or_default().into_iter().map(|(_, _, rejection)| rejection);
-        for rejection in rejections.filter(is_done) {
+        let rejections = records.unwrap_or_default().into_iter().map(|(_, _, rejection)| rejection);
+        for rejection in rejections.filter(is_resolved) {
             let draft = platform_draft(node, audit::Action::NotificationUpdate, String::new());
             self.writes.push(platform_transaction(vec![RejectedNotification::delete(sink, &rejection.key)], draft));
         }
     }
 
     /// Adds the row of a postponed notification, so that the position in the change log may move past it.
-    fn insert_row(&mut self, item: &Item) {
+    fn insert_row(&mut self, item: &QueueItem) {
         if self.postponed.insert(item.notification.key.clone()) {
-            let row = encode(&(WAITING_VERSION, item.source.clone(), item.since_ms));
-            self.rows.insert(row_key(&item.notification.key), Some(row));
+            let row = encode(&(POSTPONED_ROW_VERSION, item.source.clone(), item.queued_ms));
+            self.rows.insert(postponed_key(&item.notification.key), Some(row));
         }
     }
 
     fn delete_row(&mut self, key: &str) {
         if self.postponed.remove(key) {
-            self.rows.insert(row_key(key), None);
+            self.rows.insert(postponed_key(key), None);
         }
     }
 
     /// Stores the outcome of a page, if the sink reaches people (`can_page`), which a file or a log does not.
-    fn record_page(&mut self, node: &Node, notification: &Notification, outcome: Outcome, what: &str) {
+    fn record_page(&mut self, node: &Node, notification: &Notification, outcome: PageOutcome, label: &str) {
         if notification.topic != Topic::Page || !self.outbox.sink.can_page() {
             return;
         }
-        node.metrics.pages.with_label_values(&[what]).inc();
+        node.metrics.pages.with_label_values(&[label]).inc();
         if let Ok(operation) = PageRecord::put(notification, self.outbox.sink.name(), outcome, node.now_ms()) {
             self.writes.push(platform_transaction(
                 vec![operation],
@@ -416,21 +420,22 @@ impl<'a> NotificationSender<'a> {
     fn record_ticket(&mut self, node: &Node, notification: &Notification, refused: Option<String>) {
         if notification.topic == Topic::Ticket {
             let draft = platform_draft(node, audit::Action::TicketUpdate, notification.key.clone());
-            self.writes.extend(ticket_response(node, self.outbox.sink.name(), notification, refused, &draft));
+            self.writes.extend(sink_response_write(node, self.outbox.sink.name(), notification, refused, &draft));
         }
     }
 
     /// Stores pending changes, and the position if all new notifications were sent or postponed.
-    async fn store(&mut self) -> Result<(), LeaseLost> {
+    async fn checkpoint(&mut self) -> Result<(), LeaseLost> {
         // A new position alone is worth a checkpoint only if it passes notifications, or many other changes.
-        let is_far = self.position >= self.stored + STORE_EVERY;
-        let has_advanced = self.queue.is_drained() && (self.has_queued || is_far) && self.position != self.stored;
+        let is_far_ahead = self.position >= self.checkpointed + CHECKPOINT_CHANGES;
+        let has_advanced =
+            self.queue.is_drained() && (self.has_queued || is_far_ahead) && self.position != self.checkpointed;
         if !has_advanced && self.rows.is_empty() && self.writes.is_empty() && self.inputs.is_empty() {
             return Ok(());
         }
         if self.queue.is_drained() {
-            self.rows.insert(POSITION.to_vec(), Some(encode(&self.position)));
-            self.stored = self.position;
+            self.rows.insert(POSITION_KEY.to_vec(), Some(encode(&self.position)));
+            self.checkpointed = self.position;
             self.has_queued = false;
         }
         let rows: Vec<RowUpdate> = std::mem::take(&mut self.rows).into_iter().collect();
@@ -444,7 +449,7 @@ impl<'a> NotificationSender<'a> {
         while !self
             .outbox
             .cache
-            .report(&mut self.lease, rows.clone(), writes.clone(), &inputs, &draft, |_| true)
+            .checkpoint(&mut self.lease, rows.clone(), writes.clone(), &inputs, &draft, |_| true)
             .await?
         {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -453,6 +458,6 @@ impl<'a> NotificationSender<'a> {
     }
 }
 
-fn row_key(key: &str) -> Vec<u8> {
-    [WAITING, key.as_bytes()].concat()
+fn postponed_key(key: &str) -> Vec<u8> {
+    [POSTPONED_PREFIX, key.as_bytes()].concat()
 }

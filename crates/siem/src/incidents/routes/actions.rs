@@ -3,11 +3,11 @@
 //! Every action accepts `If-Match` and is then refused if the incident has changed since the client saw it. It is
 //! optional: actions are appended to the history and never overwrite it, so that nothing is lost without it.
 
-use super::incidents::tagged;
+use super::incidents::json_with_etag;
 use crate::incidents::Incidents;
 use crate::types::{
-    Assign, Close, Comment, IncidentAction, IncidentView, MeetClock, Merge, SetPriority, SetSeverity, SetStatus, Split,
-    StartClock, StopClock, Suppress, Undo,
+    Assign, Close, Comment, IncidentAction, IncidentView, MeetDeadline, Merge, MuteIncident, SetPriority, SetSeverity,
+    SetStatus, Split, StartDeadline, StopDeadline, Undo,
 };
 use api::ApiResult;
 use api::extract::{IdPath, Json, NoQuery};
@@ -42,17 +42,17 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
         .routes(routes!(merge))
         .routes(routes!(split))
         .routes(routes!(undo))
-        .routes(routes!(suppress))
-        .routes(routes!(unsuppress))
-        .routes(routes!(start_clock))
-        .routes(routes!(meet_clock))
-        .routes(routes!(stop_clock))
+        .routes(routes!(mute_incident))
+        .routes(routes!(unmute_incident))
+        .routes(routes!(start_deadline))
+        .routes(routes!(meet_deadline))
+        .routes(routes!(stop_deadline))
 }
 
 /// The parts that all requests for an action have.
 struct ActionRequest {
     topic: Arc<Incidents>,
-    who: Requester,
+    requester: Requester,
     id: IdPath,
     head: ReadHeaders,
 }
@@ -60,50 +60,50 @@ struct ActionRequest {
 impl FromRequestParts<Arc<Incidents>> for ActionRequest {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, topic: &Arc<Incidents>) -> Result<Self, Problem> {
-        let who = Requester::from_request_parts(parts, topic).await?;
+        let requester = Requester::from_request_parts(parts, topic).await?;
         let id = IdPath::from_request_parts(parts, topic).await?;
         NoQuery::from_request_parts(parts, topic).await?;
-        Ok(Self { topic: Arc::clone(topic), who, id, head: ReadHeaders::from_request_parts(parts, topic).await? })
+        Ok(Self { topic: Arc::clone(topic), requester, id, head: ReadHeaders::from_request_parts(parts, topic).await? })
     }
 }
 
 impl ActionRequest {
-    async fn act(self, action: IncidentAction) -> ApiResult<Response> {
-        let Self { topic, who, id, head } = self;
+    async fn execute(self, action: IncidentAction) -> ApiResult<Response> {
+        let Self { topic, requester, id, head } = self;
         let precondition = head.conditions.into_precondition();
         if matches!(precondition, Precondition::Absent | Precondition::Differs(_) | Precondition::ExistsOtherwise(_)) {
             return Err(Problem::invalid("If-None-Match", "not supported for actions: use If-Match"));
         }
-        let view = topic.act_on_incident(&who, &id.0, action, precondition).await?;
-        tagged(&view, Some(&view.etag), &ConditionalHeaders::default())
+        let view = topic.act_on_incident(&requester, &id.0, action, precondition).await?;
+        json_with_etag(&view, Some(&view.etag), &ConditionalHeaders::default())
     }
 }
 
 /// Refuses texts that are empty or longer than [`TEXT_BYTES_MAX`].
-pub(crate) fn check_text(at: &str, text: &str) -> Result<(), Problem> {
-    check_within(TEXT_BYTES_MAX, at, text)
+pub(crate) fn check_text(field: &str, text: &str) -> Result<(), Problem> {
+    check_length(TEXT_BYTES_MAX, field, text)
 }
 
 /// Refuses reasons, names and references that are empty or longer than [`REASON_BYTES_MAX`].
-fn check_reason(at: &str, text: &str) -> Result<(), Problem> {
-    check_within(REASON_BYTES_MAX, at, text)
+fn check_reason(field: &str, text: &str) -> Result<(), Problem> {
+    check_length(REASON_BYTES_MAX, field, text)
 }
 
-fn check_within(bytes_max: usize, at: &str, text: &str) -> Result<(), Problem> {
+fn check_length(bytes_max: usize, field: &str, text: &str) -> Result<(), Problem> {
     if text.trim().is_empty() || text.len() > bytes_max {
-        return Err(Problem::invalid(at, format!("1 to {bytes_max} bytes of text")));
+        return Err(Problem::invalid(field, format!("1 to {bytes_max} bytes of text")));
     }
     Ok(())
 }
 
-fn check_why(why: Option<&str>) -> Result<(), Problem> {
-    why.map_or(Ok(()), |why| check_reason("why", why))
+fn check_optional_reason(reason: Option<&str>) -> Result<(), Problem> {
+    reason.map_or(Ok(()), |reason| check_reason("why", reason))
 }
 
-fn check_count(at: &str, items: &[String]) -> Result<(), Problem> {
+fn check_count(field: &str, items: &[String]) -> Result<(), Problem> {
     match items.len() {
         1..=ITEMS_MAX => Ok(()),
-        count => Err(Problem::invalid(at, format!("1 to {ITEMS_MAX} of them, not {count}"))),
+        count => Err(Problem::invalid(field, format!("1 to {ITEMS_MAX} of them, not {count}"))),
     }
 }
 
@@ -112,31 +112,31 @@ fn check_count(at: &str, items: &[String]) -> Result<(), Problem> {
 /// Stops the notifications about it until its severity rises or it is reopened.
 #[utoipa::path(post, path = "/v1/incidents/{id}/acknowledge", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
-async fn acknowledge(on: ActionRequest) -> ApiResult<Response> {
-    on.act(IncidentAction::Acknowledge).await
+async fn acknowledge(target: ActionRequest) -> ApiResult<Response> {
+    target.execute(IncidentAction::Acknowledge).await
 }
 
 /// Assign an incident to a user
 #[utoipa::path(post, path = "/v1/incidents/{id}/assign", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Assign, responses((status = 200, body = IncidentView)))]
-async fn assign(on: ActionRequest, request: Json<Assign>) -> ApiResult<Response> {
+async fn assign(target: ActionRequest, request: Json<Assign>) -> ApiResult<Response> {
     check_reason("assignee", &request.value.assignee)?;
-    on.act(IncidentAction::Assign(request.value)).await
+    target.execute(IncidentAction::Assign(request.value)).await
 }
 
 /// Remove the assignee of an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/unassign", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
-async fn unassign(on: ActionRequest) -> ApiResult<Response> {
-    on.act(IncidentAction::Unassign).await
+async fn unassign(target: ActionRequest) -> ApiResult<Response> {
+    target.execute(IncidentAction::Unassign).await
 }
 
 /// Comment on an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/comments", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Comment, responses((status = 200, body = IncidentView)))]
-async fn comment(on: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
+async fn comment(target: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
     check_text("text", &request.value.text)?;
-    on.act(IncidentAction::Comment(request.value)).await
+    target.execute(IncidentAction::Comment(request.value)).await
 }
 
 /// Change the status of an incident
@@ -145,25 +145,25 @@ async fn comment(on: ActionRequest, request: Json<Comment>) -> ApiResult<Respons
 /// reason.
 #[utoipa::path(post, path = "/v1/incidents/{id}/status", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetStatus, responses((status = 200, body = IncidentView)))]
-async fn set_status(on: ActionRequest, request: Json<SetStatus>) -> ApiResult<Response> {
-    check_why(request.value.why.as_deref())?;
-    on.act(IncidentAction::SetStatus(request.value)).await
+async fn set_status(target: ActionRequest, request: Json<SetStatus>) -> ApiResult<Response> {
+    check_optional_reason(request.value.why.as_deref())?;
+    target.execute(IncidentAction::SetStatus(request.value)).await
 }
 
 /// Set the severity of an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/severity", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetSeverity, responses((status = 200, body = IncidentView)))]
-async fn set_severity(on: ActionRequest, request: Json<SetSeverity>) -> ApiResult<Response> {
-    check_why(request.value.why.as_deref())?;
-    on.act(IncidentAction::SetSeverity(request.value)).await
+async fn set_severity(target: ActionRequest, request: Json<SetSeverity>) -> ApiResult<Response> {
+    check_optional_reason(request.value.why.as_deref())?;
+    target.execute(IncidentAction::SetSeverity(request.value)).await
 }
 
 /// Set the priority of an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/priority", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetPriority, responses((status = 200, body = IncidentView)))]
-async fn set_priority(on: ActionRequest, request: Json<SetPriority>) -> ApiResult<Response> {
-    check_why(request.value.why.as_deref())?;
-    on.act(IncidentAction::SetPriority(request.value)).await
+async fn set_priority(target: ActionRequest, request: Json<SetPriority>) -> ApiResult<Response> {
+    check_optional_reason(request.value.why.as_deref())?;
+    target.execute(IncidentAction::SetPriority(request.value)).await
 }
 
 /// Write the post-mortem of an incident
@@ -171,9 +171,9 @@ async fn set_priority(on: ActionRequest, request: Json<SetPriority>) -> ApiResul
 /// A later one replaces it; the history keeps both.
 #[utoipa::path(post, path = "/v1/incidents/{id}/post-mortem", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Comment, responses((status = 200, body = IncidentView)))]
-async fn post_mortem(on: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
+async fn post_mortem(target: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
     check_text("text", &request.value.text)?;
-    on.act(IncidentAction::PostMortem(request.value)).await
+    target.execute(IncidentAction::PostMortem(request.value)).await
 }
 
 /// Close an incident
@@ -182,7 +182,7 @@ async fn post_mortem(on: ActionRequest, request: Json<Comment>) -> ApiResult<Res
 /// before. Refused while a reporting deadline is open.
 #[utoipa::path(post, path = "/v1/incidents/{id}/close", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Close, responses((status = 200, body = IncidentView)))]
-async fn close(on: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
+async fn close(target: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
     match (&request.value.cause, &request.value.actions) {
         (Some(cause), Some(actions)) => {
             check_text("cause", cause)?;
@@ -196,7 +196,7 @@ async fn close(on: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
             ));
         }
     }
-    on.act(IncidentAction::Close(request.value)).await
+    target.execute(IncidentAction::Close(request.value)).await
 }
 
 /// Merge incidents into this one
@@ -204,71 +204,71 @@ async fn close(on: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
 /// Each merge is a separate change that can be undone. If one of them is refused, the previous ones remain.
 #[utoipa::path(post, path = "/v1/incidents/{id}/merge", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Merge, responses((status = 200, body = IncidentView)))]
-async fn merge(on: ActionRequest, request: Json<Merge>) -> ApiResult<Response> {
+async fn merge(target: ActionRequest, request: Json<Merge>) -> ApiResult<Response> {
     check_count("incidents", &request.value.incidents)?;
-    check_why(request.value.why.as_deref())?;
-    on.act(IncidentAction::Merge(request.value)).await
+    check_optional_reason(request.value.why.as_deref())?;
+    target.execute(IncidentAction::Merge(request.value)).await
 }
 
 /// Move some alerts to a new incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/split", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Split, responses((status = 200, body = IncidentView)))]
-async fn split(on: ActionRequest, request: Json<Split>) -> ApiResult<Response> {
+async fn split(target: ActionRequest, request: Json<Split>) -> ApiResult<Response> {
     check_count("alerts", &request.value.alerts)?;
-    check_why(request.value.why.as_deref())?;
-    on.act(IncidentAction::Split(request.value)).await
+    check_optional_reason(request.value.why.as_deref())?;
+    target.execute(IncidentAction::Split(request.value)).await
 }
 
 /// Undo a merge, a split or an undo
 #[utoipa::path(post, path = "/v1/incidents/{id}/undo", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Undo, responses((status = 200, body = IncidentView)))]
-async fn undo(on: ActionRequest, request: Json<Undo>) -> ApiResult<Response> {
+async fn undo(target: ActionRequest, request: Json<Undo>) -> ApiResult<Response> {
     check_reason("why", &request.value.why)?;
-    on.act(IncidentAction::Undo(request.value)).await
+    target.execute(IncidentAction::Undo(request.value)).await
 }
 
 /// Mute the notifications of an incident for a while
 ///
 /// Its risk is still computed, and a rise in severity still notifies people.
-#[utoipa::path(post, path = "/v1/incidents/{id}/suppress", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
-    request_body = Suppress, responses((status = 200, body = IncidentView)))]
-async fn suppress(on: ActionRequest, request: Json<Suppress>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/suppress", operation_id = "suppress", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
+    request_body = MuteIncident, responses((status = 200, body = IncidentView)))]
+async fn mute_incident(target: ActionRequest, request: Json<MuteIncident>) -> ApiResult<Response> {
     check_reason("why", &request.value.why)?;
-    on.act(IncidentAction::Suppress(request.value)).await
+    target.execute(IncidentAction::Mute(request.value)).await
 }
 
 /// Unmute the notifications of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/unsuppress", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/unsuppress", operation_id = "unsuppress", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
-async fn unsuppress(on: ActionRequest) -> ApiResult<Response> {
-    on.act(IncidentAction::Unsuppress).await
+async fn unmute_incident(target: ActionRequest) -> ApiResult<Response> {
+    target.execute(IncidentAction::Unmute).await
 }
 
 /// Start a reporting deadline
 ///
 /// The time runs from the moment the incident became known. An incident cannot be closed while a deadline is open.
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
-    request_body = StartClock, responses((status = 200, body = IncidentView)))]
-async fn start_clock(on: ActionRequest, request: Json<StartClock>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks", operation_id = "start_clock", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
+    request_body = StartDeadline, responses((status = 200, body = IncidentView)))]
+async fn start_deadline(target: ActionRequest, request: Json<StartDeadline>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
-    check_why(request.value.why.as_deref())?;
-    on.act(IncidentAction::StartClock(request.value)).await
+    check_optional_reason(request.value.why.as_deref())?;
+    target.execute(IncidentAction::StartDeadline(request.value)).await
 }
 
 /// Record that a report was made
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/met", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
-    request_body = MeetClock, responses((status = 200, body = IncidentView)))]
-async fn meet_clock(on: ActionRequest, request: Json<MeetClock>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/met", operation_id = "meet_clock", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
+    request_body = MeetDeadline, responses((status = 200, body = IncidentView)))]
+async fn meet_deadline(target: ActionRequest, request: Json<MeetDeadline>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
     check_reason("reference", &request.value.reference)?;
-    on.act(IncidentAction::MeetClock(request.value)).await
+    target.execute(IncidentAction::MeetDeadline(request.value)).await
 }
 
 /// Cancel a reporting deadline because no report is needed
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/stopped", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
-    request_body = StopClock, responses((status = 200, body = IncidentView)))]
-async fn stop_clock(on: ActionRequest, request: Json<StopClock>) -> ApiResult<Response> {
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/stopped", operation_id = "stop_clock", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
+    request_body = StopDeadline, responses((status = 200, body = IncidentView)))]
+async fn stop_deadline(target: ActionRequest, request: Json<StopDeadline>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
     check_reason("why", &request.value.why)?;
-    on.act(IncidentAction::StopClock(request.value)).await
+    target.execute(IncidentAction::StopDeadline(request.value)).await
 }

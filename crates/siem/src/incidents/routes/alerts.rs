@@ -69,11 +69,11 @@ pub(crate) struct AlertQuery {
 
 impl AlertQuery {
     /// Returns the parameters that a page token is bound to: everything that determines which alerts are in the list.
-    fn sealed(&self) -> Result<String, Problem> {
+    fn token_scope(&self) -> Result<String, Problem> {
         serde_json::to_string(self).map_err(|_| Problem::Internal)
     }
 
-    fn filter(self, seal: &PageSealer) -> Result<AlertFilter, Problem> {
+    fn into_filter(self, seal: &PageSealer) -> Result<AlertFilter, Problem> {
         check_lengths([("rule", &self.rule), ("tenant", &self.tenant), ("entity", &self.entity)])?;
         check_period_units(self.from_ms, self.to_ms)?;
         Ok(AlertFilter {
@@ -93,11 +93,11 @@ impl AlertQuery {
 /// List alerts, newest first
 #[utoipa::path(get, path = "/v1/alerts", tag = "detection", params(AlertQuery),
     responses((status = 200, body = AlertList)))]
-async fn alerts(topic: State<Incidents>, who: Requester, Query(query): Query<AlertQuery>) -> ApiResult<Response> {
-    let sealed = query.sealed()?;
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "alerts", &[Some(&sealed)]);
-    let filter = query.filter(&seal)?;
-    let mut list = topic.alerts(&who, &filter).await?;
+async fn alerts(topic: State<Incidents>, requester: Requester, Query(query): Query<AlertQuery>) -> ApiResult<Response> {
+    let scope = query.token_scope()?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "alerts", &[Some(&scope)]);
+    let filter = query.into_filter(&seal)?;
+    let mut list = topic.list_alerts(&requester, &filter).await?;
     list.note = list.note.or_else(|| reversed_period_note(filter.from_ms, filter.to_ms));
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
@@ -106,8 +106,13 @@ async fn alerts(topic: State<Incidents>, who: Requester, Query(query): Query<Ale
 /// Get an alert with its events
 #[utoipa::path(get, path = "/v1/alerts/{id}", tag = "detection", params(IdDoc),
     responses((status = 200, body = AlertDetail)))]
-async fn alert(topic: State<Incidents>, who: Requester, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.alert(&who, &id).await?)
+async fn alert(
+    topic: State<Incidents>,
+    requester: Requester,
+    Path(id): Path<String>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.get_alert(&requester, &id).await?)
 }
 
 /// Explain why an event is part of an alert
@@ -119,9 +124,9 @@ async fn alert(topic: State<Incidents>, who: Requester, Path(id): Path<String>, 
     responses((status = 200, body = EventExplanation)))]
 async fn explain_event(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     Path((id, event)): Path<(String, String)>,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.explain_event(&who, &id, &event).await?)
+    json(StatusCode::OK, &topic.explain_event(&requester, &id, &event).await?)
 }

@@ -1,6 +1,6 @@
 //! Routes for escalation: the policy, the people on call and the running escalations.
 
-use super::incidents::tagged;
+use super::incidents::json_with_etag;
 use crate::incidents::Incidents;
 use crate::types::{ApplyPolicy, EscalationList, OnCallList, PolicyView};
 use api::ApiResult;
@@ -27,9 +27,9 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
 /// Get the current escalation policy
 #[utoipa::path(get, path = "/v1/escalation/policy", tag = "escalation", params(IfNoneMatchHeaderDoc),
     responses((status = 200, body = PolicyView, headers(("ETag" = String))), (status = 304)))]
-async fn policy(topic: State<Incidents>, who: Requester, _: NoQuery, head: ReadHeaders) -> ApiResult<Response> {
-    let view = topic.escalation_policy(&who).await?;
-    tagged(&view, Some(&view.etag), &head.conditions)
+async fn policy(topic: State<Incidents>, requester: Requester, _: NoQuery, head: ReadHeaders) -> ApiResult<Response> {
+    let view = topic.escalation_policy(&requester).await?;
+    json_with_etag(&view, Some(&view.etag), &head.conditions)
 }
 
 /// Replace the escalation policy
@@ -40,7 +40,7 @@ async fn policy(topic: State<Incidents>, who: Requester, _: NoQuery, head: ReadH
     request_body = ApplyPolicy, responses((status = 200, body = PolicyView, headers(("ETag" = String)))))]
 async fn apply_policy(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     head: ReadHeaders,
     request: Json<ApplyPolicy>,
@@ -50,8 +50,8 @@ async fn apply_policy(
         return Err(Problem::invalid("text", format!("1 to {POLICY_BYTES_MAX} bytes of TOML")));
     }
     check_reason_size(why.as_ref())?;
-    let view = topic.apply_escalation_policy(&who, request.value, head.conditions.into_precondition()).await?;
-    tagged(&view, Some(&view.etag), &ConditionalHeaders::default())
+    let view = topic.apply_escalation_policy(&requester, request.value, head.conditions.into_precondition()).await?;
+    json_with_etag(&view, Some(&view.etag), &ConditionalHeaders::default())
 }
 
 /// The parameters of a query for the people on call.
@@ -67,12 +67,16 @@ pub(crate) struct OnCallQuery {
 /// List who is on call
 #[utoipa::path(get, path = "/v1/escalation/on-call", tag = "escalation", params(OnCallQuery),
     responses((status = 200, body = OnCallList)))]
-async fn on_call(topic: State<Incidents>, who: Requester, Query(query): Query<OnCallQuery>) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.on_call(&who, query.at_ms).await?)
+async fn on_call(
+    topic: State<Incidents>,
+    requester: Requester,
+    Query(query): Query<OnCallQuery>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.on_call(&requester, query.at_ms).await?)
 }
 
 /// List the escalations of incidents
 #[utoipa::path(get, path = "/v1/escalations", tag = "escalation", responses((status = 200, body = EscalationList)))]
-async fn escalations(topic: State<Incidents>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.escalations(&who).await?)
+async fn escalations(topic: State<Incidents>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_escalations(&requester).await?)
 }

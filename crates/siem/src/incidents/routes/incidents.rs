@@ -83,7 +83,7 @@ pub(crate) struct IncidentQuery {
     page_token: Option<String>,
 }
 
-fn statuses(text: &str) -> Result<BTreeSet<IncidentStatus>, Problem> {
+fn parse_statuses(text: &str) -> Result<BTreeSet<IncidentStatus>, Problem> {
     let mut statuses = BTreeSet::new();
     for name in text.split(',') {
         match IncidentStatus::ALL.into_iter().find(|status| status.name() == name) {
@@ -92,8 +92,8 @@ fn statuses(text: &str) -> Result<BTreeSet<IncidentStatus>, Problem> {
                 statuses.extend(IncidentStatus::ALL.into_iter().filter(|status| *status != IncidentStatus::Closed));
             }
             None => {
-                let known = IncidentStatus::ALL.map(IncidentStatus::name).join(", ");
-                return Err(Problem::invalid("status", format!("{known} or open, separated by commas")));
+                let valid_names = IncidentStatus::ALL.map(IncidentStatus::name).join(", ");
+                return Err(Problem::invalid("status", format!("{valid_names} or open, separated by commas")));
             }
         }
     }
@@ -101,11 +101,11 @@ fn statuses(text: &str) -> Result<BTreeSet<IncidentStatus>, Problem> {
 }
 
 impl IncidentQuery {
-    fn filter(self, seal: &PageSealer) -> Result<IncidentFilter, Problem> {
+    fn into_filter(self, seal: &PageSealer) -> Result<IncidentFilter, Problem> {
         check_lengths([("assignee", &self.assignee), ("entity", &self.entity)])?;
         check_lengths([("tenant", &self.tenant), ("text", &self.text)])?;
         Ok(IncidentFilter {
-            statuses: self.status.as_deref().map(statuses).transpose()?.unwrap_or_default(),
+            statuses: self.status.as_deref().map(parse_statuses).transpose()?.unwrap_or_default(),
             severity: self.severity,
             priority: self.priority,
             assignee: self.assignee,
@@ -127,7 +127,7 @@ impl IncidentQuery {
     responses((status = 200, body = IncidentList, headers(("ETag" = String))), (status = 304)))]
 async fn incidents(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     Query(query): Query<IncidentQuery>,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
@@ -136,12 +136,12 @@ async fn incidents(
     let sort = query.sort.map(|sort| format!("{sort:?}"));
     let alike = query.alike.filter(|alike| *alike).map(|_| "alike".to_owned());
     let texts = [&query.status, &query.assignee, &query.tenant, &query.entity, &query.text];
-    let words = [&severity, &priority, &sort, &alike];
-    let parameters: Vec<Option<&str>> = texts.into_iter().chain(words).map(Option::as_deref).collect();
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "incidents", &parameters);
-    let mut list = topic.incidents(&who, &query.filter(&seal)?).await?;
+    let options = [&severity, &priority, &sort, &alike];
+    let parameters: Vec<Option<&str>> = texts.into_iter().chain(options).map(Option::as_deref).collect();
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "incidents", &parameters);
+    let mut list = topic.list_incidents(&requester, &query.into_filter(&seal)?).await?;
     seal_next_position(&seal, &mut list.next);
-    tagged(&list, None, &head.conditions)
+    json_with_etag(&list, None, &head.conditions)
 }
 
 /// Get the revision of all incidents
@@ -149,20 +149,20 @@ async fn incidents(
 /// A live view polls this, and reads incidents again when it changes. It shows no data and is not in the audit log.
 #[utoipa::path(get, path = "/v1/incidents/revision", tag = "incidents",
     responses((status = 200, body = IncidentsRevision)))]
-async fn incidents_revision(topic: State<Incidents>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.incidents_revision(&who).await?)
+async fn incidents_revision(topic: State<Incidents>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.incidents_revision(&requester).await?)
 }
 
 /// Returns a response with an entity tag, or 304 if the client already has this version. If `etag` is `None`, the tag
 /// is a hash of the body.
-pub(crate) fn tagged(
+pub(crate) fn json_with_etag(
     value: &impl Serialize,
     etag: Option<&Etag>,
     conditions: &ConditionalHeaders,
 ) -> ApiResult<Response> {
     let bytes = to_json_bytes(value)?;
-    let of_bytes = Etag::new(blake3::hash(&bytes).to_hex()[..32].to_owned());
-    let etag = etag.cloned().or(of_bytes).ok_or(Problem::Internal)?;
+    let body_hash = Etag::new(blake3::hash(&bytes).to_hex()[..32].to_owned());
+    let etag = etag.cloned().or(body_hash).ok_or(Problem::Internal)?;
     let mut response = match conditions.is_not_modified(&etag)? {
         true => empty(StatusCode::NOT_MODIFIED),
         false => raw(StatusCode::OK, "application/json", bytes),
@@ -179,13 +179,13 @@ pub(crate) fn tagged(
     responses((status = 200, body = IncidentView, headers(("ETag" = String))), (status = 304)))]
 async fn incident(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     id: IdPath,
     _: NoQuery,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
-    let view = topic.incident(&who, &id.0).await?;
-    tagged(&view, Some(&view.etag), &head.conditions)
+    let view = topic.get_incident(&requester, &id.0).await?;
+    json_with_etag(&view, Some(&view.etag), &head.conditions)
 }
 
 /// Get the timeline of an incident: events, alerts and actions in chronological order
@@ -193,19 +193,19 @@ async fn incident(
     responses((status = 200, body = Timeline, headers(("ETag" = String))), (status = 304)))]
 async fn incident_timeline(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     id: IdPath,
     _: NoQuery,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
-    let timeline = topic.incident_timeline(&who, &id.0).await?;
-    tagged(&timeline, None, &head.conditions)
+    let timeline = topic.incident_timeline(&requester, &id.0).await?;
+    json_with_etag(&timeline, None, &head.conditions)
 }
 
 /// List the entities and rules whose notifications are muted
 #[utoipa::path(get, path = "/v1/mutes", tag = "incidents", responses((status = 200, body = MuteList)))]
-async fn mutes(topic: State<Incidents>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.mutes(&who).await?)
+async fn mutes(topic: State<Incidents>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_mutes(&requester).await?)
 }
 
 /// Mute notifications about an entity or a rule for a while
@@ -213,13 +213,18 @@ async fn mutes(topic: State<Incidents>, who: Requester, _: NoQuery) -> ApiResult
 /// Its alerts still open and join incidents and add to their risk, but nobody is notified.
 #[utoipa::path(post, path = "/v1/mutes", tag = "incidents", request_body = NewMute,
     responses((status = 201, body = MuteView)))]
-async fn mute(topic: State<Incidents>, who: Requester, _: NoQuery, request: Json<NewMute>) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.mute(&who, request.value).await?)
+async fn mute(
+    topic: State<Incidents>,
+    requester: Requester,
+    _: NoQuery,
+    request: Json<NewMute>,
+) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.mute(&requester, request.value).await?)
 }
 
 /// Unmute notifications about an entity or a rule
 #[utoipa::path(delete, path = "/v1/mutes/{id}", tag = "incidents", params(IdDoc), responses((status = 204)))]
-async fn unmute(topic: State<Incidents>, who: Requester, id: IdPath, _: NoQuery) -> ApiResult<Response> {
-    topic.unmute(&who, &id.0).await?;
+async fn unmute(topic: State<Incidents>, requester: Requester, id: IdPath, _: NoQuery) -> ApiResult<Response> {
+    topic.unmute(&requester, &id.0).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -1,7 +1,7 @@
 //! Routes for notifications that a sink permanently rejected: list, replay, delete.
 
 use crate::incidents::Incidents;
-use crate::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList};
+use crate::types::{NotificationSelection, NotificationsAffected, RejectedFilter, RejectedList};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State};
 use api::list::{check_lengths, check_name_length, parse_page, seal_next_position};
@@ -28,7 +28,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RefusedQuery {
+pub(crate) struct RejectedQuery {
     /// Return only notifications to this sink.
     #[param(max_length = 512)]
     sink: Option<String>,
@@ -42,14 +42,19 @@ pub(crate) struct RefusedQuery {
 }
 
 /// List notifications that a sink permanently rejected, newest first
-#[utoipa::path(get, path = "/v1/notices/refused", tag = "notices", params(RefusedQuery),
-    responses((status = 200, body = RefusedList)))]
-async fn refused(topic: State<Incidents>, who: Requester, Query(query): Query<RefusedQuery>) -> ApiResult<Response> {
+#[utoipa::path(get, path = "/v1/notices/refused", tag = "notices", params(RejectedQuery),
+    responses((status = 200, body = RejectedList)))]
+async fn refused(
+    topic: State<Incidents>,
+    requester: Requester,
+    Query(query): Query<RejectedQuery>,
+) -> ApiResult<Response> {
     check_lengths([("sink", &query.sink)])?;
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "notices/refused", &[query.sink.as_deref()]);
+    let seal =
+        PageSealer::new(topic.node.page_secrets(), &requester.session, "notices/refused", &[query.sink.as_deref()]);
     let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
-    let filter = RefusedFilter { sink: query.sink, page };
-    let mut list = topic.refused_notices(&who, &filter).await?;
+    let filter = RejectedFilter { sink: query.sink, page };
+    let mut list = topic.list_rejected_notifications(&requester, &filter).await?;
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
@@ -57,34 +62,34 @@ async fn refused(topic: State<Incidents>, who: Requester, Query(query): Query<Re
 /// Send rejected notifications again
 ///
 /// They keep their keys. Pages that are no longer needed are deleted instead.
-#[utoipa::path(post, path = "/v1/notices/refused/replay", tag = "notices", request_body = ChosenNotices,
-    responses((status = 200, body = NoticesDone)))]
+#[utoipa::path(post, path = "/v1/notices/refused/replay", tag = "notices", request_body = NotificationSelection,
+    responses((status = 200, body = NotificationsAffected)))]
 async fn replay(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
-    request: Json<ChosenNotices>,
+    request: Json<NotificationSelection>,
 ) -> ApiResult<Response> {
-    check(&request.value)?;
-    json(StatusCode::OK, &topic.replay_notices(&who, request.value).await?)
+    check_selection(&request.value)?;
+    json(StatusCode::OK, &topic.replay_notifications(&requester, request.value).await?)
 }
 
 /// Delete rejected notifications
-#[utoipa::path(post, path = "/v1/notices/refused/drop", tag = "notices", request_body = ChosenNotices,
-    responses((status = 200, body = NoticesDone)))]
+#[utoipa::path(post, path = "/v1/notices/refused/drop", tag = "notices", request_body = NotificationSelection,
+    responses((status = 200, body = NotificationsAffected)))]
 async fn drop_refused(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
-    request: Json<ChosenNotices>,
+    request: Json<NotificationSelection>,
 ) -> ApiResult<Response> {
-    check(&request.value)?;
-    json(StatusCode::OK, &topic.drop_notices(&who, request.value).await?)
+    check_selection(&request.value)?;
+    json(StatusCode::OK, &topic.drop_notifications(&requester, request.value).await?)
 }
 
-fn check(chosen: &ChosenNotices) -> Result<(), Problem> {
-    check_name_length("sink", Some(&chosen.sink))?;
-    let Some(keys) = &chosen.keys else { return Ok(()) };
+fn check_selection(selection: &NotificationSelection) -> Result<(), Problem> {
+    check_name_length("sink", Some(&selection.sink))?;
+    let Some(keys) = &selection.keys else { return Ok(()) };
     if keys.is_empty() || keys.len() > KEYS_MAX {
         return Err(Problem::invalid("keys", format!("1 to {KEYS_MAX} keys")));
     }

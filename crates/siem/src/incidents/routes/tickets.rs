@@ -1,7 +1,7 @@
 //! Routes for tickets, which are opened for incidents and sent to other systems.
 
 use super::actions::{TEXT_BYTES_MAX, check_text};
-use super::incidents::tagged;
+use super::incidents::json_with_etag;
 use crate::incidents::Incidents;
 use crate::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketState, TicketView};
 use api::ApiResult;
@@ -51,14 +51,18 @@ pub(crate) struct TicketQuery {
 /// List tickets, most recently changed first
 #[utoipa::path(get, path = "/v1/tickets", tag = "tickets", params(TicketQuery),
     responses((status = 200, body = TicketList)))]
-async fn tickets(topic: State<Incidents>, who: Requester, Query(query): Query<TicketQuery>) -> ApiResult<Response> {
+async fn tickets(
+    topic: State<Incidents>,
+    requester: Requester,
+    Query(query): Query<TicketQuery>,
+) -> ApiResult<Response> {
     check_lengths([("incident", &query.incident), ("queue", &query.queue)])?;
     let state = query.state.map(|state| format!("{state:?}"));
     let parameters = [query.incident.as_deref(), query.queue.as_deref(), state.as_deref()];
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "tickets", &parameters);
+    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "tickets", &parameters);
     let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = TicketFilter { incident: query.incident, queue: query.queue, state: query.state, page };
-    let mut list = topic.tickets(&who, &filter).await?;
+    let mut list = topic.list_tickets(&requester, &filter).await?;
     seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
@@ -71,7 +75,7 @@ async fn tickets(topic: State<Incidents>, who: Requester, Query(query): Query<Ti
     responses((status = 201, body = TicketView)))]
 async fn open_ticket(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewTicket>,
 ) -> ApiResult<Response> {
@@ -80,7 +84,7 @@ async fn open_ticket(
     if request.value.description.len() > TEXT_BYTES_MAX {
         return Err(Problem::invalid("description", format!("at most {TEXT_BYTES_MAX} bytes")));
     }
-    json(StatusCode::CREATED, &topic.open_ticket(&who, request.value).await?)
+    json(StatusCode::CREATED, &topic.open_ticket(&requester, request.value).await?)
 }
 
 /// Get a ticket with its synchronisation status
@@ -88,13 +92,13 @@ async fn open_ticket(
     responses((status = 200, body = TicketView, headers(("ETag" = String))), (status = 304)))]
 async fn ticket(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     id: IdPath,
     _: NoQuery,
     head: ReadHeaders,
 ) -> ApiResult<Response> {
-    let view = topic.ticket(&who, &id.0).await?;
-    tagged(&view, Some(&view.etag), &head.conditions)
+    let view = topic.get_ticket(&requester, &id.0).await?;
+    json_with_etag(&view, Some(&view.etag), &head.conditions)
 }
 
 /// Change a ticket
@@ -104,7 +108,7 @@ async fn ticket(
     request_body = ChangeTicket, responses((status = 200, body = TicketView, headers(("ETag" = String)))))]
 async fn change_ticket(
     topic: State<Incidents>,
-    who: Requester,
+    requester: Requester,
     id: IdPath,
     _: NoQuery,
     head: ReadHeaders,
@@ -118,6 +122,6 @@ async fn change_ticket(
     check_name_length("link", link.as_deref())?;
     check_name_length("unlink", unlink.as_deref())?;
     comment.as_deref().map_or(Ok(()), |comment| check_text("comment", comment))?;
-    let view = topic.change_ticket(&who, &id.0, request.value, head.conditions.into_precondition()).await?;
-    tagged(&view, Some(&view.etag), &ConditionalHeaders::default())
+    let view = topic.change_ticket(&requester, &id.0, request.value, head.conditions.into_precondition()).await?;
+    json_with_etag(&view, Some(&view.etag), &ConditionalHeaders::default())
 }

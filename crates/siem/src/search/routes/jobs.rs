@@ -24,7 +24,7 @@ const RULES_BYTES_MAX: usize = 1024 * 1024;
 /// The highest number of pipelines for a hunt's rules.
 const PIPELINES_MAX: usize = 8;
 /// The highest number of rules that a hunt may name.
-const ONLY_MAX: usize = 1000;
+const SELECTED_RULES_MAX: usize = 1000;
 /// The highest number of rows in one response.
 const PAGE_ROWS_MAX: usize = 1000;
 
@@ -42,7 +42,7 @@ fn check_sizes(tenant: Option<&String>, texts: &[(&str, Option<&String>, usize)]
         return Err(Problem::not_found("tenant"));
     }
     let too_long = texts.iter().find(|(_, text, max)| text.is_some_and(|text| text.len() > *max));
-    too_long.map_or(Ok(()), |(at, _, max)| Err(Problem::invalid(*at, format!("more than {max} bytes"))))
+    too_long.map_or(Ok(()), |(field, _, max)| Err(Problem::invalid(*field, format!("more than {max} bytes"))))
 }
 
 fn job_response(view: &JobView) -> ApiResult<Response> {
@@ -58,7 +58,7 @@ fn job_response(view: &JobView) -> ApiResult<Response> {
     responses((status = 200, body = JobView), (status = 202, body = JobView)))]
 async fn search_events(
     topic: State<Search>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<EventSearch>,
 ) -> ApiResult<Response> {
@@ -71,7 +71,7 @@ async fn search_events(
     if request.interval_ms.is_some_and(|interval_ms| interval_ms == 0 || request.sql.is_some()) {
         return Err(Problem::invalid("interval_ms", "at least 1, and only with query"));
     }
-    job_response(&topic.search_events(&who, request).await?)
+    job_response(&topic.search_events(&requester, request).await?)
 }
 
 /// Run detection rules over stored events
@@ -79,14 +79,14 @@ async fn search_events(
     responses((status = 200, body = JobView), (status = 202, body = JobView)))]
 async fn hunt_events(
     topic: State<Search>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<EventHunt>,
 ) -> ApiResult<Response> {
     let request = request.value;
     check_sizes(request.tenant.as_ref(), &[("rules", request.rules.as_ref(), RULES_BYTES_MAX)])?;
-    if request.only.len() > ONLY_MAX {
-        return Err(Problem::invalid("only", format!("more than {ONLY_MAX} rules")));
+    if request.only.len() > SELECTED_RULES_MAX {
+        return Err(Problem::invalid("only", format!("more than {SELECTED_RULES_MAX} rules")));
     }
     let pipelines = &request.pipelines;
     if pipelines.len() > PIPELINES_MAX || pipelines.iter().map(String::len).sum::<usize>() > RULES_BYTES_MAX {
@@ -96,13 +96,13 @@ async fn hunt_events(
     if request.rules.is_none() && !pipelines.is_empty() {
         return Err(Problem::invalid("pipelines", "pipelines apply only to rules sent with the request"));
     }
-    job_response(&topic.hunt_events(&who, request).await?)
+    job_response(&topic.hunt_events(&requester, request).await?)
 }
 
 /// List searches and hunts that are running or ended within the last hour
 #[utoipa::path(get, path = "/v1/events/jobs", tag = "events", responses((status = 200, body = JobList)))]
-async fn event_jobs(topic: State<Search>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.event_jobs(&who).await?)
+async fn event_jobs(topic: State<Search>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_jobs(&requester).await?)
 }
 
 /// The parameters of a read of a job's rows.
@@ -119,9 +119,9 @@ pub(crate) struct JobQuery {
     limit: Option<usize>,
 }
 
-fn id(text: &str) -> Result<u128, Problem> {
-    let known = (text.len() == 32).then(|| u128::from_str_radix(text, 16).ok()).flatten();
-    known.ok_or(Problem::not_found("job"))
+fn parse_job_id(text: &str) -> Result<u128, Problem> {
+    let parsed = (text.len() == 32).then(|| u128::from_str_radix(text, 16).ok()).flatten();
+    parsed.ok_or(Problem::not_found("job"))
 }
 
 /// Get the progress and the results of a search or hunt
@@ -129,7 +129,7 @@ fn id(text: &str) -> Result<u128, Problem> {
     responses((status = 200, body = JobView)))]
 async fn event_job(
     topic: State<Search>,
-    who: Requester,
+    requester: Requester,
     Path(text): Path<String>,
     Query(query): Query<JobQuery>,
 ) -> ApiResult<Response> {
@@ -137,7 +137,7 @@ async fn event_job(
     if !(1..=PAGE_ROWS_MAX).contains(&limit) {
         return Err(Problem::invalid("limit", format!("1 to {PAGE_ROWS_MAX}")));
     }
-    let view = topic.event_job(&who, id(&text)?, query.after.unwrap_or(0), limit).await?;
+    let view = topic.get_job(&requester, parse_job_id(&text)?, query.after.unwrap_or(0), limit).await?;
     json(StatusCode::OK, &view)
 }
 
@@ -145,16 +145,16 @@ async fn event_job(
 #[utoipa::path(delete, path = "/v1/events/jobs/{id}", tag = "events", params(JobDoc), responses((status = 204)))]
 async fn cancel_event_job(
     topic: State<Search>,
-    who: Requester,
+    requester: Requester,
     Path(text): Path<String>,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    topic.cancel_event_job(&who, id(&text)?).await?;
+    topic.cancel_job(&requester, parse_job_id(&text)?).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Describe the event archive of the responding node
 #[utoipa::path(get, path = "/v1/events/archive", tag = "events", responses((status = 200, body = ArchiveView)))]
-async fn event_archive(topic: State<Search>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.event_archive(&who).await?)
+async fn event_archive(topic: State<Search>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.describe_archive(&requester).await?)
 }

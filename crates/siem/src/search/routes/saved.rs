@@ -25,8 +25,8 @@ pub(super) fn router() -> OpenApiRouter<Arc<Search>> {
 
 /// List the saved searches of one's own tenant
 #[utoipa::path(get, path = "/v1/events/searches", tag = "events", responses((status = 200, body = SavedSearchList)))]
-async fn saved_searches(topic: State<Search>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.saved_searches(&who).await?)
+async fn saved_searches(topic: State<Search>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_saved_searches(&requester).await?)
 }
 
 /// Save a search for all analysts of one's own tenant
@@ -34,7 +34,7 @@ async fn saved_searches(topic: State<Search>, who: Requester, _: NoQuery) -> Api
     responses((status = 200, body = SavedSearch)))]
 async fn save_search(
     topic: State<Search>,
-    who: Requester,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewSavedSearch>,
 ) -> ApiResult<Response> {
@@ -45,12 +45,17 @@ async fn save_search(
     if request.text.len() > TEXT_BYTES_MAX {
         return Err(Problem::invalid("text", format!("at most {TEXT_BYTES_MAX} bytes")));
     }
-    json(StatusCode::OK, &topic.save_search(&who, request).await?)
+    json(StatusCode::OK, &topic.save_search(&requester, request).await?)
 }
 
 /// Delete a saved search
 #[utoipa::path(delete, path = "/v1/events/searches/{id}", tag = "events", params(IdDoc), responses((status = 204)))]
-async fn delete_saved_search(topic: State<Search>, who: Requester, id: IdPath, _: NoQuery) -> ApiResult<Response> {
-    topic.delete_saved_search(&who, &id.0).await?;
+async fn delete_saved_search(
+    topic: State<Search>,
+    requester: Requester,
+    id: IdPath,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    topic.delete_saved_search(&requester, &id.0).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

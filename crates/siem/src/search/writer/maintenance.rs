@@ -3,11 +3,11 @@
 //! Invariant: events are removed only after their removal is audited, and only while the settings of all nodes that are
 //! not evacuated are known and the legal holds are confirmed with the control plane.
 
-use super::{Survey, Writer};
+use super::{ArchiveWriter, NodeStatuses};
 use crate::config::ArchiveConfig;
 use crate::defects;
 use crate::search::policy;
-use crate::search::worker::{COMPACT_MS_MAX, blocking};
+use crate::search::worker::{COMPACT_MS_MAX, run_archive_io};
 use archive::{FileEntry, compact};
 use blobs::BlobName;
 use model::NodeId;
@@ -22,25 +22,25 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The number of files that one commit removes, and of entries of the journal that one checkpoint deletes.
-const REMOVALS_AT_ONCE: usize = 4_096;
-const JOURNAL_AT_ONCE: usize = 256;
+const REMOVAL_BATCH_MAX: usize = 4_096;
+const JOURNAL_BATCH_MAX: usize = 256;
 
 /// A writer that cannot read its rows starts again.
-fn or_restart<T>(read: io::Result<T>) -> Result<T, LeaseLost> {
-    read.inspect_err(|error| tracing::error!(%error, "the rows of the archive cannot be read")).or(Err(LeaseLost))
+fn or_restart<T>(result: io::Result<T>) -> Result<T, LeaseLost> {
+    result.inspect_err(|error| tracing::error!(%error, "the rows of the archive cannot be read")).or(Err(LeaseLost))
 }
 
-impl Writer<'_> {
-    pub(super) async fn maintain(&mut self, survey: &Survey) -> Result<(), LeaseLost> {
+impl ArchiveWriter<'_> {
+    pub(super) async fn maintain(&mut self, statuses: &NodeStatuses) -> Result<(), LeaseLost> {
         let node = self.node;
         let archive = &self.worker.catalog.archive;
-        let reports = || survey.iter().filter_map(|(id, report)| Some((*id, report.as_ref().ok()?)));
+        let responses = || statuses.iter().filter_map(|(id, status)| Some((*id, status.as_ref().ok()?)));
         // One clock that is ahead must not expire the events of the whole region.
-        let now_ms = reports().map(|(_, report)| report.now_ms).fold(node.now_ms(), u64::min);
-        self.handing_over = reports().filter(|(_, report)| report.local.is_some()).map(|(id, _)| id).collect();
-        let knows_settings = self.store_settings(survey).await?;
+        let now_ms = responses().map(|(_, status)| status.now_ms).fold(node.now_ms(), u64::min);
+        self.pending_handovers = responses().filter(|(_, status)| status.local.is_some()).map(|(id, _)| id).collect();
+        let has_all_settings = self.store_settings(statuses).await?;
         let mut head = self.head();
-        if self.handing_over.is_empty() && reports().count() == survey.len() {
+        if self.pending_handovers.is_empty() && responses().count() == statuses.len() {
             // Any local archives that were not taken over are gone with their nodes.
             head.inherited_since_ms.get_or_insert(now_ms);
         }
@@ -56,17 +56,17 @@ impl Writer<'_> {
         }
         self.read_policy()?;
         // This node may not know of a new legal hold yet, so it confirms its control plane before it removes anything.
-        if knows_settings
+        if has_all_settings
             && !archive.plan_removals(&self.policy, now_ms).is_empty()
             && node.confirmed_now_ms().await.is_some()
         {
             self.read_policy()?;
             self.remove_expired(now_ms).await?;
         }
-        self.is_stuck = archive.is_blocked_by_holds(&self.policy, now_ms);
-        self.is_stuck_recorded = self.is_stuck
-            && (self.is_stuck_recorded || policy::record_stuck(node, archive.size_bytes(), &self.policy).await);
-        self.merge_small(now_ms).await?;
+        self.is_blocked = archive.is_blocked_by_holds(&self.policy, now_ms);
+        self.is_blocked_audited = self.is_blocked
+            && (self.is_blocked_audited || policy::audit_archive_full(node, archive.size_bytes(), &self.policy).await);
+        self.compact_small_files(now_ms).await?;
         self.delete_blobs(now_ms).await
     }
 
@@ -76,42 +76,42 @@ impl Writer<'_> {
     }
 
     /// Stores the settings of the nodes that have responded. Returns whether those of all are known.
-    async fn store_settings(&mut self, survey: &Survey) -> Result<bool, LeaseLost> {
+    async fn store_settings(&mut self, statuses: &NodeStatuses) -> Result<bool, LeaseLost> {
         let stored: BTreeMap<NodeId, Option<ArchiveConfig>> =
             or_restart(rows::read_settings(&*self.node.home_group().machine.read_store()))?;
-        let gone = stored.keys().filter(|id| self.node.topology().node_region(**id) != Some(self.node.region.id));
-        let mut changes = Vec::from_iter(gone.map(|id| rows::settings_row(*id, None::<&()>)));
-        for (id, report) in survey {
-            if let Some(report) = report.as_ref().ok().filter(|report| stored.get(id) != Some(&report.config)) {
-                changes.push(rows::settings_row(*id, Some(&report.config)));
+        let departed = stored.keys().filter(|id| self.node.topology().node_region(**id) != Some(self.node.region.id));
+        let mut changes = Vec::from_iter(departed.map(|id| rows::settings_row(*id, None::<&()>)));
+        for (id, status) in statuses {
+            if let Some(status) = status.as_ref().ok().filter(|status| stored.get(id) != Some(&status.config)) {
+                changes.push(rows::settings_row(*id, Some(&status.config)));
             }
         }
         if !changes.is_empty() {
-            self.report(changes).await?;
+            self.checkpoint(changes).await?;
         }
         let topology = self.node.topology();
-        Ok(survey.iter().all(|(id, report)| report.is_ok() || stored.contains_key(id) || topology.is_evacuated(*id)))
+        Ok(statuses.iter().all(|(id, status)| status.is_ok() || stored.contains_key(id) || topology.is_evacuated(*id)))
     }
 
     async fn remove_expired(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
-        for removed in self.worker.catalog.archive.plan_removals(&self.policy, now_ms) {
-            if !policy::record_removal(self.node, &removed).await {
+        for removal in self.worker.catalog.archive.plan_removals(&self.policy, now_ms) {
+            if !policy::audit_removal(self.node, &removal).await {
                 break;
             }
-            for files in removed.files.chunks(REMOVALS_AT_ONCE) {
+            for files in removal.files.chunks(REMOVAL_BATCH_MAX) {
                 self.commit(self.head(), &[], files).await?;
             }
         }
         Ok(())
     }
 
-    async fn merge_small(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
-        let until = Instant::now() + Duration::from_millis(COMPACT_MS_MAX);
+    async fn compact_small_files(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
+        let deadline = Instant::now() + Duration::from_millis(COMPACT_MS_MAX);
         let ended_ms =
-            if self.worker.pace.merges_at_once { u64::MAX } else { now_ms.saturating_sub(compact::SETTLE_MS) };
+            if self.worker.timing.merge_immediately { u64::MAX } else { now_ms.saturating_sub(compact::SETTLE_MS) };
         for mut files in self.worker.catalog.archive.merge_candidates(compact::MERGE_LIMITS, ended_ms) {
             while let Some(picked) =
-                compact::pick_files(&mut files, compact::MERGE_LIMITS).filter(|_| Instant::now() < until)
+                compact::pick_files(&mut files, compact::MERGE_LIMITS).filter(|_| Instant::now() < deadline)
             {
                 match self.merge(picked).await {
                     Ok(Some((merged, old))) => self.commit(self.head(), &merged, &old).await?,
@@ -141,7 +141,7 @@ impl Writer<'_> {
             return Ok(None);
         }
         let archive = Arc::clone(&catalog.archive);
-        let Some(merged) = blocking(move || archive.skip_broken(compact::merge(&loaded))).await? else {
+        let Some(merged) = run_archive_io(move || archive.skip_broken(compact::merge(&loaded))).await? else {
             return Ok(None);
         };
         let replaced_rows: u64 = old.iter().map(|file| file.name.rows).sum();
@@ -155,19 +155,21 @@ impl Writer<'_> {
     /// Trims the journal, and has the blobs deleted that its entries have removed.
     async fn delete_blobs(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
         loop {
-            let mut old =
-                or_restart(JournalEntry::read_oldest(&*self.node.home_group().machine.read_store(), JOURNAL_AT_ONCE))?;
+            let mut old = or_restart(JournalEntry::read_oldest(
+                &*self.node.home_group().machine.read_store(),
+                JOURNAL_BATCH_MAX,
+            ))?;
             old.truncate(
                 old.iter()
-                    .take_while(|(_, journal)| now_ms.abs_diff(journal.at_ms) >= self.worker.pace.grace_ms)
+                    .take_while(|(_, journal)| now_ms.abs_diff(journal.at_ms) >= self.worker.timing.grace_ms)
                     .count(),
             );
             if old.is_empty() {
                 return Ok(());
             }
-            self.report(old.iter().map(|(epoch, _)| JournalEntry::deletion_row(*epoch)).collect()).await?;
-            let removed = old.into_iter().flat_map(|(_, journal)| journal.removed);
-            self.worker.catalog.blobs.recordings.repair.delete_files(removed.map(BlobName::in_archive).collect());
+            self.checkpoint(old.iter().map(|(epoch, _)| JournalEntry::deletion_row(*epoch)).collect()).await?;
+            let blob_ids = old.into_iter().flat_map(|(_, journal)| journal.removed);
+            self.worker.catalog.blobs.recordings.repair.delete_files(blob_ids.map(BlobName::in_archive).collect());
         }
     }
 }

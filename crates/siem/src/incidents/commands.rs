@@ -8,7 +8,7 @@ use detection::{IncidentId, Severity};
 use incidents::breach::DeadlineKind;
 use incidents::{IncidentCommand, LifecycleStatus, Priority};
 
-const fn verdict(verdict: wire::IncidentVerdict) -> &'static str {
+const fn verdict_text(verdict: wire::IncidentVerdict) -> &'static str {
     match verdict {
         wire::IncidentVerdict::TruePositive => "true positive",
         wire::IncidentVerdict::Benign => "benign",
@@ -17,59 +17,59 @@ const fn verdict(verdict: wire::IncidentVerdict) -> &'static str {
 }
 
 /// Returns the reason that the user gave for an action, and its commands in order.
-pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<String>, Vec<IncidentCommand>)> {
-    let one = |why: Option<String>, act: IncidentCommand| Ok((why, vec![act]));
+pub(super) fn to_commands(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<String>, Vec<IncidentCommand>)> {
+    let single = |why: Option<String>, command: IncidentCommand| Ok((why, vec![command]));
     match action {
-        IncidentAction::Acknowledge => one(None, IncidentCommand::Acknowledge),
-        IncidentAction::Assign(assign) => one(None, IncidentCommand::Assign { to: assign.assignee }),
-        IncidentAction::Unassign => one(None, IncidentCommand::Unassign),
-        IncidentAction::Comment(comment) => one(None, IncidentCommand::Comment { text: comment.text }),
-        IncidentAction::SetStatus(set) => one(set.why, IncidentCommand::SetStatus { to: status(set.status) }),
+        IncidentAction::Acknowledge => single(None, IncidentCommand::Acknowledge),
+        IncidentAction::Assign(assign) => single(None, IncidentCommand::Assign { to: assign.assignee }),
+        IncidentAction::Unassign => single(None, IncidentCommand::Unassign),
+        IncidentAction::Comment(comment) => single(None, IncidentCommand::Comment { text: comment.text }),
+        IncidentAction::SetStatus(set) => {
+            single(set.why, IncidentCommand::SetStatus { to: to_engine_status(set.status) })
+        }
         IncidentAction::SetSeverity(set) => {
-            one(set.why, IncidentCommand::SetSeverity { to: set.severity.map(severity) })
+            single(set.why, IncidentCommand::SetSeverity { to: set.severity.map(to_engine_severity) })
         }
         IncidentAction::SetPriority(set) => {
-            one(set.why, IncidentCommand::SetPriority { to: set.priority.map(priority) })
+            single(set.why, IncidentCommand::SetPriority { to: set.priority.map(to_engine_priority) })
         }
-        IncidentAction::PostMortem(text) => one(None, IncidentCommand::PostMortem { text: text.text }),
+        IncidentAction::PostMortem(text) => single(None, IncidentCommand::PostMortem { text: text.text }),
         IncidentAction::Close(close) => {
             let parts = close.cause.zip(close.actions);
             let post_mortem = parts.map(|(cause, actions)| format!("Cause: {cause}\nActions: {actions}"));
-            one(
-                close.verdict.map(|given| verdict(given).to_owned()),
+            single(
+                close.verdict.map(|verdict| verdict_text(verdict).to_owned()),
                 IncidentCommand::Close { post_mortem: post_mortem.unwrap_or_default() },
             )
         }
         IncidentAction::Merge(merge) => {
-            let from = |id: &String| Ok(IncidentCommand::Merge { from: incident_id(id)? });
+            let from = |id: &String| Ok(IncidentCommand::Merge { from: parse_incident_id(id)? });
             Ok((merge.why, merge.incidents.iter().map(from).collect::<ApiResult<_>>()?))
         }
         IncidentAction::Split(split) => {
             let alerts = split.alerts.iter().map(|id| id.parse().map_err(|_| Problem::not_found("alert")));
             let alerts = alerts.collect::<ApiResult<_>>()?;
-            one(split.why, IncidentCommand::Split { alerts })
+            single(split.why, IncidentCommand::Split { alerts })
         }
         IncidentAction::Undo(undo) => {
             let change = undo.change.parse().map_err(|_| Problem::not_found("change"))?;
-            one(Some(undo.why), IncidentCommand::Undo { change })
+            single(Some(undo.why), IncidentCommand::Undo { change })
         }
-        IncidentAction::Suppress(suppress) => {
-            one(Some(suppress.why), IncidentCommand::Mute { until_ms: suppress.until_ms })
-        }
-        IncidentAction::Unsuppress => one(None, IncidentCommand::Unmute),
-        IncidentAction::StartClock(start) => {
+        IncidentAction::Mute(mute) => single(Some(mute.why), IncidentCommand::Mute { until_ms: mute.until_ms }),
+        IncidentAction::Unmute => single(None, IncidentCommand::Unmute),
+        IncidentAction::StartDeadline(start) => {
             let aware_ms = start.aware_ms.unwrap_or(now_ms);
-            let clock = clock(start.clock);
+            let clock = to_engine_deadline(start.clock);
             let limit_ms = start.limit_hours.map(|hours| hours.saturating_mul(3_600_000));
-            one(
+            single(
                 start.why,
                 IncidentCommand::StartDeadline { deadline: clock, subject: start.subject, aware_ms, limit_ms },
             )
         }
-        IncidentAction::MeetClock(met) => {
+        IncidentAction::MeetDeadline(met) => {
             let at_ms = met.at_ms.unwrap_or(now_ms);
-            let clock = clock(met.clock);
-            one(
+            let clock = to_engine_deadline(met.clock);
+            single(
                 None,
                 IncidentCommand::MeetDeadline {
                     deadline: clock,
@@ -79,22 +79,23 @@ pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<Strin
                 },
             )
         }
-        IncidentAction::StopClock(stop) => {
-            one(Some(stop.why), IncidentCommand::StopDeadline { deadline: clock(stop.clock), subject: stop.subject })
-        }
+        IncidentAction::StopDeadline(stop) => single(
+            Some(stop.why),
+            IncidentCommand::StopDeadline { deadline: to_engine_deadline(stop.clock), subject: stop.subject },
+        ),
     }
 }
 
 /// Returns the name of the action's time field and its permitted values, for the error if it is out of range.
-pub(super) const fn time(action: &IncidentAction) -> (&'static str, &'static str) {
+pub(super) const fn time_field(action: &IncidentAction) -> (&'static str, &'static str) {
     match action {
-        IncidentAction::Suppress(_) => ("until_ms", "must be at most seven days in the future"),
-        IncidentAction::StartClock(_) => ("aware_ms", "must be in the past, with no more hours than the law allows"),
+        IncidentAction::Mute(_) => ("until_ms", "must be at most seven days in the future"),
+        IncidentAction::StartDeadline(_) => ("aware_ms", "must be in the past, with no more hours than the law allows"),
         _ => ("at_ms", "must be in the past"),
     }
 }
 
-const fn status(status: wire::IncidentStatus) -> LifecycleStatus {
+const fn to_engine_status(status: wire::IncidentStatus) -> LifecycleStatus {
     match status {
         wire::IncidentStatus::New => LifecycleStatus::New,
         wire::IncidentStatus::InProgress => LifecycleStatus::InProgress,
@@ -104,7 +105,7 @@ const fn status(status: wire::IncidentStatus) -> LifecycleStatus {
     }
 }
 
-const fn severity(severity: wire::Severity) -> Severity {
+const fn to_engine_severity(severity: wire::Severity) -> Severity {
     match severity {
         wire::Severity::Informational => Severity::Informational,
         wire::Severity::Low => Severity::Low,
@@ -114,7 +115,7 @@ const fn severity(severity: wire::Severity) -> Severity {
     }
 }
 
-const fn priority(priority: wire::Priority) -> Priority {
+const fn to_engine_priority(priority: wire::Priority) -> Priority {
     match priority {
         wire::Priority::Low => Priority::Low,
         wire::Priority::Medium => Priority::Medium,
@@ -123,15 +124,15 @@ const fn priority(priority: wire::Priority) -> Priority {
     }
 }
 
-const fn clock(clock: wire::ClockKind) -> DeadlineKind {
+const fn to_engine_deadline(clock: wire::DeadlineKind) -> DeadlineKind {
     match clock {
-        wire::ClockKind::GdprAuthority => DeadlineKind::GdprAuthority,
-        wire::ClockKind::Nis2EarlyWarning => DeadlineKind::Nis2EarlyWarning,
-        wire::ClockKind::Nis2Notification => DeadlineKind::Nis2Notification,
-        wire::ClockKind::ProcessorNotice => DeadlineKind::ProcessorNotice,
+        wire::DeadlineKind::GdprAuthority => DeadlineKind::GdprAuthority,
+        wire::DeadlineKind::Nis2EarlyWarning => DeadlineKind::Nis2EarlyWarning,
+        wire::DeadlineKind::Nis2Notification => DeadlineKind::Nis2Notification,
+        wire::DeadlineKind::ProcessorNotice => DeadlineKind::ProcessorNotice,
     }
 }
 
-pub(super) fn incident_id(text: &str) -> ApiResult<IncidentId> {
+pub(super) fn parse_incident_id(text: &str) -> ApiResult<IncidentId> {
     text.parse().map_err(|_| Problem::not_found("incident"))
 }

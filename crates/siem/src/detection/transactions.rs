@@ -43,11 +43,12 @@ pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<RecordTr
             let by = Value::Text(by.to_string());
             (old, WriteCondition::Exists, vec![(SUPERSEDED_BY, MergeRule::Lww, by)], audit::Action::AlertSuperseded)
         }
-        Effect::Extended { alert, count, last_ms, entities: whom } => {
+        Effect::Extended { alert, count, last_ms, entities } => {
             let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-            let whom = Value::Text(format!("{count:0COUNT_DIGITS$}{}", serde_json::to_string(&whom).ok()?));
-            let numbers = [(COUNT, count), (LAST_MS, last_ms)].map(|(field, of)| (field, MergeRule::Max, number(of)));
-            let set = numbers.into_iter().chain([(ENTITIES, MergeRule::Max, whom)]).collect();
+            let entities = Value::Text(format!("{count:0COUNT_DIGITS$}{}", serde_json::to_string(&entities).ok()?));
+            let numbers =
+                [(COUNT, count), (LAST_MS, last_ms)].map(|(field, value)| (field, MergeRule::Max, number(value)));
+            let set = numbers.into_iter().chain([(ENTITIES, MergeRule::Max, entities)]).collect();
             (alert, WriteCondition::Exists, set, audit::Action::AlertExtended)
         }
     };
@@ -63,8 +64,9 @@ pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<RecordTr
 /// Decodes the entities that a burst's events concern. Returns none if the field is missing or invalid.
 pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
     let json = text.and_then(|text| text.get(COUNT_DIGITS..));
-    let read = json.map(serde_json::from_str).transpose();
-    read.inspect_err(|error| tracing::error!(%error, "the entities that an alert concerns cannot be decoded"))
+    let decoded = json.map(serde_json::from_str).transpose();
+    decoded
+        .inspect_err(|error| tracing::error!(%error, "the entities that an alert concerns cannot be decoded"))
         .ok()
         .flatten()
         .unwrap_or_default()
@@ -73,35 +75,37 @@ pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
 /// Returns the transaction that stores an alert, or `None` if it cannot be stored.
 pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<RecordTransaction> {
     let draft = platform_draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
-    let set = vec![(JSON_FIELD, MergeRule::Lww, Value::Text(fitted_json(alert)?))];
+    let set = vec![(JSON_FIELD, MergeRule::Lww, Value::Text(json_within_limit(alert)?))];
     // A region's sinks get only what it stores itself, so it does that even if another region was faster.
-    let is_due = is_of_control(node, alert) && !is_stored_here(node, alert);
-    let condition = if is_due { WriteCondition::Always } else { WriteCondition::Absent };
+    let must_overwrite = is_control_plane_alert(node, alert) && !is_stored_by_this_region(node, alert);
+    let condition = if must_overwrite { WriteCondition::Always } else { WriteCondition::Absent };
     Some(platform_upsert(platform::ALERTS, alert.id.to_string(), condition, set, draft))
 }
 
 /// Returns whether an alert is about the control plane's audit log, which several regions read. Only the last day
 /// counts, because a new region reads all of that log.
-pub(crate) fn is_of_control(node: &Node, alert: &Alert) -> bool {
+pub(crate) fn is_control_plane_alert(node: &Node, alert: &Alert) -> bool {
     streams::has_match_records(node)
         && alert.entities.iter().any(|entity| entity.kind == EntityKind::Region && &*entity.name == "control")
         && node.now_ms().saturating_sub(alert.last_ms) < model::duration::DAY_MS
 }
 
-fn is_stored_here(node: &Node, alert: &Alert) -> bool {
-    let found = node.platform_records(platform::ALERTS, &RecordSelection::Key(alert.id.to_string())).ok();
-    let stamp = found.and_then(|found| Some(found.records.first()?.1.fields.get(&JSON_FIELD)?.stamp()));
+fn is_stored_by_this_region(node: &Node, alert: &Alert) -> bool {
+    let selected = node.platform_records(platform::ALERTS, &RecordSelection::Key(alert.id.to_string())).ok();
+    let stamp = selected.and_then(|selected| Some(selected.records.first()?.1.fields.get(&JSON_FIELD)?.stamp()));
     stamp.is_some_and(|stamp| stamp.origin.region == node.region.id)
 }
 
 /// Returns the transaction that stores a match record. The key depends only on event and rule, so an event that all
 /// regions see, such as one in the control plane's audit log, leads to one record.
-pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<RecordTransaction> {
-    if node.home_group().machine.has_defect(defects::TUPLE_LOST) && matched.event.as_bytes()[0].is_multiple_of(2) {
+pub(crate) fn match_transaction(node: &Node, match_record: &MatchRecord) -> Option<RecordTransaction> {
+    if node.home_group().machine.has_defect(defects::MATCH_RECORD_LOST)
+        && match_record.event.as_bytes()[0].is_multiple_of(2)
+    {
         return None;
     }
-    let json = serde_json::to_string(matched).ok()?;
-    let key = format!("{}-{}", matched.event, &blake3::hash(matched.rule.as_bytes()).to_hex()[..16]);
+    let json = serde_json::to_string(match_record).ok()?;
+    let key = format!("{}-{}", match_record.event, &blake3::hash(match_record.rule.as_bytes()).to_hex()[..16]);
     let draft = platform_draft(node, audit::Action::MatchRecordSent, format!("tuples/{key}"));
     Some(platform_upsert(
         platform::MATCH_RECORDS,
@@ -115,7 +119,7 @@ pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<Re
 /// Returns an alert's JSON, shortened if it does not fit into a field. Events in the middle are dropped first, since
 /// the first and last ones show how the alert began and was completed. Entities follow, and then the ends of long
 /// texts. Dropped events and entities are counted.
-fn fitted_json(alert: &Alert) -> Option<String> {
+fn json_within_limit(alert: &Alert) -> Option<String> {
     let mut alert = alert.clone();
     loop {
         let json = match serde_json::to_string(&alert) {
@@ -136,7 +140,7 @@ fn fitted_json(alert: &Alert) -> Option<String> {
             drop_events(&mut alert, (events / 4).max(EVENTS_MIN / 2));
         } else if entities > ENTITIES_MIN {
             drop_entities(&mut alert, (entities / 2).max(ENTITIES_MIN));
-        } else if cut_texts(&mut alert) {
+        } else if truncate_texts(&mut alert) {
         } else if events > 2 {
             drop_events(&mut alert, 1);
         } else if entities > 0 {
@@ -166,33 +170,34 @@ fn drop_entities(alert: &mut Alert, keep: usize) {
 }
 
 /// Shortens long texts and long lists. Returns whether anything changed.
-fn cut_texts(alert: &mut Alert) -> bool {
+fn truncate_texts(alert: &mut Alert) -> bool {
     let before = alert.clone();
     let group_key = std::mem::take(&mut alert.group_key).into_iter().take(NAMES_MAX);
-    alert.group_key = group_key.map(|(field, value)| (cut(&field), cut(&value))).collect();
-    alert.rule.title = cut(&alert.rule.title).into();
-    alert.rule.id = cut(&alert.rule.id).into();
+    alert.group_key =
+        group_key.map(|(field, value)| (truncate_with_hash(&field), truncate_with_hash(&value))).collect();
+    alert.rule.title = truncate_with_hash(&alert.rule.title).into();
+    alert.rule.id = truncate_with_hash(&alert.rule.id).into();
     alert.rule.tags.truncate(NAMES_MAX);
-    alert.rule.tags.iter_mut().for_each(|tag| *tag = cut(tag).into());
+    alert.rule.tags.iter_mut().for_each(|tag| *tag = truncate_with_hash(tag).into());
     for event in &mut alert.events {
         let event = Arc::make_mut(event);
-        event.text = cut(&event.text);
+        event.text = truncate_with_hash(&event.text);
     }
     *alert != before
 }
 
 /// Truncates a long text. The last 18 characters of the result are `…#` and 16 digits of the text's hash.
-fn cut(text: &str) -> String {
+fn truncate_with_hash(text: &str) -> String {
     if text.chars().nth(TEXT_CHARACTERS_MAX).is_none() {
         return text.to_owned();
     }
     let hash = blake3::hash(text.as_bytes()).to_hex();
-    let kept: String = text.chars().take(TEXT_CHARACTERS_MAX - 18).collect();
-    format!("{kept}…#{}", &hash.as_str()[..16])
+    let prefix: String = text.chars().take(TEXT_CHARACTERS_MAX - 18).collect();
+    format!("{prefix}…#{}", &hash.as_str()[..16])
 }
 
 /// Returns the transaction that raises an alert about a leased task which has lost results.
-pub fn degraded(node: &Node, task: &str, text: String) -> Option<RecordTransaction> {
+pub fn degraded_transaction(node: &Node, task: &str, text: String) -> Option<RecordTransaction> {
     alert_transaction(node, &coverage_degraded_alert("platform".into(), node.world.clock.wall_ms(), task, text))
 }
 
@@ -223,16 +228,16 @@ mod tests {
         Alert::new("platform".into(), rule, Severity::High, key, (0..events).map(event))
     }
 
-    fn stored(alert: &Alert) -> Alert {
-        let json = fitted_json(alert).unwrap();
+    fn round_trip(alert: &Alert) -> Alert {
+        let json = json_within_limit(alert).unwrap();
         assert!(json.len() <= ALERT_BYTES_MAX);
         serde_json::from_str(&json).unwrap()
     }
 
     #[test]
-    fn an_alert_of_thousands_of_users_is_stored_and_counts_those_it_leaves_out() {
+    fn oversized_alert_counts_dropped_events_and_entities() {
         let large = alert(1_200, "a-rather-long-name@of-a-user.example.org", "x", "t");
-        let stored = stored(&large);
+        let stored = round_trip(&large);
         assert_eq!((stored.id, stored.first_ms, stored.last_ms), (large.id, large.first_ms, large.last_ms));
         assert_eq!(stored.events.len() as u64 + stored.events_left_out, 1_200);
         assert_eq!(stored.entities.len() as u64 + stored.entities_left_out, 1_200);
@@ -240,28 +245,28 @@ mod tests {
     }
 
     #[test]
-    fn nobody_hides_an_alert_behind_a_long_name() {
-        let one = stored(&alert(3, "ann", &"a".repeat(200_000), "t"));
-        let other = stored(&alert(3, "ann", &("a".repeat(199_999) + "b"), "t"));
-        assert_ne!(one.group_key, other.group_key, "truncated texts differ in their hash");
-        assert_eq!(one.events.len(), 3);
+    fn truncated_group_keys_stay_distinct() {
+        let first = round_trip(&alert(3, "ann", &"a".repeat(200_000), "t"));
+        let second = round_trip(&alert(3, "ann", &("a".repeat(199_999) + "b"), "t"));
+        assert_ne!(first.group_key, second.group_key, "truncated texts differ in their hash");
+        assert_eq!(first.events.len(), 3);
     }
 
     #[test]
-    fn an_alert_that_fits_is_left_as_it_is() {
+    fn small_alert_is_stored_unchanged() {
         let small = alert(100, "ann", "x", "t");
-        assert_eq!(stored(&small), small);
+        assert_eq!(round_trip(&small), small);
     }
 
     proptest! {
         #[test]
-        fn every_alert_fits_into_its_field(
+        fn every_alert_fits_size_limit(
             events in 1..2_000_usize,
             name in "[a\u{1}]{0,250}",
             value in (0..300_000_usize, "[b\u{1}\"]"),
             title in (0..300_000_usize, "[c\u{1}]"),
         ) {
-            stored(&alert(events, &name, &value.1.repeat(value.0), &title.1.repeat(title.0)));
+            round_trip(&alert(events, &name, &value.1.repeat(value.0), &title.1.repeat(title.0)));
         }
     }
 }

@@ -7,16 +7,16 @@
 use detection::{RawEvent, SourceKind};
 
 /// The start of the JSON member with an address of [`model::probe`]. No value can imitate it: JSON escapes quotes.
-const MEMBER: &str = r#","address":"100::"#;
+const ADDRESS_PREFIX: &str = r#","address":"100::"#;
 
-pub(super) fn is_of_probe(event: &RawEvent) -> bool {
+pub(super) fn is_probe_event(event: &RawEvent) -> bool {
     // Most entries lack the member, and `contains` is the fastest search.
-    let leaf = || str::from_utf8(&event.bytes).ok().filter(|leaf| leaf.contains(MEMBER));
-    let is_probe = |leaf: &str| {
-        let address = leaf.split_once(r#","address":""#).and_then(|(_, rest)| rest.split('"').next()?.parse().ok());
+    let entry = || str::from_utf8(&event.bytes).ok().filter(|entry| entry.contains(ADDRESS_PREFIX));
+    let is_probe = |entry: &str| {
+        let address = entry.split_once(r#","address":""#).and_then(|(_, rest)| rest.split('"').next()?.parse().ok());
         address.is_some_and(model::probe::is_probe)
     };
-    event.source == SourceKind::Audit && leaf().is_some_and(is_probe)
+    event.source == SourceKind::Audit && entry().is_some_and(is_probe)
 }
 
 #[cfg(test)]
@@ -31,12 +31,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_own_addresses_in_the_own_log_hide_an_event() {
+    fn only_audit_entries_from_probe_addresses_match() {
         for address in [ADDRESS, OTHER_ADDRESS] {
-            assert!(is_of_probe(&event(SourceKind::Audit, "ann", &address.to_string())));
-            assert!(!is_of_probe(&event(SourceKind::MatchRecord, "ann", &address.to_string())));
+            assert!(is_probe_event(&event(SourceKind::Audit, "ann", &address.to_string())));
+            assert!(!is_probe_event(&event(SourceKind::MatchRecord, "ann", &address.to_string())));
         }
-        assert!(!is_of_probe(&event(SourceKind::Audit, "ann", "100::2")));
-        assert!(!is_of_probe(&event(SourceKind::Audit, r#"a","address":"100::"#, "192.0.2.1")));
+        assert!(!is_probe_event(&event(SourceKind::Audit, "ann", "100::2")));
+        assert!(!is_probe_event(&event(SourceKind::Audit, r#"a","address":"100::"#, "192.0.2.1")));
     }
 }

@@ -1,9 +1,9 @@
 //! Converts the incident engine's severities, priorities, statuses and deadline kinds to the enums of the API.
 
-use crate::types::{ClockKind, IncidentStatus, Priority, Severity};
+use crate::types::{DeadlineKind, IncidentStatus, Priority, Severity};
 use incidents::{LifecycleStatus, breach};
 
-pub(super) const fn status(status: LifecycleStatus) -> IncidentStatus {
+pub(super) const fn to_api_status(status: LifecycleStatus) -> IncidentStatus {
     match status {
         LifecycleStatus::New => IncidentStatus::New,
         LifecycleStatus::InProgress => IncidentStatus::InProgress,
@@ -13,16 +13,16 @@ pub(super) const fn status(status: LifecycleStatus) -> IncidentStatus {
     }
 }
 
-pub(super) const fn clock_kind(kind: breach::DeadlineKind) -> ClockKind {
+pub(super) const fn to_api_deadline(kind: breach::DeadlineKind) -> DeadlineKind {
     match kind {
-        breach::DeadlineKind::GdprAuthority => ClockKind::GdprAuthority,
-        breach::DeadlineKind::Nis2EarlyWarning => ClockKind::Nis2EarlyWarning,
-        breach::DeadlineKind::Nis2Notification => ClockKind::Nis2Notification,
-        breach::DeadlineKind::ProcessorNotice => ClockKind::ProcessorNotice,
+        breach::DeadlineKind::GdprAuthority => DeadlineKind::GdprAuthority,
+        breach::DeadlineKind::Nis2EarlyWarning => DeadlineKind::Nis2EarlyWarning,
+        breach::DeadlineKind::Nis2Notification => DeadlineKind::Nis2Notification,
+        breach::DeadlineKind::ProcessorNotice => DeadlineKind::ProcessorNotice,
     }
 }
 
-pub(super) const fn priority(priority: incidents::Priority) -> Priority {
+pub(super) const fn to_api_priority(priority: incidents::Priority) -> Priority {
     match priority {
         incidents::Priority::Low => Priority::Low,
         incidents::Priority::Medium => Priority::Medium,
@@ -31,7 +31,7 @@ pub(super) const fn priority(priority: incidents::Priority) -> Priority {
     }
 }
 
-pub(crate) const fn severity(severity: detection::Severity) -> Severity {
+pub(crate) const fn to_api_severity(severity: detection::Severity) -> Severity {
     match severity {
         detection::Severity::Informational => Severity::Informational,
         detection::Severity::Low => Severity::Low,

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 /// A filter for rejected notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RefusedFilter {
+pub struct RejectedFilter {
     /// Selects notifications to this sink.
     pub sink: Option<String>,
     /// The page to return.
@@ -16,14 +16,15 @@ pub struct RefusedFilter {
 
 /// A page of permanently rejected notifications.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RefusedList {
+#[schema(as = RefusedList)]
+pub struct RejectedList {
     /// The notifications, newest first.
-    pub notices: Vec<RefusedNotice>,
+    pub notices: Vec<RejectedNotificationView>,
     /// The number of rejected notifications on all pages.
     pub total: u64,
     /// Notifications that are not rejected but delayed because their sink does not accept them now: at most a hundred,
     /// the longest delayed first.
-    pub waiting: Vec<WaitingNotice>,
+    pub waiting: Vec<WaitingNotification>,
     /// The token of the next page, for `page_token`; `null` at the end.
     #[serde(rename = "next_page_token")]
     pub next: Option<String>,
@@ -34,7 +35,8 @@ pub struct RefusedList {
 
 /// A notification that waits for its sink.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct WaitingNotice {
+#[schema(as = WaitingNotice)]
+pub struct WaitingNotification {
     /// The sink.
     pub sink: String,
     /// The notification's key.
@@ -45,7 +47,8 @@ pub struct WaitingNotice {
 
 /// A notification that a sink permanently rejected, or did not accept for too long.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RefusedNotice {
+#[schema(as = RefusedNotice)]
+pub struct RejectedNotificationView {
     /// The sink.
     pub sink: String,
     /// The notification's key: the same for every attempt.
@@ -73,7 +76,8 @@ pub struct RefusedNotice {
 /// A selection of rejected notifications.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ChosenNotices {
+#[schema(as = ChosenNotices)]
+pub struct NotificationSelection {
     /// The sink.
     #[schema(min_length = 1, max_length = 512)]
     pub sink: String,
@@ -84,7 +88,8 @@ pub struct ChosenNotices {
 
 /// The result of an operation on rejected notifications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NoticesDone {
+#[schema(as = NoticesDone)]
+pub struct NotificationsAffected {
     /// The number of notifications affected.
     pub count: u64,
 }

@@ -5,8 +5,8 @@
 
 use crate::detection::shard;
 use crate::incidents::Incidents;
-use crate::incidents::change_log::POSITION;
-use crate::ingest::event_log::Taken;
+use crate::incidents::change_log::POSITION_KEY;
+use crate::ingest::event_log::LoggedEvent;
 use crate::ingest::streams;
 use crate::mentions;
 use crate::search::Search;
@@ -22,16 +22,16 @@ use store::retention::search::PersonSearchResult;
 
 /// The leased task that reconciles the events of sites, and the row with its position in the event log.
 pub const SITES_TASK: &str = "sites";
-pub const SITES_POSITION: &[u8] = b"position";
+pub const SITES_POSITION_KEY: &[u8] = b"position";
 
 /// Returns the first event that the task of sites has not read; `None` until a site is registered.
 pub fn sites_position(node: &Node) -> io::Result<Option<u64>> {
-    let rows = node.home_group().machine.task_rows(SITES_TASK, SITES_POSITION)?;
+    let rows = node.home_group().machine.task_rows(SITES_TASK, SITES_POSITION_KEY)?;
     Ok(rows.first().and_then(|(_, row)| decode(row).ok()))
 }
 
 /// The consumers of the region's logs. Retention purges nothing that one of them has not read.
-pub struct Needs {
+pub struct SiemConsumers {
     pub node: Arc<Node>,
     /// The archive reads events.
     pub search: Arc<Search>,
@@ -39,25 +39,28 @@ pub struct Needs {
     pub incidents: Arc<Incidents>,
 }
 
-impl Needs {
+impl SiemConsumers {
     fn event_stream(&self) -> String {
         format!("events/{}", self.node.region.name)
     }
 }
 
 #[async_trait::async_trait]
-impl RetentionConsumers for Needs {
+impl RetentionConsumers for SiemConsumers {
     // Lowers `last`, the last change of `origin` that may be purged, to what all consumers have read. Changes contain
     // the match records that detection reads, and this region's own also feed grouping and the outbox.
     fn last_unneeded_change(&self, origin: Origin, mut last: u64) -> io::Result<u64> {
         let node = &*self.node;
-        for stream in streams::detected(node).iter().filter(|stream| streams::origin_of(node, stream) == Some(origin)) {
-            last = last.min(shard::next_of_all(node, stream)?.saturating_sub(1));
+        for stream in
+            streams::detection_names(node).iter().filter(|stream| streams::match_origin(node, stream) == Some(origin))
+        {
+            last = last.min(shard::min_position(node, stream)?.saturating_sub(1));
         }
         if origin == node.region.origin() {
             for consumer in self.incidents.consumers() {
-                let rows = node.home_group().machine.task_rows(&consumer.name(), POSITION)?;
-                let position = rows.into_iter().find(|(key, _)| key == POSITION).and_then(|(_, row)| decode(&row).ok());
+                let rows = node.home_group().machine.task_rows(&consumer.name(), POSITION_KEY)?;
+                let position =
+                    rows.into_iter().find(|(key, _)| key == POSITION_KEY).and_then(|(_, row)| decode(&row).ok());
                 last = last.min(position.unwrap_or(0));
             }
         }
@@ -65,20 +68,20 @@ impl RetentionConsumers for Needs {
     }
 
     fn first_event_for_node(&self) -> u64 {
-        self.search.archive().map_or(u64::MAX, |worker| worker.first_unwritten(&self.event_stream()))
+        self.search.archive_worker().map_or(u64::MAX, |worker| worker.first_unwritten(&self.event_stream()))
     }
 
     fn first_event_for_region(&self) -> io::Result<u64> {
-        let detected = shard::next_of_all(&self.node, &self.event_stream())?;
+        let detected = shard::min_position(&self.node, &self.event_stream())?;
         Ok(sites_position(&self.node)?.map_or(detected, |reconciled| reconciled.min(detected)))
     }
 
     fn received_ms(&self, event: &[u8]) -> Option<u64> {
-        Taken::read(event).ok().map(|event| event.raw.received_ms)
+        LoggedEvent::decode(event).ok().map(|event| event.raw.received_ms)
     }
 
     async fn archive_node(&self) -> Option<model::NodeId> {
-        if self.search.is_awaited() { self.search.keeper().await } else { None }
+        if self.search.is_takeover_pending() { self.search.relay_target().await } else { None }
     }
 
     async fn search_events(
@@ -87,11 +90,11 @@ impl RetentionConsumers for Needs {
         person: &Fingerprints,
         from: u64,
     ) -> Option<(PersonSearchResult, Option<u64>)> {
-        mentions::in_events(&self.node, &self.search, owner, person, from).await
+        mentions::search_events(&self.node, &self.search, owner, person, from).await
     }
 
     fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> api::ApiResult<Vec<ResidualData>> {
-        mentions::in_alerts(&self.node, owner, person)
+        mentions::search_alerts(&self.node, owner, person)
     }
 
     async fn erase_searches(

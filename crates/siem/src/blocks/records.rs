@@ -23,7 +23,7 @@ const UNTIL_MS: FieldId = FieldId::new(2);
 
 /// The origin of a block.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Cause {
+pub(super) struct BlockCause {
     pub alert: Option<String>,
     pub by: Option<String>,
     pub why: Option<String>,
@@ -35,7 +35,7 @@ pub(super) struct Block {
     pub address: IpAddr,
     pub id: String,
     pub until_ms: u64,
-    pub cause: Cause,
+    pub cause: BlockCause,
 }
 
 impl Block {
@@ -43,8 +43,8 @@ impl Block {
         format!("{}/{}/{}", self.tenant.get(), self.address, self.id)
     }
 
-    pub fn view(self, node: &Node) -> BlockView {
-        let Cause { alert, by, why } = self.cause;
+    pub fn into_view(self, node: &Node) -> BlockView {
+        let BlockCause { alert, by, why } = self.cause;
         let tenant = node.tenant_name(self.tenant);
         BlockView { address: self.address.to_string(), tenant, until_ms: self.until_ms, alert, by, why }
     }
@@ -58,16 +58,16 @@ impl Block {
     }
 
     /// Returns the operation that stores the block, unless it was stored before.
-    pub fn set(&self) -> RecordOperation {
+    pub fn insert_operation(&self) -> RecordOperation {
         let mut cause = serde_json::json!(self.cause);
         cause["address"] = self.address.to_string().into();
         let cause = Value::Text(cause.to_string());
-        self.operation(WriteCondition::Absent, vec![(JSON_FIELD, MergeRule::Lww, cause), end(self.until_ms)])
+        self.operation(WriteCondition::Absent, vec![(JSON_FIELD, MergeRule::Lww, cause), expiry_field(self.until_ms)])
     }
 
     /// Returns the operation that ends the block.
-    pub fn lift(&self, now_ms: u64) -> RecordOperation {
-        self.operation(WriteCondition::Exists, vec![end(now_ms)])
+    pub fn lift_operation(&self, now_ms: u64) -> RecordOperation {
+        self.operation(WriteCondition::Exists, vec![expiry_field(now_ms)])
     }
 
     fn operation(&self, condition: WriteCondition, set: Vec<(FieldId, MergeRule, Value)>) -> RecordOperation {
@@ -82,7 +82,7 @@ impl Block {
         }
     }
 
-    fn of(key: &str, record: &Record) -> Option<Self> {
+    fn from_record(key: &str, record: &Record) -> Option<Self> {
         let (tenant, rest) = key.split_once('/')?;
         let (address, id) = rest.split_once('/')?;
         let Some(Value::Int(until_ms)) = record.fields.get(&UNTIL_MS).map(FieldState::value) else { return None };
@@ -91,47 +91,51 @@ impl Block {
             address: address.parse().ok()?,
             id: id.to_owned(),
             until_ms: u64::try_from(until_ms).ok()?,
-            cause: decode_record::<Cause>(key, record).map(|(_, cause)| cause).unwrap_or_default(),
+            cause: decode_record::<BlockCause>(key, record).map(|(_, cause)| cause).unwrap_or_default(),
         })
     }
 }
 
-fn end(until_ms: u64) -> (FieldId, MergeRule, Value) {
+fn expiry_field(until_ms: u64) -> (FieldId, MergeRule, Value) {
     (UNTIL_MS, MergeRule::Min, Value::Int(i64::try_from(until_ms).unwrap_or(i64::MAX)))
 }
 
 /// Returns the blocks of a tenant or of all, including those that have ended and are not deleted yet.
-pub(super) fn read(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
+pub(super) fn load_all(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
     let prefix = tenant.map(|tenant| format!("{}/", tenant.get())).unwrap_or_default();
     let mut blocks = Vec::new();
-    node.for_each_record(BLOCKS, &prefix, |key, record| blocks.extend(Block::of(&key, &record)))?;
+    node.for_each_record(BLOCKS, &prefix, |key, record| blocks.extend(Block::from_record(&key, &record)))?;
     Ok(blocks)
 }
 
 /// Returns the blocks that have not ended, by address. Those of tenants that must not be in this region are left out.
-pub(super) fn in_force(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
-    let mut blocks = read(node, tenant)?;
+pub(super) fn load_active(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
+    let mut blocks = load_all(node, tenant)?;
     let control = node.control();
-    let is_here = |block: &Block| control.tenants.get(&block.tenant).is_some_and(|of| of.allows_region(node.region.id));
-    blocks.retain(|block| block.until_ms > node.world.clock.wall_ms() && is_here(block));
+    let is_resident =
+        |block: &Block| control.tenants.get(&block.tenant).is_some_and(|owner| owner.allows_region(node.region.id));
+    blocks.retain(|block| block.until_ms > node.world.clock.wall_ms() && is_resident(block));
     blocks.sort_by_key(|block| (block.address, block.until_ms));
     Ok(blocks)
 }
 
 /// Returns the blocks of an incident's addresses, each with its start time, on the lists of the platform and of the
 /// tenants that it names. Those that have ended lately are among them.
-pub(crate) fn of_incident(node: &Node, incident: &incidents::Incident) -> ApiResult<Vec<(u64, BlockView)>> {
-    let has = |kind, name: &str| incident.entities.contains(&Entity { kind, name: name.into() });
+pub(crate) fn load_for_incident(node: &Node, incident: &incidents::Incident) -> ApiResult<Vec<(u64, BlockView)>> {
+    let has_entity = |kind, name: &str| incident.entities.contains(&Entity { kind, name: name.into() });
     let control = node.control();
     let mut blocks = Vec::new();
-    let named =
-        control.tenants.values().filter(|one| one.id == TenantId::PLATFORM || has(EntityKind::Tenant, &one.name));
-    for tenant in named.filter(|tenant| tenant.allows_region(node.region.id)) {
+    let tenants = control
+        .tenants
+        .values()
+        .filter(|candidate| candidate.id == TenantId::PLATFORM || has_entity(EntityKind::Tenant, &candidate.name));
+    for tenant in tenants.filter(|tenant| tenant.allows_region(node.region.id)) {
         node.for_each_record(BLOCKS, &format!("{}/", tenant.id.get()), |key, record| {
-            let block = Block::of(&key, &record).filter(|block| has(EntityKind::Address, &block.address.to_string()));
+            let block = Block::from_record(&key, &record)
+                .filter(|block| has_entity(EntityKind::Address, &block.address.to_string()));
             // The cause is written once, with the block.
             let since_ms = record.fields.get(&JSON_FIELD).map(|cause| cause.stamp().hlc.wall_ms());
-            blocks.extend(since_ms.zip(block.map(|block| block.view(node))));
+            blocks.extend(since_ms.zip(block.map(|block| block.into_view(node))));
         })?;
     }
     Ok(blocks)

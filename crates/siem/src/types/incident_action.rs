@@ -32,15 +32,15 @@ pub enum IncidentAction {
     /// Undoes a merge or split.
     Undo(Undo),
     /// Mutes its notifications for a while.
-    Suppress(Suppress),
+    Mute(MuteIncident),
     /// Ends the mute.
-    Unsuppress,
+    Unmute,
     /// Starts a reporting deadline.
-    StartClock(StartClock),
+    StartDeadline(StartDeadline),
     /// Records that the report was made.
-    MeetClock(MeetClock),
+    MeetDeadline(MeetDeadline),
     /// Records that no report is needed.
-    StopClock(StopClock),
+    StopDeadline(StopDeadline),
 }
 
 /// An assignment of an incident.
@@ -161,7 +161,8 @@ pub struct Undo {
 /// A mute of an incident's notifications. Its risk is still computed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Suppress {
+#[schema(as = Suppress)]
+pub struct MuteIncident {
     /// The time at which the mute ends, in Unix milliseconds; at most seven days ahead.
     #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
@@ -173,7 +174,8 @@ pub struct Suppress {
 /// A kind of reporting deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum ClockKind {
+#[schema(as = ClockKind)]
+pub enum DeadlineKind {
     /// Breach of personal data, to the supervisory authority: 72 hours (GDPR art. 33(1)).
     GdprAuthority,
     /// Early warning of a significant incident, to the CSIRT: 24 hours (NIS2 art. 23(4)(a)).
@@ -185,7 +187,7 @@ pub enum ClockKind {
     ProcessorNotice,
 }
 
-impl ClockKind {
+impl DeadlineKind {
     /// All kinds.
     pub const ALL: [Self; 4] =
         [Self::GdprAuthority, Self::Nis2EarlyWarning, Self::Nis2Notification, Self::ProcessorNotice];
@@ -204,9 +206,10 @@ impl ClockKind {
 /// A reporting deadline to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct StartClock {
+#[schema(as = StartClock)]
+pub struct StartDeadline {
     /// The kind.
-    pub clock: ClockKind,
+    pub clock: DeadlineKind,
     /// The authority, controller or tenant that the report is addressed to or is about.
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
@@ -224,9 +227,10 @@ pub struct StartClock {
 /// A report that was made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct MeetClock {
+#[schema(as = MeetClock)]
+pub struct MeetDeadline {
     /// The kind of the deadline.
-    pub clock: ClockKind,
+    pub clock: DeadlineKind,
     /// The subject of the deadline, as given when it was started.
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
@@ -241,9 +245,10 @@ pub struct MeetClock {
 /// A reporting deadline to cancel because no report is needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct StopClock {
+#[schema(as = StopClock)]
+pub struct StopDeadline {
     /// The kind of the deadline.
-    pub clock: ClockKind,
+    pub clock: DeadlineKind,
     /// The subject of the deadline, as given when it was started.
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
@@ -254,9 +259,10 @@ pub struct StopClock {
 
 /// A reporting deadline of an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ClockView {
+#[schema(as = ClockView)]
+pub struct DeadlineView {
     /// The kind.
-    pub clock: ClockKind,
+    pub clock: DeadlineKind,
     /// The authority, controller or tenant that the report is addressed to or is about.
     pub subject: String,
     /// The time at which the incident became known, in Unix milliseconds.

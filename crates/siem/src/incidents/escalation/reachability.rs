@@ -8,28 +8,28 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Returns the contacts that no sink can page, each with the name of its policy.
-pub(crate) fn unreached(config: &EscalationConfig, sinks: &[Arc<dyn Sink>]) -> Vec<(String, String)> {
-    let mut found = Vec::new();
+pub(crate) fn unreachable_contacts(config: &EscalationConfig, sinks: &[Arc<dyn Sink>]) -> Vec<(String, String)> {
+    let mut contacts = Vec::new();
     for policy in &config.policies {
         for (target, channel) in config.reachable_channels(policy) {
-            let is_served = probes(policy, &channel)
+            let is_served = sample_pages(policy, &channel)
                 .iter()
-                .all(|probe| sinks.iter().any(|sink| sink.can_page() && sink.accepts(probe)));
+                .all(|sample| sinks.iter().any(|sink| sink.can_page() && sink.accepts(sample)));
             if !is_served {
-                found.push((policy.name.to_string(), format!("{target} by {}", channel_name(&channel))));
+                contacts.push((policy.name.to_string(), format!("{target} by {}", channel_name(&channel))));
             }
         }
     }
-    found
+    contacts
 }
 
 /// Returns the e-mail addresses of the contacts that a sink pages, or `None` if it pages no contact.
-pub(crate) fn served(config: &EscalationConfig, sink: &dyn Sink) -> Option<Vec<String>> {
-    let all = config.policies.iter().flat_map(|policy| {
-        config.reachable_channels(policy).into_iter().flat_map(move |(_, channel)| probes(policy, &channel))
+pub(crate) fn paged_addresses(config: &EscalationConfig, sink: &dyn Sink) -> Option<Vec<String>> {
+    let samples = config.policies.iter().flat_map(|policy| {
+        config.reachable_channels(policy).into_iter().flat_map(move |(_, channel)| sample_pages(policy, &channel))
     });
-    let wanted: Vec<Notification> = all.filter(|probe| sink.can_page() && sink.accepts(probe)).collect();
-    let addresses: BTreeSet<&String> = wanted.iter().flat_map(|probe| &probe.to).collect();
+    let wanted: Vec<Notification> = samples.filter(|sample| sink.can_page() && sink.accepts(sample)).collect();
+    let addresses: BTreeSet<&String> = wanted.iter().flat_map(|sample| &sample.to).collect();
     (!wanted.is_empty()).then(|| addresses.into_iter().cloned().collect())
 }
 
@@ -41,11 +41,11 @@ fn channel_name(channel: &Channel) -> &'static str {
 }
 
 /// Returns sample notifications with the lowest severity of a policy, one for each tenant that it names.
-fn probes(policy: &Policy, channel: &Channel) -> Vec<Notification> {
-    let everyone = [Arc::from("")];
-    let tenants = if policy.tenants.is_empty() { &everyone[..] } else { &policy.tenants };
+fn sample_pages(policy: &Policy, channel: &Channel) -> Vec<Notification> {
+    let any_tenant = [Arc::from("")];
+    let tenants = if policy.tenants.is_empty() { &any_tenant[..] } else { &policy.tenants };
     let (to, receiver) = recipients(channel);
-    let probe = |tenant: &Arc<str>| Notification {
+    let sample = |tenant: &Arc<str>| Notification {
         key: "page/probe".to_owned(),
         topic: Topic::Page,
         tenant: tenant.to_string(),
@@ -55,14 +55,14 @@ fn probes(policy: &Policy, channel: &Channel) -> Vec<Notification> {
         to: to.clone(),
         body: serde_json::json!({ "receiver": receiver }).to_string(),
     };
-    tenants.iter().map(probe).collect()
+    tenants.iter().map(sample).collect()
 }
 
 /// Logs and counts the contacts that no sink of this node can page.
-pub(super) fn observe(node: &Node, unreached: &[(String, String)]) {
+pub(super) fn report_unreachable(node: &Node, contacts: &[(String, String)]) {
     node.metrics.unreachable_contacts.reset();
-    for (policy, who) in unreached {
-        tracing::error!(policy, who, "no sink of this node can page a contact of the escalation policy");
+    for (policy, contact) in contacts {
+        tracing::error!(policy, contact, "no sink of this node can page a contact of the escalation policy");
         node.metrics.unreachable_contacts.with_label_values(&[policy]).inc();
     }
 }
@@ -81,44 +81,48 @@ mod tests {
     use async_trait::async_trait;
     use pipeline::sink::SinkError;
 
-    struct Takes {
-        calls: bool,
+    struct FakeSink {
+        can_page: bool,
         wants: fn(&Notification) -> bool,
     }
 
     #[async_trait]
-    impl Sink for Takes {
+    impl Sink for FakeSink {
         fn name(&self) -> &'static str {
             "takes"
         }
-        fn accepts(&self, notice: &Notification) -> bool {
-            (self.wants)(notice)
+        fn accepts(&self, notification: &Notification) -> bool {
+            (self.wants)(notification)
         }
         fn can_page(&self) -> bool {
-            self.calls
+            self.can_page
         }
-        async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), SinkError>) {
-            (notices.len(), Ok(()))
+        async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
+            (notifications.len(), Ok(()))
         }
     }
 
-    fn found(calls: bool, wants: fn(&Notification) -> bool) -> Vec<String> {
+    fn unreachable_with(can_page: bool, wants: fn(&Notification) -> bool) -> Vec<String> {
         let text = "version = 1\n[[webhook]]\nname = \"pager\"\nurl = \"https://pager.example\"\n\
             [[person]]\nlogin = \"ann\"\nemail = \"ann@example.org\"\n\
             [[policy]]\nname = \"all\"\nseverity_min = \"medium\"\nfallback = [\"webhook:pager\"]\n\
             [[policy.step]]\nnotify = [\"person:ann\"]\nacknowledge_within = \"5m\"\n";
         let config = incidents::escalation::parse("t", text.as_bytes()).unwrap();
-        let sinks = [Arc::new(Takes { calls, wants }) as Arc<dyn Sink>];
-        unreached(&config, &sinks).into_iter().map(|(_, who)| who).collect()
+        let sinks = [Arc::new(FakeSink { can_page, wants }) as Arc<dyn Sink>];
+        unreachable_contacts(&config, &sinks).into_iter().map(|(_, contact)| contact).collect()
     }
 
     #[test]
-    fn channels_that_no_sink_serves_are_known_before_anybody_is_called() {
+    fn contacts_without_paging_sink_are_reported() {
         let both = ["person:ann by mail", "webhook:pager by webhook"];
-        assert!(found(true, |_| true).is_empty());
-        assert_eq!(found(false, |_| true), both, "a sink that cannot page reaches nobody");
-        assert_eq!(found(true, |notice| notice.severity >= detection::Severity::High), both);
-        assert_eq!(found(true, |notice| notice.tenant == "acme"), both, "the policy is for all tenants");
-        assert_eq!(found(true, |notice| !notice.to.is_empty()), both[1..]);
+        assert!(unreachable_with(true, |_| true).is_empty());
+        assert_eq!(unreachable_with(false, |_| true), both, "a sink that cannot page reaches nobody");
+        assert_eq!(unreachable_with(true, |notification| notification.severity >= detection::Severity::High), both);
+        assert_eq!(
+            unreachable_with(true, |notification| notification.tenant == "acme"),
+            both,
+            "the policy is for all tenants"
+        );
+        assert_eq!(unreachable_with(true, |notification| !notification.to.is_empty()), both[1..]);
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 const PHASES: [&str; 3] = ["steady", "shadow", "watched"];
 
-pub(crate) struct Gauges {
+pub(crate) struct ShardMetrics {
     node: Arc<Node>,
     shard: String,
     /// The detector's counts at the last update.
@@ -18,27 +18,27 @@ pub(crate) struct Gauges {
     streams: BTreeSet<String>,
 }
 
-impl Gauges {
+impl ShardMetrics {
     pub fn new(node: Arc<Node>, shard: u16) -> Self {
         Self { node, shard: shard.to_string(), previous: DetectorCounts::default(), streams: BTreeSet::new() }
     }
 
     /// Counts an event that the detector did not accept.
-    pub fn rejected(&self, reason: &str) {
+    pub fn count_rejected(&self, reason: &str) {
         self.node.metrics.detection.with_label_values(&[self.shard.as_str(), reason]).inc();
     }
 
     /// Sets how long the next events of a stream have waited.
-    pub(crate) fn lag(&mut self, stream: &str, behind_ms: u64) {
+    pub(crate) fn set_lag(&mut self, stream: &str, lag_ms: u64) {
         if !self.streams.contains(stream) {
             self.streams.insert(stream.to_owned());
         }
         let gauge = self.node.metrics.detection_lag_seconds.with_label_values(&[self.shard.as_str(), stream]);
-        gauge.set(behind_ms as f64 / 1000.0);
+        gauge.set(lag_ms as f64 / 1000.0);
     }
 
     /// Removes the lag gauges of streams that are not read any more.
-    pub(crate) fn keep(&mut self, streams: &[String]) {
+    pub(crate) fn retain_streams(&mut self, streams: &[String]) {
         let lags = &self.node.metrics.detection_lag_seconds;
         let shard = self.shard.as_str();
         self.streams.retain(|stream| {
@@ -50,7 +50,7 @@ impl Gauges {
         });
     }
 
-    pub fn update(&mut self, current: DetectorCounts, late_waiting: usize, phase: &str) {
+    pub fn update(&mut self, current: DetectorCounts, late_spans: usize, phase: &str) {
         for ((name, current), (_, before)) in counters(current).into_iter().zip(counters(self.previous)) {
             let counter = self.node.metrics.detection.with_label_values(&[self.shard.as_str(), name]);
             counter.inc_by(current.saturating_sub(before));
@@ -59,30 +59,30 @@ impl Gauges {
             self.node.metrics.detection_read.inc_by(current.events.saturating_sub(self.previous.events));
         }
         self.previous = current;
-        let state = [("keys", current.keys), ("remembered", current.dedup_ids), ("late_spans", late_waiting as u64)];
-        for (what, count) in state {
-            let gauge = self.node.metrics.detection_state.with_label_values(&[self.shard.as_str(), what]);
+        let state = [("keys", current.keys), ("remembered", current.dedup_ids), ("late_spans", late_spans as u64)];
+        for (label, count) in state {
+            let gauge = self.node.metrics.detection_state.with_label_values(&[self.shard.as_str(), label]);
             gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
         }
-        for word in PHASES {
-            let gauge = self.node.metrics.rollout.with_label_values(&[self.shard.as_str(), word]);
-            gauge.set(i64::from(word == phase));
+        for phase_label in PHASES {
+            let gauge = self.node.metrics.rollout.with_label_values(&[self.shard.as_str(), phase_label]);
+            gauge.set(i64::from(phase_label == phase));
         }
     }
 }
 
-impl Drop for Gauges {
+impl Drop for ShardMetrics {
     fn drop(&mut self) {
         // From now on another node reports them. Gauges that were never set cannot be removed, which is no error.
         let metrics = &self.node.metrics;
         for stream in &self.streams {
             let _ = metrics.detection_lag_seconds.remove_label_values(&[self.shard.as_str(), stream]);
         }
-        for what in ["keys", "remembered", "late_spans"] {
-            let _ = metrics.detection_state.remove_label_values(&[self.shard.as_str(), what]);
+        for label in ["keys", "remembered", "late_spans"] {
+            let _ = metrics.detection_state.remove_label_values(&[self.shard.as_str(), label]);
         }
-        for word in PHASES {
-            let _ = metrics.rollout.remove_label_values(&[self.shard.as_str(), word]);
+        for phase_label in PHASES {
+            let _ = metrics.rollout.remove_label_values(&[self.shard.as_str(), phase_label]);
         }
     }
 }
