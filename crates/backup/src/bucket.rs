@@ -5,17 +5,17 @@
 
 mod access;
 mod client;
-mod documents;
 mod download;
+mod raw_requests;
 mod tier;
 mod upload;
 
-pub use access::{Access, Credentials};
+pub use access::{BucketAccess, Credentials};
 pub use tier::TierConfig;
 
-use crate::store::{Download, Lock, Page, Store, Upload};
-use access::Connector;
-use client::{ALGORITHM, OwnRuntime, Shared};
+use crate::store::{BackupStore, Download, ListPage, ObjectLock, Upload};
+use access::RetryableConnector;
+use client::{BucketClient, CHECKSUM_ALGORITHM_HEADER, PrivateRuntime};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use object_store::ObjectStore as _;
@@ -28,59 +28,62 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::runtime::Builder;
 
-const READS_AT_ONCE: usize = 32;
+const CONCURRENT_READS: usize = 32;
 
-pub struct BucketStore(Arc<Shared>);
+pub struct BucketStore(Arc<BucketClient>);
 
 impl BucketStore {
     /// Prepares the access to `s3://BUCKET/PREFIX`. Nothing is sent yet.
     ///
     /// # Errors
     /// The location, the endpoint or the credentials are malformed.
-    pub fn open(location: &str, access: &Access) -> io::Result<Self> {
+    pub fn open(location: &str, access: &BucketAccess) -> io::Result<Self> {
         let invalid = |reason: String| io::Error::new(ErrorKind::InvalidInput, format!("{location}: {reason}"));
         let rest = location.strip_prefix("s3://").unwrap_or_default();
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() {
             return Err(invalid("invalid bucket URL: use s3://BUCKET/PREFIX".into()));
         }
-        let refused = |error: object_store::Error| invalid(error.to_string());
+        let client_error = |error: object_store::Error| invalid(error.to_string());
         let prefix = Path::parse(prefix).map_err(|error| invalid(error.to_string()))?.to_string();
         let builder = access.builder(bucket).map_err(invalid)?;
-        let checked = builder.clone().with_checksum_algorithm(Checksum::SHA256);
-        let options = access.options().map_err(invalid)?;
-        let headers = HeaderMap::from_iter([(HeaderName::from_static(ALGORITHM), HeaderValue::from_static("SHA256"))]);
-        let single_part = checked.clone().with_client_options(options.clone().with_default_headers(headers));
-        Ok(Self(Arc::new(Shared {
-            s3: checked.build().map_err(refused)?,
-            single_part: single_part.build().map_err(refused)?,
-            without_checksums: builder.build().map_err(refused)?,
+        let with_checksums = builder.clone().with_checksum_algorithm(Checksum::SHA256);
+        let options = access.client_options().map_err(invalid)?;
+        let headers = HeaderMap::from_iter([(
+            HeaderName::from_static(CHECKSUM_ALGORITHM_HEADER),
+            HeaderValue::from_static("SHA256"),
+        )]);
+        let single_part = with_checksums.clone().with_client_options(options.clone().with_default_headers(headers));
+        Ok(Self(Arc::new(BucketClient {
+            s3: with_checksums.build().map_err(client_error)?,
+            single_part: single_part.build().map_err(client_error)?,
+            without_checksums: builder.build().map_err(client_error)?,
             refuses_checksums: AtomicBool::new(false),
-            http: Connector.connect(&options).map_err(refused)?,
+            http: RetryableConnector.connect(&options).map_err(client_error)?,
             url: access.url(bucket).map_err(invalid)?,
             region: access.region.clone(),
             bucket: bucket.to_owned(),
             prefix: if prefix.is_empty() { prefix } else { prefix + "/" },
-            runtime: OwnRuntime(Some(Builder::new_current_thread().enable_all().build()?)),
+            runtime: PrivateRuntime(Some(Builder::new_current_thread().enable_all().build()?)),
         })))
     }
 }
 
-impl Store for BucketStore {
-    fn list(&self, folder: &str, after: &str) -> io::Result<Page> {
-        let shared = &self.0;
-        let prefix = format!("{}{folder}/", shared.prefix);
-        let offset = (!after.is_empty()).then(|| format!("{}{after}", shared.prefix));
+impl BackupStore for BucketStore {
+    fn list(&self, folder: &str, after: &str) -> io::Result<ListPage> {
+        let client = &self.0;
+        let prefix = format!("{}{folder}/", client.prefix);
+        let offset = (!after.is_empty()).then(|| format!("{}{after}", client.prefix));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
         loop {
-            let page = shared.run(folder, shared.s3.list_paginated(Some(&prefix), options.clone()))?;
+            let page = client.run(folder, client.s3.list_paginated(Some(&prefix), options.clone()))?;
             let names =
-                page.result.objects.iter().filter_map(|file| file.location.as_ref().strip_prefix(&shared.prefix));
+                page.result.objects.iter().filter_map(|file| file.location.as_ref().strip_prefix(&client.prefix));
             let mut names: Vec<String> = names.map(str::to_owned).collect();
             names.sort();
             // A page of nothing but delete markers is empty.
             if !names.is_empty() || page.page_token.is_none() {
-                return Ok(Page { names, has_more: page.page_token.is_some() });
+                return Ok(ListPage { names, has_more: page.page_token.is_some() });
             }
             options.page_token = page.page_token;
         }
@@ -110,23 +113,23 @@ impl Store for BucketStore {
         self.0.versions(name).unwrap_or_default()
     }
 
-    fn list_versioned(&self, folder: &str, after: &str) -> io::Result<Page> {
+    fn list_versioned(&self, folder: &str, after: &str) -> io::Result<ListPage> {
         match self.0.list_versioned(folder, after) {
             // Not all servers and credentials list versions.
-            Err(error) if error.kind() != ErrorKind::TimedOut => Ok(Page::default()),
+            Err(error) if error.kind() != ErrorKind::TimedOut => Ok(ListPage::default()),
             listed => listed,
         }
     }
 
-    fn retain(&self, name: &str, until_ms: u64, lock: Lock) -> io::Result<()> {
-        self.0.retain(name, until_ms, lock)
+    fn extend_lock(&self, name: &str, until_ms: u64, lock: ObjectLock) -> io::Result<()> {
+        self.0.extend_lock(name, until_ms, lock)
     }
 
-    fn lock(&self) -> io::Result<Option<Lock>> {
-        self.0.lock()
+    fn default_lock(&self) -> io::Result<Option<ObjectLock>> {
+        self.0.default_lock()
     }
 
-    fn reads_at_once(&self) -> usize {
-        READS_AT_ONCE
+    fn read_concurrency(&self) -> usize {
+        CONCURRENT_READS
     }
 }

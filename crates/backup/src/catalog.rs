@@ -5,26 +5,26 @@
 //! Invariant: every manifest that is returned is signed by the region's key, or by a former key that a rotation vouches
 //! for.
 
-use crate::manifest::{ENDING, Manifest, ManifestError};
-use crate::store::{Page, Store, parallel_map};
+use crate::manifest::{MANIFEST_SUFFIX, Manifest, ManifestError};
+use crate::store::{BackupStore, ListPage, parallel_map};
 use keyring::VerifyingKey;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The number of manifests that are read at once.
-const AT_ONCE: u64 = 256;
+const MANIFEST_BATCH: u64 = 256;
 /// The initial step of the exponential search for the last backup. A page of names has about this many backups.
-const STEP: u64 = 256;
+const INITIAL_STEP: u64 = 256;
 /// The number of keys that are tried for a manifest. Backups of earlier ones count as not signed.
 const SIGNERS_MAX: usize = 16;
 
 /// A function that lists a folder after a name.
-type List = fn(&dyn Store, &str, &str) -> io::Result<Page>;
+type ListFn = fn(&dyn BackupStore, &str, &str) -> io::Result<ListPage>;
 
 #[derive(Clone)]
 pub struct Catalog {
-    pub store: Arc<dyn Store>,
+    pub store: Arc<dyn BackupStore>,
     pub cluster: String,
     pub region: String,
     /// The key that the region signs with.
@@ -41,21 +41,23 @@ impl Catalog {
         format!("{}/{number:010}", self.folder())
     }
 
-    pub fn name(&self, number: u64) -> String {
-        self.prefix(number) + ENDING
+    pub fn manifest_name(&self, number: u64) -> String {
+        self.prefix(number) + MANIFEST_SUFFIX
     }
 
     /// Reads a manifest and verifies its signature, by the region's key or one that it has replaced since.
     pub fn manifest(&self, number: u64) -> Result<Manifest, ManifestError> {
-        let name = self.name(number);
+        let name = self.manifest_name(number);
         let mut signer = self.signer;
         for _ in 0..SIGNERS_MAX {
             match Manifest::read(&*self.store, &name, &signer) {
                 Err(ManifestError::NotSigned(_)) => {}
                 read => return read,
             }
-            let Some(note) = self.succession(&signer)?.filter(|note| number <= note.through) else { break };
-            signer = note.former;
+            let Some(rotation) = self.read_key_rotation(&signer)?.filter(|rotation| number <= rotation.through) else {
+                break;
+            };
+            signer = rotation.former;
         }
         Err(ManifestError::NotSigned(name))
     }
@@ -66,23 +68,23 @@ impl Catalog {
         numbers: RangeInclusive<u64>,
     ) -> impl Iterator<Item = (u64, Result<Manifest, ManifestError>)> {
         let last = *numbers.end();
-        numbers.step_by(AT_ONCE as usize).flat_map(move |first| {
-            let numbers: Vec<u64> = (first..=last.min(first + AT_ONCE - 1)).collect();
+        numbers.step_by(MANIFEST_BATCH as usize).flat_map(move |first| {
+            let numbers: Vec<u64> = (first..=last.min(first + MANIFEST_BATCH - 1)).collect();
             parallel_map(&*self.store, &numbers, |number| (*number, self.manifest(*number)))
         })
     }
 
     /// Lists from the backup `from` on. Returns the first page's lowest and highest number, and whether more follow.
-    fn page(&self, list: List, from: u64) -> io::Result<Option<(u64, u64, bool)>> {
+    fn page_bounds(&self, list: ListFn, from: u64) -> io::Result<Option<(u64, u64, bool)>> {
         let folder = self.folder();
         let mut after = self.prefix(from);
-        let number = |name: &String| {
-            let number = name.strip_suffix(ENDING)?.rsplit('/').next()?.parse().ok()?;
-            (self.name(number) == *name).then_some(number)
+        let parse_number = |name: &String| {
+            let parse_number = name.strip_suffix(MANIFEST_SUFFIX)?.rsplit('/').next()?.parse().ok()?;
+            (self.manifest_name(parse_number) == *name).then_some(parse_number)
         };
         loop {
             let mut page = list(&*self.store, &folder, &after)?;
-            let numbers = || page.names.iter().filter_map(number);
+            let numbers = || page.names.iter().filter_map(parse_number);
             if let Some((first, last)) = numbers().min().zip(numbers().max()) {
                 return Ok(Some((first, last, page.has_more)));
             }
@@ -94,23 +96,23 @@ impl Catalog {
     /// Returns the numbers of the backups from `from` on, readable or not, or `None` if there are none. Those behind a
     /// bucket's delete markers count: an intruder may have hidden them, and their numbers must not be used again.
     pub fn numbers(&self, from: u64) -> io::Result<Option<RangeInclusive<u64>>> {
-        let lists: [List; 2] = [
+        let lists: [ListFn; 2] = [
             |store, folder, after| store.list(folder, after),
             |store, folder, after| store.list_versioned(folder, after),
         ];
-        let both = [self.search(lists[0], from)?, self.search(lists[1], from)?].into_iter().flatten();
-        Ok(both.reduce(|one, other| *one.start().min(other.start())..=*one.end().max(other.end())))
+        let ranges = [self.search_numbers(lists[0], from)?, self.search_numbers(lists[1], from)?].into_iter().flatten();
+        Ok(ranges.reduce(|left, right| *left.start().min(right.start())..=*left.end().max(right.end())))
     }
 
-    fn search(&self, list: List, from: u64) -> io::Result<Option<RangeInclusive<u64>>> {
-        let Some((first, mut last, mut has_more)) = self.page(list, from)? else { return Ok(None) };
+    fn search_numbers(&self, list: ListFn, from: u64) -> io::Result<Option<RangeInclusive<u64>>> {
+        let Some((first, mut last, mut has_more)) = self.page_bounds(list, from)? else { return Ok(None) };
         // Exponential search, then bisection: `last` exists, and no backup from `beyond` on does.
-        let mut step = STEP;
+        let mut step = INITIAL_STEP;
         let mut beyond = u64::MAX;
         while has_more && last + 1 < beyond {
             let probe = (last + step).min(last.midpoint(beyond));
-            match self.page(list, probe)? {
-                Some((_, found, more)) => (last, has_more, step) = (found, more, step * 2),
+            match self.page_bounds(list, probe)? {
+                Some((_, highest, more)) => (last, has_more, step) = (highest, more, step * 2),
                 None => beyond = probe,
             }
         }
@@ -120,8 +122,8 @@ impl Catalog {
     /// Returns the last of these backups whose manifest can be read.
     pub fn last_readable(&self, numbers: RangeInclusive<u64>) -> Result<Option<Manifest>, ManifestError> {
         // Bounded, because a wrong key makes all of them unreadable.
-        let mut found = numbers.rev().take(AT_ONCE as usize).map(|number| self.manifest(number));
-        found.find(|found| !found.as_ref().is_err_and(ManifestError::is_damage)).transpose()
+        let mut results = numbers.rev().take(MANIFEST_BATCH as usize).map(|number| self.manifest(number));
+        results.find(|results| !results.as_ref().is_err_and(ManifestError::is_damage)).transpose()
     }
 
     /// Returns the last readable backup of each chain, the newest first.
@@ -143,14 +145,14 @@ impl Catalog {
         numbers: &RangeInclusive<u64>,
         at_ms: u64,
     ) -> Result<Option<Manifest>, ManifestError> {
-        let mut from = *numbers.start();
-        let mut to = *numbers.end() + 1;
+        let mut low = *numbers.start();
+        let mut high = *numbers.end() + 1;
         let mut before = None;
-        while from < to {
-            let middle = from.midpoint(to);
-            match self.last_readable(from..=middle)? {
-                Some(found) if found.moment_ms >= at_ms => to = found.number,
-                found => (from, before) = (middle + 1, found.or(before)),
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.last_readable(low..=middle)? {
+                Some(manifest) if manifest.timestamp_ms >= at_ms => high = manifest.number,
+                manifest => (low, before) = (middle + 1, manifest.or(before)),
             }
         }
         Ok(before)
@@ -161,30 +163,33 @@ impl Catalog {
 pub(crate) mod tests {
     use super::*;
     use crate::manifest::VERSION;
-    use crate::store::{Download, Folder, Page, Upload};
+    use crate::store::{Download, FolderStore, ListPage, Upload};
     use keyring::{Secret, SigningKey};
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-    pub(crate) fn key(byte: u8) -> SigningKey {
+    pub(crate) fn signing_key(byte: u8) -> SigningKey {
         SigningKey::from_seed(Secret::from_bytes([byte; 32]))
     }
 
-    fn catalog(store: Arc<dyn Store>) -> Catalog {
-        Catalog { store, cluster: "c".into(), region: "eu".into(), signer: key(1).verifying_key() }
+    fn test_catalog(store: Arc<dyn BackupStore>) -> Catalog {
+        Catalog { store, cluster: "c".into(), region: "eu".into(), signer: signing_key(1).verifying_key() }
     }
 
-    /// Stores backups at 10, 20, … ms. Those in `full` are full ones.
-    pub(crate) fn written(folder: &std::path::Path, count: u64, full: &[u64]) -> Catalog {
+    /// Stores backups at 10, 20, … ms. Those in `full_numbers` are full ones.
+    pub(crate) fn catalog_with_backups(folder: &std::path::Path, count: u64, full_numbers: &[u64]) -> Catalog {
         let times_ms: Vec<u64> = (1..=count).map(|number| number * 10).collect();
-        dated(folder, &Vec::from_iter(times_ms.chunk_by(|_, next_ms| !full.contains(&(next_ms / 10)))))
+        catalog_with_chains(
+            folder,
+            &Vec::from_iter(times_ms.chunk_by(|_, next_ms| !full_numbers.contains(&(next_ms / 10)))),
+        )
     }
 
     /// Stores chains of backups with these times.
-    pub(crate) fn dated(folder: &std::path::Path, chains: &[&[u64]]) -> Catalog {
-        let catalog = catalog(Arc::new(Folder::open(folder).unwrap()));
+    pub(crate) fn catalog_with_chains(folder: &std::path::Path, chains: &[&[u64]]) -> Catalog {
+        let catalog = test_catalog(Arc::new(FolderStore::open(folder).unwrap()));
         let mut previous = None;
         let backups = chains.iter().flat_map(|chain| (0..).zip(*chain).map(|(index, ms)| (index, chain[0], *ms)));
-        for (number, (index, full_ms, moment_ms)) in (1..).zip(backups) {
+        for (number, (index, full_ms, timestamp_ms)) in (1..).zip(backups) {
             let manifest = Manifest {
                 version: VERSION,
                 cluster: "c".into(),
@@ -194,23 +199,23 @@ pub(crate) mod tests {
                 full_ms,
                 previous,
                 continues: number > 1,
-                moment_ms,
+                timestamp_ms,
                 ..Manifest::default()
             };
-            manifest.store(&*catalog.store, &key(1)).unwrap();
+            manifest.store(&*catalog.store, &signing_key(1)).unwrap();
             previous = Some(manifest.digest());
         }
         catalog
     }
 
     /// Lists names in pages of 1,000, and counts the pages.
-    struct Names(Vec<String>, AtomicUsize);
+    struct PagedStore(Vec<String>, AtomicUsize);
 
-    impl Store for Names {
-        fn list(&self, _: &str, after: &str) -> io::Result<Page> {
+    impl BackupStore for PagedStore {
+        fn list(&self, _: &str, after: &str) -> io::Result<ListPage> {
             self.1.fetch_add(1, Relaxed);
             let rest = &self.0[self.0.partition_point(|name| name.as_str() <= after)..];
-            Ok(Page { names: rest.iter().take(1_000).cloned().collect(), has_more: rest.len() > 1_000 })
+            Ok(ListPage { names: rest.iter().take(1_000).cloned().collect(), has_more: rest.len() > 1_000 })
         }
         fn open(&self, _: &str, _: Option<&str>) -> io::Result<Download> {
             Err(io::ErrorKind::Unsupported.into())
@@ -227,13 +232,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_last_backup_is_found_with_a_few_pages_also_before_the_files_of_failed_attempts() {
+    fn search_needs_few_pages_despite_orphaned_files() {
         for last in [7, 506, 507, 508, 1_000, 100_000] {
-            let stored =
-                (7..=last).flat_map(|number| ["-data-0.age", ENDING].map(|end| format!("c/eu/{number:010}{end}")));
+            let stored = (7..=last)
+                .flat_map(|number| ["-data-0.age", MANIFEST_SUFFIX].map(|end| format!("c/eu/{number:010}{end}")));
             let failed = (0..2_500).map(|attempt| format!("c/eu/{:010}-data-0-{attempt:08}.age", last + 1));
-            let store = Arc::new(Names(stored.chain(failed).collect(), AtomicUsize::new(0)));
-            assert_eq!(catalog(Arc::clone(&store) as _).numbers(0).unwrap(), Some(7..=last));
+            let store = Arc::new(PagedStore(stored.chain(failed).collect(), AtomicUsize::new(0)));
+            assert_eq!(test_catalog(Arc::clone(&store) as _).numbers(0).unwrap(), Some(7..=last));
             assert!(store.1.load(Relaxed) < 30, "{last}: {:?} pages", store.1);
         }
     }

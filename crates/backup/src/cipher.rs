@@ -6,7 +6,7 @@
 //! Invariant: a handover contains only the keys of files that were opened before it was exported, and never an
 //! identity.
 
-use crate::invalid;
+use crate::invalid_data;
 use crate::store::{Download, Upload};
 use age::DecryptError;
 use age::secrecy::ExposeSecret as _;
@@ -18,7 +18,7 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use zeroize::Zeroizing;
 
 /// The beginning of a handover, which names its version.
-const HANDOVER: &[u8] = b"holdfast handover 1\n";
+const HANDOVER_HEADER: &[u8] = b"holdfast handover 1\n";
 /// The size of the write buffer, which holds a header for hundreds of recipients.
 const HEADER_BYTES_MAX: usize = 32 * 1024;
 /// The size of a tag: the truncated hash of a header's stanza, by which a handover identifies a file key.
@@ -37,7 +37,7 @@ pub trait Decrypt: Send + Sync {
 
 /// The text is not a key of this kind. Errors never show the text, since it may be another secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoAgeKey {
+pub enum AgeKeyError {
     #[error("not a recipient: `age-keygen -y FILE` prints one, which begins with age1")]
     Recipient,
     #[error("not an identity: `age-keygen` generates one, which begins with AGE-SECRET-KEY-1")]
@@ -49,11 +49,11 @@ pub struct Recipients(Vec<Box<dyn age::Recipient + Send + Sync>>);
 
 impl Recipients {
     /// Parses keys such as `age1…`; at least one.
-    pub fn parse(texts: &[String]) -> Result<Self, NoAgeKey> {
+    pub fn parse(texts: &[String]) -> Result<Self, AgeKeyError> {
         #[allow(deprecated, reason = "`age-keygen` of Debian 12 generates X25519 keys")]
         let parse = |text: &String| Some(Box::new(text.trim().parse::<age::x25519::Recipient>().ok()?) as _);
-        let all: Option<Vec<_>> = texts.iter().map(parse).collect();
-        all.filter(|all| !all.is_empty()).map(Self).ok_or(NoAgeKey::Recipient)
+        let recipients: Option<Vec<_>> = texts.iter().map(parse).collect();
+        recipients.filter(|recipients| !recipients.is_empty()).map(Self).ok_or(AgeKeyError::Recipient)
     }
 
     fn wrap<W: Write>(&self, to: W) -> io::Result<age::stream::StreamWriter<W>> {
@@ -85,7 +85,7 @@ impl Upload for age::stream::StreamWriter<BufWriter<Box<dyn Upload>>> {
 pub struct Identities {
     identities: Vec<age::x25519::Identity>,
     signing_key: SigningKey,
-    files: Mutex<BTreeMap<[u8; TAG_BYTES], FileKey>>,
+    file_keys: Mutex<BTreeMap<[u8; TAG_BYTES], FileKey>>,
 }
 
 impl Identities {
@@ -97,14 +97,18 @@ impl Identities {
     }
 
     /// Reads the text of a file such as `age-keygen` writes: a key on each line, beside comments.
-    pub fn parse(text: &str) -> Result<Self, NoAgeKey> {
+    pub fn parse(text: &str) -> Result<Self, AgeKeyError> {
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
         let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
         let first = lines.peek().and_then(|line| bech32::decode(line).ok()).map(|(_, bytes)| Zeroizing::new(bytes));
-        let secret = first.and_then(|bytes| bytes[..].try_into().ok()).ok_or(NoAgeKey::Identity)?;
+        let secret = first.and_then(|bytes| bytes[..].try_into().ok()).ok_or(AgeKeyError::Identity)?;
         let signing_key = SigningKey::from_seed(Secret::from_bytes(secret).derive("holdfast backup zone 1"));
         let identities = lines.map(|line| Zeroizing::new(line.to_uppercase()).parse()).collect::<Result<_, _>>();
-        Ok(Self { identities: identities.map_err(|_| NoAgeKey::Identity)?, signing_key, files: Mutex::default() })
+        Ok(Self {
+            identities: identities.map_err(|_| AgeKeyError::Identity)?,
+            signing_key,
+            file_keys: Mutex::default(),
+        })
     }
 
     /// Returns a key for signatures that only the holder of the first identity can make.
@@ -113,10 +117,10 @@ impl Identities {
     }
 
     /// Returns a handover: a line of text and the keys of all files that were opened so far, encrypted for `to`.
-    pub fn hand_over(&self, line: &str, to: &Recipients) -> io::Result<Vec<u8>> {
+    pub fn export_handover(&self, line: &str, to: &Recipients) -> io::Result<Vec<u8>> {
         let mut out = to.wrap(Vec::new())?;
-        out.write_all(&[HANDOVER, line.as_bytes(), b"\n"].concat())?;
-        for (tag, key) in &*self.files.lock() {
+        out.write_all(&[HANDOVER_HEADER, line.as_bytes(), b"\n"].concat())?;
+        for (tag, key) in &*self.file_keys.lock() {
             out.write_all(tag)?;
             out.write_all(key.expose_secret())?;
         }
@@ -124,14 +128,14 @@ impl Identities {
     }
 
     /// Decrypts a handover and adds its file keys. Returns its line of text.
-    pub fn take_over(&self, handover: Vec<u8>) -> io::Result<String> {
+    pub fn import_handover(&self, handover: Vec<u8>) -> io::Result<String> {
         let mut content = Zeroizing::new(Vec::new());
         self.decrypt(Box::new(io::Cursor::new(handover)))?.read_to_end(&mut content)?;
-        let mut parts = content.strip_prefix(HANDOVER).unwrap_or_default().splitn(2, |byte| *byte == b'\n');
-        let (line, keys) = parts.next().zip(parts.next()).ok_or_else(|| invalid("not a handover file"))?;
+        let mut parts = content.strip_prefix(HANDOVER_HEADER).unwrap_or_default().splitn(2, |byte| *byte == b'\n');
+        let (line, keys) = parts.next().zip(parts.next()).ok_or_else(|| invalid_data("not a handover file"))?;
         for pair in keys.chunks_exact(TAG_BYTES + FILE_KEY_BYTES) {
             let (tag, key) = pair.split_first_chunk().expect("a pair begins with its tag");
-            self.files.lock().insert(*tag, FileKey::init_with_mut(|new| new.copy_from_slice(key)));
+            self.file_keys.lock().insert(*tag, FileKey::init_with_mut(|buffer| buffer.copy_from_slice(key)));
         }
         Ok(String::from_utf8_lossy(line).into_owned())
     }
@@ -139,13 +143,13 @@ impl Identities {
 
 impl age::Identity for Identities {
     fn unwrap_stanza(&self, stanza: &Stanza) -> Option<Result<FileKey, DecryptError>> {
-        let copy = |key: &FileKey| FileKey::init_with_mut(|new| new.copy_from_slice(key.expose_secret()));
+        let copy = |key: &FileKey| FileKey::init_with_mut(|buffer| buffer.copy_from_slice(key.expose_secret()));
         let tag = *blake3::hash(&stanza.body).as_bytes().first_chunk().expect("a hash has 32 bytes");
-        if let Some(known) = self.files.lock().get(&tag) {
-            return Some(Ok(copy(known)));
+        if let Some(file_key) = self.file_keys.lock().get(&tag) {
+            return Some(Ok(copy(file_key)));
         }
         let key = self.identities.iter().find_map(|identity| identity.unwrap_stanza(stanza))?;
-        Some(key.inspect(|key| drop(self.files.lock().insert(tag, copy(key)))))
+        Some(key.inspect(|key| drop(self.file_keys.lock().insert(tag, copy(key)))))
     }
 }
 
@@ -159,7 +163,7 @@ impl Decrypt for Identities {
                 "it is encrypted for other recipients: none of the given identities opens it",
             )),
             Err(DecryptError::Io(error)) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
-            Err(_) => Err(invalid("not an age file, or its beginning is damaged")),
+            Err(_) => Err(invalid_data("not an age file, or its beginning is damaged")),
         }
     }
 }
@@ -173,38 +177,39 @@ pub(crate) mod tests {
     pub(crate) const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
 
     #[test]
-    fn keys_are_read_as_editors_save_them_and_other_texts_are_refused() {
+    fn key_parsing_tolerates_formatting_and_rejects_garbage() {
         let expected = SigningKey::from_seed(Secret::from_bytes([0x42; 32]).derive("holdfast backup zone 1"));
         for text in [format!("\u{feff}# created\r\n\r\n{IDENTITY} \r\n"), IDENTITY.to_lowercase()] {
             assert_eq!(Identities::parse(&text).unwrap().signing_key().verifying_key(), expected.verifying_key());
         }
         for other in ["", "age1", RECIPIENT, &IDENTITY[1..]] {
-            assert_eq!(Identities::parse(other).err(), Some(NoAgeKey::Identity), "{other}");
+            assert_eq!(Identities::parse(other).err(), Some(AgeKeyError::Identity), "{other}");
         }
         for other in ["", IDENTITY, &RECIPIENT.replace("age1z", "age1y")] {
-            assert_eq!(Recipients::parse(&[other.to_owned()]).err(), Some(NoAgeKey::Recipient), "{other}");
+            assert_eq!(Recipients::parse(&[other.to_owned()]).err(), Some(AgeKeyError::Recipient), "{other}");
         }
     }
 
     // Invariant (backups): A handover opens the files of one restore and no others.
     #[test]
     #[allow(deprecated, reason = "backups use X25519 keys")]
-    fn a_handover_opens_the_files_that_the_zone_has_opened_and_no_others() {
+    fn handover_opens_only_files_that_zone_opened() {
         let zone = Identities::parse(IDENTITY).unwrap();
         let node = age::x25519::Identity::generate();
         let for_node = Recipients::parse(&[node.to_public().to_string()]).unwrap();
         let node = Identities::parse(node.to_string().expose_secret()).unwrap();
-        let [handed, kept] = ["handed", "kept"].map(|text| {
+        let [shared_file, private_file] = ["handed", "kept"].map(|text| {
             let mut file = Recipients::parse(&[RECIPIENT.into()]).unwrap().wrap(Vec::new()).unwrap();
             file.write_all(text.as_bytes()).and_then(|()| file.finish()).unwrap()
         });
-        let open =
-            |by: &Identities, file: &[u8]| io::read_to_string(by.decrypt(Box::new(io::Cursor::new(file.to_vec())))?);
-        open(&zone, &handed).unwrap();
-        let handover = zone.hand_over("main/eu", &for_node).unwrap();
-        assert!(open(&node, &handed).is_err() && zone.take_over(handover.clone()).is_err());
-        assert_eq!(node.take_over(handover).unwrap(), "main/eu");
-        assert_eq!(open(&node, &handed).unwrap(), "handed");
-        assert_eq!(open(&node, &kept).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        let open = |identities: &Identities, file: &[u8]| {
+            io::read_to_string(identities.decrypt(Box::new(io::Cursor::new(file.to_vec())))?)
+        };
+        open(&zone, &shared_file).unwrap();
+        let handover = zone.export_handover("main/eu", &for_node).unwrap();
+        assert!(open(&node, &shared_file).is_err() && zone.import_handover(handover.clone()).is_err());
+        assert_eq!(node.import_handover(handover).unwrap(), "main/eu");
+        assert_eq!(open(&node, &shared_file).unwrap(), "handed");
+        assert_eq!(open(&node, &private_file).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
     }
 }

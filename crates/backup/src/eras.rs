@@ -6,7 +6,7 @@
 //! Invariant: a point in time that overlapping eras make ambiguous is rejected, but the exact timestamp of a backup
 //! always resolves.
 
-use crate::{Catalog, ManifestError, time};
+use crate::{Catalog, ManifestError, format_time};
 use std::ops::RangeInclusive;
 
 /// Consecutive backups with ascending times.
@@ -24,10 +24,10 @@ impl Catalog {
         let start = *numbers.start();
         let mut end = *numbers.end();
         while let Some(last) = self.last_readable(start..=end)? {
-            let from_ms = self.last_readable(last.full..=last.full)?.map_or(last.full_ms, |full| full.moment_ms);
-            match eras.last_mut().filter(|later| last.moment_ms <= later.from_ms) {
+            let from_ms = self.last_readable(last.full..=last.full)?.map_or(last.full_ms, |full| full.timestamp_ms);
+            match eras.last_mut().filter(|later| last.timestamp_ms <= later.from_ms) {
                 Some(later) => (later.numbers, later.from_ms) = (last.full..=*later.numbers.end(), from_ms),
-                None => eras.push(Era { numbers: last.full..=end, from_ms, until_ms: last.moment_ms }),
+                None => eras.push(Era { numbers: last.full..=end, from_ms, until_ms: last.timestamp_ms }),
             }
             end = last.full.saturating_sub(1);
         }
@@ -41,27 +41,27 @@ impl Catalog {
     /// Returns the backups among which a point in time is to be found, or `None` if there are none at all.
     ///
     /// [`ManifestError::Misdated`] if the time is ambiguous. The exact timestamp of a backup never is.
-    pub(crate) fn numbers_at(&self, at_ms: u64) -> Result<Option<RangeInclusive<u64>>, ManifestError> {
+    pub(crate) fn era_numbers_at(&self, at_ms: u64) -> Result<Option<RangeInclusive<u64>>, ManifestError> {
         let eras = self.eras()?;
-        let mut doubt = None;
+        let mut disputed = None;
         let [_, .., newest] = &eras[..] else { return Ok(eras.first().map(|era| era.numbers.clone())) };
-        let mut found = None;
+        let mut matching_era = None;
         for (index, era) in eras.iter().enumerate().rev() {
             let Some(before) = self.last_before(&era.numbers, at_ms.saturating_add(1))? else { continue };
-            if before.moment_ms == at_ms {
+            if before.timestamp_ms == at_ms {
                 return Ok(Some(era.numbers.clone()));
             }
             if at_ms < era.until_ms {
                 let next = self.last_readable(before.number..=before.number + 1)?;
-                let around = (before.moment_ms, next.map_or(before.moment_ms, |next| next.moment_ms));
-                match self.is_undisputed(&eras, index, around)? {
-                    true => found = found.or(Some(era)),
-                    false => doubt = doubt.or(Some(around)),
+                let interval_ms = (before.timestamp_ms, next.map_or(before.timestamp_ms, |next| next.timestamp_ms));
+                match self.is_undisputed(&eras, index, interval_ms)? {
+                    true => matching_era = matching_era.or(Some(era)),
+                    false => disputed = disputed.or(Some(interval_ms)),
                 }
             }
         }
-        match (found.or((at_ms > newest.until_ms).then_some(newest)), doubt) {
-            (None, Some(around)) => Err(misdated(around)),
+        match (matching_era.or((at_ms > newest.until_ms).then_some(newest)), disputed) {
+            (None, Some(interval_ms)) => Err(misdated_error(interval_ms)),
             (era, _) => Ok(Some(era.unwrap_or(&eras[0]).numbers.clone())),
         }
     }
@@ -71,16 +71,16 @@ impl Catalog {
     fn is_undisputed(&self, eras: &[Era], index: usize, (from_ms, to_ms): (u64, u64)) -> Result<bool, ManifestError> {
         let has_backup = |other: &Era, first_ms: u64, last_ms: u64| {
             let last = self.last_before(&other.numbers, last_ms.saturating_add(1))?;
-            Ok::<_, ManifestError>(last.is_some_and(|last| last.moment_ms >= first_ms))
+            Ok::<_, ManifestError>(last.is_some_and(|last| last.timestamp_ms >= first_ms))
         };
-        let own = &eras[index];
+        let era = &eras[index];
         for earlier in eras[..index].iter().filter(|earlier| from_ms < earlier.until_ms) {
-            if to_ms >= earlier.until_ms || has_backup(earlier, own.from_ms, to_ms)? {
+            if to_ms >= earlier.until_ms || has_backup(earlier, era.from_ms, to_ms)? {
                 return Ok(false);
             }
         }
         for later in eras[index + 1..].iter().filter(|later| to_ms > later.from_ms) {
-            if from_ms <= later.from_ms || has_backup(later, from_ms, own.until_ms)? {
+            if from_ms <= later.from_ms || has_backup(later, from_ms, era.until_ms)? {
                 return Ok(false);
             }
         }
@@ -89,35 +89,35 @@ impl Catalog {
 }
 
 /// Returns the error for an ambiguous point in time between two backups.
-pub(crate) fn misdated((before_ms, after_ms): (u64, u64)) -> ManifestError {
-    ManifestError::Misdated(time(before_ms), time(after_ms))
+pub(crate) fn misdated_error((before_ms, after_ms): (u64, u64)) -> ManifestError {
+    ManifestError::Misdated(format_time(before_ms), format_time(after_ms))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::tests::dated;
+    use crate::catalog::tests::catalog_with_chains;
 
     /// Returns the last backup of the chain for each point in time, or 0 if that is refused because of a clock.
-    fn found<const N: usize>(chains: &[&[u64]], times_ms: [u64; N]) -> [u64; N] {
+    fn last_backups_at<const N: usize>(chains: &[&[u64]], times_ms: [u64; N]) -> [u64; N] {
         let folder = tempfile::tempdir().unwrap();
-        let catalog = dated(folder.path(), chains);
+        let catalog = catalog_with_chains(folder.path(), chains);
         times_ms.map(|at_ms| match catalog.chain(Some(at_ms)) {
             Ok(chain) => chain.last.number,
-            Err(broken) if matches!(broken.cause, ManifestError::Misdated(..)) => 0,
-            Err(broken) => panic!("{at_ms}: {broken}"),
+            Err(error) if matches!(error.cause, ManifestError::Misdated(..)) => 0,
+            Err(error) => panic!("{at_ms}: {error}"),
         })
     }
 
     // Invariant (backups): A wrong clock costs only the points in time that it has passed through or dated.
     #[test]
-    fn a_clock_that_was_ahead_or_behind_spoils_neither_earlier_nor_later_backups() {
+    fn wrong_clock_affects_only_overlapping_times() {
         let ahead: &[&[u64]] = &[&[10, 20, 500, 510], &[30, 40, 50, 490, 505, 520, 530]];
-        assert_eq!(found(ahead, [15, 20, 30, 35, 45, 525]), [2, 2, 5, 6, 7, 11]);
-        assert_eq!(found(ahead, [25, 495, 502, 507, 515]), [0; 5]);
-        assert_eq!(found(ahead, [500, 505, 510]), [3, 9, 4], "each backup can be named");
+        assert_eq!(last_backups_at(ahead, [15, 20, 30, 35, 45, 525]), [2, 2, 5, 6, 7, 11]);
+        assert_eq!(last_backups_at(ahead, [25, 495, 502, 507, 515]), [0; 5]);
+        assert_eq!(last_backups_at(ahead, [500, 505, 510]), [3, 9, 4], "each backup can be named");
         let behind: &[&[u64]] = &[&[100, 110, 120], &[10, 20, 130, 140]];
-        assert_eq!(found(behind, [105, 115, 120, 135]), [2, 3, 3, 7]);
-        assert_eq!(found(behind, [125]), [0]);
+        assert_eq!(last_backups_at(behind, [105, 115, 120, 135]), [2, 3, 3, 7]);
+        assert_eq!(last_backups_at(behind, [125]), [0]);
     }
 }

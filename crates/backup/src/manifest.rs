@@ -7,8 +7,8 @@
 //! only if it encodes to the same JSON again, so its digest is stable.
 
 use crate::segment::Segment;
-use crate::signed::{self, Refused};
-use crate::store::Store;
+use crate::signed::{self, SignedFileError};
+use crate::store::BackupStore;
 use keyring::{SigningKey, VerifyingKey};
 use model::TenantId;
 use serde::{Deserialize, Serialize};
@@ -18,9 +18,9 @@ use std::io;
 /// The version of the format.
 pub const VERSION: u32 = 1;
 /// The suffix of a manifest's file name.
-pub(crate) const ENDING: &str = ".manifest";
+pub(crate) const MANIFEST_SUFFIX: &str = ".manifest";
 /// Signed before the JSON, so that the signature is valid for nothing else.
-const PURPOSE: &[u8] = b"holdfast backup manifest\n";
+const SIGNATURE_CONTEXT: &[u8] = b"holdfast backup manifest\n";
 
 /// One backup of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -42,11 +42,12 @@ pub struct Manifest {
     pub continues: bool,
     /// The time of the stored state, in milliseconds since 1970. It can be before that of the previous backup only in a
     /// full backup, after a wrong clock.
-    pub moment_ms: u64,
+    #[serde(rename = "moment_ms")]
+    pub timestamp_ms: u64,
     /// The node that wrote it.
     pub node: String,
     /// The parts by name: `control`, `data-0`, …
-    pub parts: BTreeMap<String, Part>,
+    pub parts: BTreeMap<String, ManifestPart>,
     /// The id of the cluster's last restore; 0 if none. Older feature versions lack this member and those below.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeline: u64,
@@ -82,7 +83,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// One group's share of a backup: its segments, and the summary of the state that they lead to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Part {
+pub struct ManifestPart {
     /// The segment with the full state, in a full backup.
     #[serde(rename = "whole")]
     pub full_state: Option<Segment>,
@@ -90,21 +91,22 @@ pub struct Part {
     #[serde(rename = "news")]
     pub increment: Option<Segment>,
     /// The summary of the group's state at the time of this backup.
-    pub state: State,
+    #[serde(rename = "state")]
+    pub summary: GroupSummary,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub blobs: Lists,
+    pub blobs: BlobLists,
 }
 
 /// The [lists](crate::blob::list) of the blobs in a part's segments. A segment without blobs has none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Lists {
+pub struct BlobLists {
     #[serde(rename = "whole")]
     pub full_state: Option<Segment>,
     #[serde(rename = "news")]
     pub increment: Option<Segment>,
 }
 
-impl Lists {
+impl BlobLists {
     pub const fn is_empty(&self) -> bool {
         self.full_state.is_none() && self.increment.is_none()
     }
@@ -112,9 +114,9 @@ impl Lists {
 
 /// The positions and hashes of a group's state. A restore compares its result with them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct State {
+pub struct GroupSummary {
     /// The partitions that have changes, by number.
-    pub partitions: BTreeMap<u16, Partition>,
+    pub partitions: BTreeMap<u16, PartitionSummary>,
     /// The number of entries in the audit log.
     pub audit_size: u64,
     /// The root hash of the audit log, in hexadecimal.
@@ -132,16 +134,16 @@ pub struct State {
     pub copies: BTreeMap<u64, Vec<String>>,
 }
 
-impl State {
+impl GroupSummary {
     /// Returns a digest that is equal for equal states.
     pub fn digest(&self) -> [u8; 32] {
-        let rows = Self { copies: BTreeMap::new(), ..self.clone() };
-        blake3::hash(&serde_json::to_vec(&rows).expect("a summary serializes to JSON")).into()
+        let without_copies = Self { copies: BTreeMap::new(), ..self.clone() };
+        blake3::hash(&serde_json::to_vec(&without_copies).expect("a summary serializes to JSON")).into()
     }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Partition {
+pub struct PartitionSummary {
     /// The sum of its records' hashes, in hexadecimal, as `holdfast cluster compare` compares it.
     pub hash: String,
     /// The last change of each region, as region, incarnation and sequence.
@@ -169,7 +171,7 @@ pub enum ManifestError {
     Misdated(String, String),
     /// There is no backup that can be used.
     #[error("{0}")]
-    Nothing(String),
+    Unusable(String),
 }
 
 impl ManifestError {
@@ -205,50 +207,56 @@ impl Manifest {
     }
 
     /// Returns whether each moved tenant shares one of its [states](State::copies) here with these later ones.
-    pub(crate) fn has_copies_of<'a>(&self, later: impl Iterator<Item = &'a State>) -> bool {
-        later.flat_map(|now| &now.copies).all(|(tenant, now)| now.iter().any(|state| self.has_copy(*tenant, state)))
+    pub(crate) fn has_same_tenant_copies<'a>(&self, later: impl Iterator<Item = &'a GroupSummary>) -> bool {
+        later
+            .flat_map(|current| &current.copies)
+            .all(|(tenant, current)| current.iter().any(|state| self.has_copy_state(*tenant, state)))
     }
 
     /// Returns the tenants whose copy to this region has completed since `before`. No increment has their records.
-    pub(crate) fn copied_since(&self, before: &Self) -> impl Iterator<Item = TenantId> {
-        let copies = self.parts.values().flat_map(|part| &part.state.copies);
+    pub(crate) fn tenants_copied_since(&self, before: &Self) -> impl Iterator<Item = TenantId> {
+        let copies = self.parts.values().flat_map(|part| &part.summary.copies);
         copies
-            .filter(|(tenant, states)| matches!(&states[..], [whole, _] if !before.has_copy(**tenant, whole)))
+            .filter(
+                |(tenant, states)| matches!(&states[..], [complete, _] if !before.has_copy_state(**tenant, complete)),
+            )
             .map(|(tenant, _)| TenantId::new(*tenant))
     }
 
-    fn has_copy(&self, tenant: u64, state: &String) -> bool {
-        let states = self.parts.values().find_map(|part| part.state.copies.get(&tenant));
+    fn has_copy_state(&self, tenant: u64, state: &String) -> bool {
+        let states = self.parts.values().find_map(|part| part.summary.copies.get(&tenant));
         states.map_or(state.is_empty(), |states| states.contains(state))
     }
 
-    fn json(&self) -> String {
+    fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a manifest serializes to JSON")
     }
 
     /// Returns the digest that the next manifest and the audit log contain.
     pub fn digest(&self) -> String {
-        blake3::hash(self.json().as_bytes()).to_hex().to_string()
+        blake3::hash(self.to_json().as_bytes()).to_hex().to_string()
     }
 
     /// Signs and stores the manifest, which commits the backup.
     ///
     /// # Errors
     /// Has the kind `AlreadyExists` if there is a backup of this number.
-    pub fn store(&self, store: &dyn Store, key: &SigningKey) -> io::Result<()> {
-        signed::write(store, &format!("{}{ENDING}", self.prefix()), PURPOSE, &self.json(), key)
+    pub fn store(&self, store: &dyn BackupStore, key: &SigningKey) -> io::Result<()> {
+        signed::write(store, &format!("{}{MANIFEST_SUFFIX}", self.prefix()), SIGNATURE_CONTEXT, &self.to_json(), key)
     }
 
     /// Reads a manifest and verifies its signature.
-    pub(crate) fn read(store: &dyn Store, name: &str, key: &VerifyingKey) -> Result<Self, ManifestError> {
+    pub(crate) fn read(store: &dyn BackupStore, name: &str, key: &VerifyingKey) -> Result<Self, ManifestError> {
         let parse = |json: &str| {
-            let is_valid = |one: &Self| one.version == VERSION && one.prefix() + ENDING == name && one.json() == json;
+            let is_valid = |manifest: &Self| {
+                manifest.version == VERSION && manifest.prefix() + MANIFEST_SUFFIX == name && manifest.to_json() == json
+            };
             serde_json::from_str(json).ok().filter(is_valid)
         };
-        signed::read(store, name, (PURPOSE, key), parse).map_err(|refused| match refused {
-            Refused::Io(error) => error.into(),
-            Refused::Malformed => ManifestError::Malformed(name.to_owned()),
-            Refused::NotSigned => ManifestError::NotSigned(name.to_owned()),
+        signed::read(store, name, (SIGNATURE_CONTEXT, key), parse).map_err(|cause| match cause {
+            SignedFileError::Io(error) => error.into(),
+            SignedFileError::Malformed => ManifestError::Malformed(name.to_owned()),
+            SignedFileError::NotSigned => ManifestError::NotSigned(name.to_owned()),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The storage of backups: the [`Store`] trait, and its implementation for a folder.
+//! The storage of backups: the [`BackupStore`] trait, and its implementation for a folder.
 //!
 //! Invariant: a file is visible completely or not at all, and a commit never replaces an existing file.
 
@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 /// The number of files that are read from a folder at once. It may be on a distant machine.
-const FOLDER_READS: usize = 8;
+const FOLDER_CONCURRENT_READS: usize = 8;
 
 /// A file that is being read.
 pub type Download = Box<dyn Read + Send>;
 
 /// Stores immutable files under names with `/`.
-pub trait Store: Send + Sync {
+pub trait BackupStore: Send + Sync {
     /// Returns the first names in a folder that come after `after`, in order; none if there is no such folder.
-    fn list(&self, folder: &str, after: &str) -> io::Result<Page>;
+    fn list(&self, folder: &str, after: &str) -> io::Result<ListPage>;
     /// Opens a file, or one of its [versions](Self::versions).
     fn open(&self, name: &str, version: Option<&str>) -> io::Result<Download>;
     /// Begins a file. It appears with [`Upload::commit`].
@@ -30,26 +30,26 @@ pub trait Store: Send + Sync {
         Vec::new()
     }
     /// Like [`Self::list`], with the files that a deletion has only hidden; none if the store does not tell.
-    fn list_versioned(&self, _folder: &str, _after: &str) -> io::Result<Page> {
-        Ok(Page::default())
+    fn list_versioned(&self, _folder: &str, _after: &str) -> io::Result<ListPage> {
+        Ok(ListPage::default())
     }
-    /// Locks a file until at least this time, in the mode of `lock`. It is no error if the file is not there.
-    fn retain(&self, _name: &str, _until_ms: u64, _lock: Lock) -> io::Result<()> {
+    /// Locks a file until at least this time, in the mode of `default_lock`. It is no error if the file is not there.
+    fn extend_lock(&self, _name: &str, _until_ms: u64, _lock: ObjectLock) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// Returns the lock that new files get.
-    fn lock(&self) -> io::Result<Option<Lock>> {
+    fn default_lock(&self) -> io::Result<Option<ObjectLock>> {
         Ok(None)
     }
     /// Returns the number of files that are best read at once.
-    fn reads_at_once(&self) -> usize {
+    fn read_concurrency(&self) -> usize {
         1
     }
 }
 
 /// One page of a folder's listing.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Page {
+pub struct ListPage {
     /// The names, with the folder.
     pub names: Vec<String>,
     /// Whether others may follow.
@@ -58,7 +58,7 @@ pub struct Page {
 
 /// The default retention of a bucket's object lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lock {
+pub struct ObjectLock {
     /// The number of days for which a file cannot be removed.
     pub days: u32,
     /// Whether that binds the bucket's administrators too.
@@ -66,8 +66,12 @@ pub struct Lock {
 }
 
 /// Maps items on as many threads as suits the store. The results are in order.
-pub(crate) fn parallel_map<T: Sync, R: Send>(store: &dyn Store, items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    let per_thread = items.len().div_ceil(store.reads_at_once());
+pub(crate) fn parallel_map<T: Sync, R: Send>(
+    store: &dyn BackupStore,
+    items: &[T],
+    work: impl Fn(&T) -> R + Sync,
+) -> Vec<R> {
+    let per_thread = items.len().div_ceil(store.read_concurrency());
     let run = |items: &[T]| items.iter().map(&work).collect::<Vec<R>>();
     if per_thread == items.len() {
         return run(items);
@@ -76,7 +80,7 @@ pub(crate) fn parallel_map<T: Sync, R: Send>(store: &dyn Store, items: &[T], wor
         let threads: Vec<_> = items.chunks(per_thread).map(|items| scope.spawn(|| run(items))).collect();
         threads
             .into_iter()
-            .flat_map(|one| one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .flat_map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
             .collect()
     })
 }
@@ -91,13 +95,13 @@ pub trait Upload: Write + Send {
 }
 
 /// A folder, usually of another machine's disk.
-pub struct Folder(PathBuf);
+pub struct FolderStore(PathBuf);
 
-impl Folder {
+impl FolderStore {
     /// Opens an existing folder. It is never created, because a disk that is not mounted would then be filled instead.
     pub fn open(path: &Path) -> io::Result<Self> {
         match fs::metadata(path) {
-            Ok(found) if found.is_dir() => Ok(Self(path.to_owned())),
+            Ok(metadata) if metadata.is_dir() => Ok(Self(path.to_owned())),
             Ok(_) => Err(annotate(path, io::Error::new(io::ErrorKind::NotADirectory, "not a folder"))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let reason = "the folder for backups is not there: mount its disk, or create it";
@@ -108,11 +112,11 @@ impl Folder {
     }
 }
 
-impl Store for Folder {
-    fn list(&self, folder: &str, after: &str) -> io::Result<Page> {
+impl BackupStore for FolderStore {
+    fn list(&self, folder: &str, after: &str) -> io::Result<ListPage> {
         let path = self.0.join(folder);
         let entries = match fs::read_dir(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && self.0.is_dir() => return Ok(Page::default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.0.is_dir() => return Ok(ListPage::default()),
             entries => entries.map_err(|error| annotate(&path, error))?,
         };
         let mut names = Vec::new();
@@ -122,7 +126,7 @@ impl Store for Folder {
         }
         names.retain(|name| name.as_str() > after);
         names.sort();
-        Ok(Page { names, has_more: false })
+        Ok(ListPage { names, has_more: false })
     }
 
     fn open(&self, name: &str, _version: Option<&str>) -> io::Result<Download> {
@@ -145,8 +149,8 @@ impl Store for Folder {
         })
     }
 
-    fn reads_at_once(&self) -> usize {
-        FOLDER_READS
+    fn read_concurrency(&self) -> usize {
+        FOLDER_CONCURRENT_READS
     }
 
     fn location(&self) -> String {
@@ -173,11 +177,11 @@ impl Upload for FolderUpload {
     fn commit(self: Box<Self>) -> io::Result<()> {
         let Self { file, path } = *self;
         let folder = path.parent().unwrap_or(Path::new(".")).to_owned();
-        let stored = file.as_file().sync_all().and_then(|()| {
+        let result = file.as_file().sync_all().and_then(|()| {
             file.persist_noclobber(&path).map_err(|error| error.error)?;
             File::open(folder)?.sync_all()
         });
-        stored.map_err(|error| annotate(&path, error))
+        result.map_err(|error| annotate(&path, error))
     }
 }
 
@@ -199,22 +203,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_appears_whole_and_never_changes() {
+    fn files_appear_atomically_and_are_immutable() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Folder::open(folder.path()).unwrap();
-        assert_eq!(store.list("c/eu", "").unwrap(), Page::default());
-        let begin = |text: &str| {
+        let store = FolderStore::open(folder.path()).unwrap();
+        assert_eq!(store.list("c/eu", "").unwrap(), ListPage::default());
+        let start_upload = |text: &str| {
             let mut upload = store.create("c/eu/1").unwrap();
             upload.write_all(text.as_bytes()).unwrap();
             upload
         };
-        let one = begin("one");
-        let two = begin("two");
-        let cut = begin("cut off");
+        let first = start_upload("one");
+        let second = start_upload("two");
+        let aborted = start_upload("cut off");
         assert!(store.open("c/eu/1", None).is_err());
-        one.commit().unwrap();
-        drop(cut);
-        assert_eq!(two.commit().unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        first.commit().unwrap();
+        drop(aborted);
+        assert_eq!(second.commit().unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(io::read_to_string(store.open("c/eu/1", None).unwrap()).unwrap(), "one");
         assert_eq!(store.list("c/eu", "").unwrap().names, ["c/eu/1"]);
         assert_eq!(fs::read_dir(folder.path().join("c/eu")).unwrap().count(), 1, "nothing is left of the others");

@@ -485,10 +485,10 @@ impl Config {
             root.resolve(folder);
         }
         if let Some(backup) = &mut self.backup {
-            backup.resolve(folder);
+            backup.resolve_paths(folder);
         }
         if let Some(storage) = &mut self.object_storage {
-            storage.bucket.resolve(folder);
+            storage.bucket.resolve_paths(folder);
         }
         self.telemetry.otlp_tls.resolve_paths(folder);
         for path in self.metrics.token.iter_mut().chain(&mut self.telemetry.otlp_authorization) {

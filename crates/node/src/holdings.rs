@@ -2,7 +2,7 @@
 //! none of it.
 
 use crate::host::folders;
-use backup::schedule::Scheduler;
+use backup::schedule::BackupScheduler;
 use replica::call::CallRegistry;
 use replica::holdings::{HoldingsRequest, NodeHoldings};
 use replica::wait::run_blocking;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use transport::Peer;
 
 pub(crate) struct Holders {
-    pub(crate) backups: Arc<Scheduler>,
+    pub(crate) backups: Arc<BackupScheduler>,
     pub(crate) ingestion: Arc<Ingestion>,
     pub(crate) search: Arc<siem::search::Search>,
     pub(crate) incidents: Arc<Incidents>,

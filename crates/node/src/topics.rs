@@ -6,7 +6,7 @@ use crate::keys::Rotations;
 use crate::settings::StoredSettings;
 use crate::settings::install::Area;
 use crate::status::Examiner;
-use backup::schedule::Scheduler;
+use backup::schedule::BackupScheduler;
 use backup::schedule::destination::Destination;
 use controls::continuity::Continuity;
 use controls::probes::Prober;
@@ -85,7 +85,7 @@ pub struct Topics {
     pub detection: Arc<Detection>,
     pub incidents: Arc<Incidents>,
     pub blocks: Arc<Blocks>,
-    pub backups: Arc<Scheduler>,
+    pub backups: Arc<BackupScheduler>,
     pub overview: Arc<Overview>,
     pub rotations: Arc<Rotations>,
     pub registers: Arc<Registers>,
@@ -157,11 +157,12 @@ impl Topics {
         let search = Arc::new(Search::new(Arc::clone(&recordings), rules.clone(), addresses));
         let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));
         let needs = SiemConsumers { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
-        let kept_ms = backup.as_ref().map(|to| to.kept_ms());
-        let last_backup_ms = |node: &Node| backup::schedule::status::Status::of(node).map_or(0, |last| last.moment_ms);
+        let kept_ms = backup.as_ref().map(|to| to.retention_ms());
+        let last_backup_ms =
+            |node: &Node| backup::schedule::status::BackupStatus::load(node).map_or(0, |last| last.timestamp_ms);
         let retention =
             Arc::new(Retention::new(node(), Arc::new(needs), kept_ms, last_backup_ms, Arc::clone(&recordings) as _));
-        let backups = Arc::new(Scheduler::new(node(), backup, Arc::clone(&recordings)));
+        let backups = Arc::new(BackupScheduler::new(node(), backup, Arc::clone(&recordings)));
         recordings.repair.set_backups(Box::new(backup::schedule::SecondCopy(Arc::downgrade(&backups))));
         let ingestion = Arc::new(Ingestion::new(node(), settings.rules.clone()));
         let overview = Overview {
@@ -240,7 +241,7 @@ impl Topics {
     ) -> anyhow::Result<()> {
         self.search.open(config, folders, pace).await?;
         let search = Arc::clone(&self.search);
-        self.backups.events.get_or_init(|| Some(Arc::new(move || search.export())));
+        self.backups.archive_exporter.get_or_init(|| Some(Arc::new(move || search.export())));
         self.settings.reconfigured.notify_one();
         Ok(())
     }
@@ -276,7 +277,7 @@ impl Topics {
             (Some(Area::Pipeline), self.ingestion.tasks()),
             (None, siem::sources::region::tasks(&self.ingestion.sources)),
             (Some(Area::Rules), siem::blocks::task::tasks(&self.blocks)),
-            (Some(Area::Backup), backup::schedule::task::tasks(&self.backups)),
+            (Some(Area::Backup), backup::schedule::task::leased_tasks(&self.backups)),
             (None, siem::search::writer::tasks(&self.search)),
             (None, controls::probes::tasks(&self.prober)),
             (None, controls::status::task::tasks(&self.assessor)),

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a file becomes visible only when its upload commits, and an upload never replaces an existing file.
 
-use backup::store::{Download, Page};
-use backup::{Decrypt, Encrypt, Store, Upload};
+use backup::store::{Download, ListPage};
+use backup::{BackupStore, Decrypt, Encrypt, Upload};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
@@ -15,12 +15,12 @@ const PAGE_NAMES: usize = 16;
 #[derive(Clone, Default)]
 pub struct Vault(pub(crate) Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
 
-impl Store for Vault {
-    fn list(&self, folder: &str, after: &str) -> io::Result<Page> {
+impl BackupStore for Vault {
+    fn list(&self, folder: &str, after: &str) -> io::Result<ListPage> {
         let files = self.0.lock();
         let folder = format!("{folder}/");
         let mut names = files.keys().filter(|name| name.starts_with(&folder) && name.as_str() > after).cloned();
-        Ok(Page { names: names.by_ref().take(PAGE_NAMES).collect(), has_more: names.next().is_some() })
+        Ok(ListPage { names: names.by_ref().take(PAGE_NAMES).collect(), has_more: names.next().is_some() })
     }
 
     fn open(&self, name: &str, _version: Option<&str>) -> io::Result<Download> {

@@ -371,7 +371,7 @@ impl World {
         let has_archive = reference::moves_out(self.seed);
         if !has_archive {
             // Backups wait to learn whether the node has one.
-            topics.backups.events.get_or_init(|| None);
+            topics.backups.archive_exporter.get_or_init(|| None);
         }
         self.connect_store(&topics.recordings);
         // Otherwise all nodes have the same tasks.

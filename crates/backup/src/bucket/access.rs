@@ -12,14 +12,14 @@ use std::time::Duration;
 /// The time for which the server may send nothing.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The speed below which an upload counts as stuck, in bytes a second.
-const UPLOAD_BYTES_MIN: usize = 20_000;
-pub(super) const RETRIES: usize = 4;
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(300);
+const UPLOAD_BYTES_PER_SECOND_MIN: usize = 20_000;
+pub(super) const RETRIES_MAX: usize = 4;
+pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(300);
 /// The S3 codes of transient errors that come with status 400 or 409, which `object_store` does not retry.
 const TRANSIENT_CODES: [&str; 3] = ["RequestTimeout", "OperationAborted", "ConditionalRequestConflict"];
 
 #[derive(Clone, PartialEq, Eq)]
-pub struct Access {
+pub struct BucketAccess {
     /// The URL of the S3 server, such as `https://s3.eu-central-1.amazonaws.com`.
     pub endpoint: String,
     /// Whether the bucket's name is part of the host name (virtual-hosted style) instead of the path.
@@ -43,7 +43,7 @@ pub enum Credentials {
     Role,
 }
 
-impl Access {
+impl BucketAccess {
     pub(super) fn url(&self, bucket: &str) -> Result<String, String> {
         let url: http::Uri = self.endpoint.parse().map_err(|error| format!("endpoint: {error}"))?;
         let (Some(scheme @ ("http" | "https")), Some(host)) = (url.scheme_str(), url.authority()) else {
@@ -56,7 +56,7 @@ impl Access {
         })
     }
 
-    pub(super) fn options(&self) -> Result<ClientOptions, String> {
+    pub(super) fn client_options(&self) -> Result<ClientOptions, String> {
         let options = ClientOptions::new().with_allow_http(true).with_timeout_disabled();
         let Some(pem) = &self.authority_pem else { return Ok(options) };
         let roots = Certificate::from_pem_bundle(pem.as_bytes()).map_err(|error| format!("authority: {error}"))?;
@@ -67,25 +67,25 @@ impl Access {
         let builder = match &self.credentials {
             Credentials::Role => AmazonS3Builder::from_env(),
             Credentials::File { text, profile } => {
-                let keys = keys(text, profile.as_deref())?.into_iter();
+                let keys = parse_credentials(text, profile.as_deref())?.into_iter();
                 keys.fold(AmazonS3Builder::new(), |builder, (name, value)| builder.with_config(name, value))
             }
         };
-        let backoff = BackoffConfig { init_backoff: FIRST_PAUSE, ..BackoffConfig::default() };
+        let backoff = BackoffConfig { init_backoff: INITIAL_BACKOFF, ..BackoffConfig::default() };
         Ok(builder
             .with_bucket_name(bucket)
             .with_region(&self.region)
             .with_config(AmazonS3ConfigKey::S3Endpoint, self.url(bucket)?)
             // The URL has the bucket in either case.
             .with_virtual_hosted_style_request(true)
-            .with_client_options(self.options()?)
-            .with_retry(RetryConfig { backoff, max_retries: RETRIES, retry_timeout: 3 * IDLE_TIMEOUT })
-            .with_http_connector(Connector))
+            .with_client_options(self.client_options()?)
+            .with_retry(RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: 3 * IDLE_TIMEOUT })
+            .with_http_connector(RetryableConnector))
     }
 }
 
 /// Parses the keys of one profile from a text in the format of `~/.aws/credentials`.
-fn keys<'a>(text: &'a str, profile: Option<&str>) -> Result<Vec<(AmazonS3ConfigKey, &'a str)>, String> {
+fn parse_credentials<'a>(text: &'a str, profile: Option<&str>) -> Result<Vec<(AmazonS3ConfigKey, &'a str)>, String> {
     let mut section = "default";
     let mut lines = Vec::new();
     for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
@@ -94,8 +94,8 @@ fn keys<'a>(text: &'a str, profile: Option<&str>) -> Result<Vec<(AmazonS3ConfigK
             None => lines.extend(line.split_once('=').map(|(name, value)| (section, name.trim(), value.trim()))),
         }
     }
-    let only = lines.first().map(|line| line.0).filter(|first| lines.iter().all(|line| line.0 == *first));
-    let profile = profile.or(only).unwrap_or("default");
+    let only_profile = lines.first().map(|line| line.0).filter(|first| lines.iter().all(|line| line.0 == *first));
+    let profile = profile.or(only_profile).unwrap_or("default");
     let value = |name: &str| {
         lines.iter().find(|line| line.0 == profile && line.1.eq_ignore_ascii_case(name)).map(|line| line.2)
     };
@@ -113,21 +113,22 @@ fn keys<'a>(text: &'a str, profile: Option<&str>) -> Result<Vec<(AmazonS3ConfigK
 
 /// Creates HTTP clients whose time limit grows with the request's size, and whose transient errors are all retried.
 #[derive(Debug)]
-pub(super) struct Connector;
+pub(super) struct RetryableConnector;
 
 #[derive(Debug)]
-struct Client(HttpClient);
+struct RetryableClient(HttpClient);
 
-impl HttpConnector for Connector {
+impl HttpConnector for RetryableConnector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Client(ReqwestConnector::default().connect(options)?)))
+        Ok(HttpClient::new(RetryableClient(ReqwestConnector::default().connect(options)?)))
     }
 }
 
 #[async_trait]
-impl HttpService for Client {
+impl HttpService for RetryableClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let limit = IDLE_TIMEOUT + Duration::from_secs((request.body().content_length() / UPLOAD_BYTES_MIN) as u64);
+        let time_limit =
+            IDLE_TIMEOUT + Duration::from_secs((request.body().content_length() / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
         let is_listing =
             request.method() == Method::GET && request.uri().query().is_some_and(|query| query.contains("list-type="));
         let attempt = async {
@@ -140,8 +141,8 @@ impl HttpService for Client {
             }
             let (mut head, body) = response.into_parts();
             let body = body.bytes().await?;
-            let has = |code: &&str| String::from_utf8_lossy(&body).contains(&format!("<Code>{code}</Code>"));
-            if is_ambiguous && TRANSIENT_CODES.iter().any(has) {
+            let has_code = |code: &&str| String::from_utf8_lossy(&body).contains(&format!("<Code>{code}</Code>"));
+            if is_ambiguous && TRANSIENT_CODES.iter().any(has_code) {
                 head.status = StatusCode::REQUEST_TIMEOUT;
             }
             Ok(HttpResponse::from_parts(head, body.into()))
@@ -149,7 +150,7 @@ impl HttpService for Client {
         // `object_store` retries errors of this kind. All requests are safe to retry: see `BucketUpload::put`.
         let retryable = HttpErrorKind::Request;
         let result: Result<_, HttpError> =
-            tokio::time::timeout(limit, attempt).await.map_err(|elapsed| HttpError::new(retryable, elapsed))?;
+            tokio::time::timeout(time_limit, attempt).await.map_err(|elapsed| HttpError::new(retryable, elapsed))?;
         result.map_err(|error| HttpError::new(retryable, error))
     }
 }
@@ -159,9 +160,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn profiles_are_never_mixed() {
-        let keys =
-            |text: &str, profile| keys(text, profile).map(|keys| keys.iter().map(|key| key.1).collect::<String>());
+    fn credential_profiles_are_never_mixed() {
+        let keys = |text: &str, profile| {
+            parse_credentials(text, profile).map(|keys| keys.iter().map(|key| key.1).collect::<String>())
+        };
         let other = "[other]\r\naws_access_key_id=A\r\naws_secret_access_key=B\r\naws_session_token=C\r\n";
         let both = format!("\u{feff}{other}[default]\naws_access_key_id = a\naws_secret_access_key = b\n");
         assert_eq!((keys(&both, None).unwrap(), keys(&both, Some("other")).unwrap()), ("ab".into(), "ABC".into()));

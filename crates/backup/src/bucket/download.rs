@@ -4,7 +4,7 @@
 //! file takes longer, so the rest is requested again as long as each request makes progress.
 
 use super::access::IDLE_TIMEOUT;
-use super::client::Shared;
+use super::client::BucketClient;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
@@ -13,7 +13,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 pub(super) struct BucketDownload {
-    shared: Arc<Shared>,
+    client: Arc<BucketClient>,
     name: String,
     /// The options that request the same version and content again.
     resume_options: GetOptions,
@@ -26,11 +26,11 @@ pub(super) struct BucketDownload {
 }
 
 impl BucketDownload {
-    pub(super) fn open(shared: Arc<Shared>, name: &str, version: Option<&str>) -> io::Result<Self> {
+    pub(super) fn open(client: Arc<BucketClient>, name: &str, version: Option<&str>) -> io::Result<Self> {
         let options = GetOptions { version: version.map(str::to_owned), ..GetOptions::default() };
-        let file = shared.run(name, shared.s3.get_opts(&shared.path(name)?, options.clone()))?;
+        let file = client.run(name, client.s3.get_opts(&client.path(name)?, options.clone()))?;
         Ok(Self {
-            shared,
+            client,
             name: name.to_owned(),
             resume_options: GetOptions { if_match: file.meta.e_tag.clone(), ..options },
             size_bytes: file.meta.size,
@@ -43,14 +43,17 @@ impl BucketDownload {
 
     fn next_chunk(&mut self) -> io::Result<Option<Bytes>> {
         let next = async { tokio::time::timeout(IDLE_TIMEOUT, self.chunks.try_next()).await };
-        let next =
-            self.shared.runtime.block_on(next).map_err(|late| self.shared.explain(&self.name, &late.to_string()))?;
-        next.map_err(|error| self.shared.convert_error(&self.name, &error))
+        let next = self
+            .client
+            .runtime
+            .block_on(next)
+            .map_err(|elapsed| self.client.classify_error(&self.name, &elapsed.to_string()))?;
+        next.map_err(|error| self.client.convert_error(&self.name, &error))
     }
 
     fn resume(&mut self) -> io::Result<()> {
         let rest = GetOptions { range: Some(GetRange::Offset(self.received_bytes)), ..self.resume_options.clone() };
-        let file = self.shared.run(&self.name, self.shared.s3.get_opts(&self.shared.path(&self.name)?, rest))?;
+        let file = self.client.run(&self.name, self.client.s3.get_opts(&self.client.path(&self.name)?, rest))?;
         self.chunks = file.into_stream();
         self.has_advanced = false;
         Ok(())
@@ -68,7 +71,7 @@ impl Read for BucketDownload {
                 }
                 _ if self.received_bytes >= self.size_bytes => return Ok(0),
                 // A stream ends after its error, and a second read must not take that for the end of the file.
-                Ok(None) => return Err(self.shared.explain(&self.name, "download ended early")),
+                Ok(None) => return Err(self.client.classify_error(&self.name, "download ended early")),
                 Err(error) if self.has_advanced => self.resume().map_err(|_| error)?,
                 Err(error) => return Err(error),
             }

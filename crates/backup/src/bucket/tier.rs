@@ -5,7 +5,7 @@
 //! and other requests have separate clients.
 
 use super::upload::BucketUpload;
-use super::{Access, BucketStore};
+use super::{BucketAccess, BucketStore};
 use crate::schedule::destination::{BackupConfig, BucketConfig};
 use crate::store::Upload as _;
 use anyhow::ensure;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use tokio::task::spawn_blocking;
 
 /// The number of frames that wait for the thread that uploads them.
-const FRAMES_AHEAD: usize = 2;
+const QUEUED_FRAMES_MAX: usize = 2;
 
 /// The object store for old recordings and events. The settings must be the same on all nodes of a region.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -46,17 +46,18 @@ pub struct TierConfig {
 
 impl TierConfig {
     /// Checks the settings beside those of the backups. The store itself need not be reachable.
-    pub fn check(&self, backup: Option<&BackupConfig>) -> anyhow::Result<()> {
-        let name =
-            |to: &str| to.strip_prefix("s3://")?.split('/').next().filter(|name| !name.is_empty()).map(str::to_owned);
-        ensure!(name(&self.to).is_some(), "object_storage.to: write s3://BUCKET/PREFIX");
+    pub fn validate(&self, backup: Option<&BackupConfig>) -> anyhow::Result<()> {
+        let bucket_name = |to: &str| {
+            to.strip_prefix("s3://")?.split('/').next().filter(|bucket_name| !bucket_name.is_empty()).map(str::to_owned)
+        };
+        ensure!(bucket_name(&self.to).is_some(), "object_storage.to: write s3://BUCKET/PREFIX");
         ensure!(
             self.bucket.credentials.is_some() != self.bucket.role,
             "object_storage.bucket: give either credentials = \"FILE\" or role = true"
         );
         let is_shared = |backup: &BackupConfig| {
-            name(&backup.to) == name(&self.to)
-                && backup.bucket.as_ref().is_some_and(|of| of.endpoint == self.bucket.endpoint)
+            bucket_name(&backup.to) == bucket_name(&self.to)
+                && backup.bucket.as_ref().is_some_and(|bucket| bucket.endpoint == self.bucket.endpoint)
         };
         ensure!(
             !backup.is_some_and(is_shared),
@@ -67,13 +68,13 @@ impl TierConfig {
 
     /// Reads the credentials, and prepares the access to a region's objects. Nothing is sent yet. Blocks.
     pub fn open_store(&self, cluster: &str, region: &str) -> io::Result<BucketStore> {
-        BucketStore::open(&self.location(cluster, region), &self.bucket.access()?)
+        BucketStore::open(&self.location(cluster, region), &self.bucket.load_access()?)
     }
 
     pub fn policy(&self) -> OffloadPolicy {
         OffloadPolicy {
             recipient: self.recipient.clone(),
-            is_insecure: self.bucket.is_exposed(),
+            is_insecure: self.bucket.is_remote_without_tls(),
             archive_days: self.archive_move_out_days,
             recalls_all: self.bring_back,
             is_read_only: false,
@@ -93,39 +94,39 @@ impl TierConfig {
     }
 }
 
-struct Clients {
-    access: Access,
+struct TierClients {
+    access: BucketAccess,
     uploads: BucketStore,
-    others: BucketStore,
+    requests: BucketStore,
 }
 
 struct BucketTier {
     location: String,
     bucket: BucketConfig,
-    clients: Mutex<Option<Arc<Clients>>>,
+    clients: Mutex<Option<Arc<TierClients>>>,
 }
 
 impl BucketTier {
-    async fn clients(&self) -> io::Result<Arc<Clients>> {
-        let known = self.clients.lock().clone();
-        match known {
+    async fn clients(&self) -> io::Result<Arc<TierClients>> {
+        let cached = self.clients.lock().clone();
+        match cached {
             Some(clients) => Ok(clients),
             None => self.refresh().await,
         }
     }
 
     /// Reads the credentials again, so that they can be replaced.
-    async fn refresh(&self) -> io::Result<Arc<Clients>> {
+    async fn refresh(&self) -> io::Result<Arc<TierClients>> {
         let location = self.location.clone();
         let bucket = self.bucket.clone();
-        let known = self.clients.lock().clone();
-        let open = move || -> io::Result<Arc<Clients>> {
-            let access = bucket.access()?;
-            if let Some(known) = known.filter(|known| known.access == access) {
-                return Ok(known);
+        let cached = self.clients.lock().clone();
+        let open = move || -> io::Result<Arc<TierClients>> {
+            let access = bucket.load_access()?;
+            if let Some(cached) = cached.filter(|cached| cached.access == access) {
+                return Ok(cached);
             }
             let open = || BucketStore::open(&location, &access);
-            Ok(Arc::new(Clients { uploads: open()?, others: open()?, access }))
+            Ok(Arc::new(TierClients { uploads: open()?, requests: open()?, access }))
         };
         let clients = spawn_blocking(open).await??;
         *self.clients.lock() = Some(Arc::clone(&clients));
@@ -136,10 +137,10 @@ impl BucketTier {
 #[async_trait]
 impl ObjectTier for BucketTier {
     async fn put(&self, name: BlobName, size: u64, mut frames: Frames) -> io::Result<()> {
-        let shared = Arc::clone(&self.clients().await?.uploads.0);
-        let (sender, mut receiver) = tokio::sync::mpsc::channel::<io::Result<bytes::Bytes>>(FRAMES_AHEAD);
+        let client = Arc::clone(&self.clients().await?.uploads.0);
+        let (sender, mut receiver) = tokio::sync::mpsc::channel::<io::Result<bytes::Bytes>>(QUEUED_FRAMES_MAX);
         let upload = spawn_blocking(move || {
-            let mut upload = Box::new(BucketUpload::new(shared, &name.to_string())?.replacing());
+            let mut upload = Box::new(BucketUpload::new(client, &name.to_string())?.with_overwrite());
             let mut written = 0;
             while let Some(frame) = receiver.blocking_recv().transpose()? {
                 upload.write_all(&frame)?;
@@ -158,33 +159,33 @@ impl ObjectTier for BucketTier {
     }
 
     async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<TierObject>> {
-        let shared = Arc::clone(&self.clients().await?.others.0);
+        let client = Arc::clone(&self.clients().await?.requests.0);
         let name = name.to_string();
         let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
-        let found = match shared.s3.get_opts(&shared.path(&name)?, options).await {
-            Ok(found) => found,
+        let object = match client.s3.get_opts(&client.path(&name)?, options).await {
+            Ok(object) => object,
             Err(error) => {
                 // The range lies beyond the end of an object that was cut short.
-                let is_short =
+                let is_truncated =
                     error.to_string().contains("InvalidRange") || error.to_string().contains("Requested range");
-                let error = shared.convert_error(&name, &error);
-                return if is_short || error.kind() == io::ErrorKind::NotFound { Ok(None) } else { Err(error) };
+                let error = client.convert_error(&name, &error);
+                return if is_truncated || error.kind() == io::ErrorKind::NotFound { Ok(None) } else { Err(error) };
             }
         };
-        let size = found.meta.size;
-        let frames = found.into_stream().map_err(move |error| shared.convert_error(&name, &error));
+        let size = object.meta.size;
+        let frames = object.into_stream().map_err(move |error| client.convert_error(&name, &error));
         Ok(Some(TierObject { size, frames: frames.boxed() }))
     }
 
     async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>> {
-        let shared = Arc::clone(&self.refresh().await?.others.0);
-        let offset = Some(format!("{}{after}", shared.prefix));
+        let client = Arc::clone(&self.refresh().await?.requests.0);
+        let offset = Some(format!("{}{after}", client.prefix));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
         loop {
-            let page = shared.s3.list_paginated(Some(&shared.prefix), options.clone()).await;
-            let page = page.map_err(|error| shared.convert_error("", &error))?;
+            let page = client.s3.list_paginated(Some(&client.prefix), options.clone()).await;
+            let page = page.map_err(|error| client.convert_error("", &error))?;
             let entries = page.result.objects.iter().filter_map(|object| {
-                let name = BlobName::parse(object.location.as_ref().strip_prefix(&shared.prefix)?)?;
+                let name = BlobName::parse(object.location.as_ref().strip_prefix(&client.prefix)?)?;
                 let written_ms = u64::try_from(object.last_modified.timestamp_millis()).ok()?;
                 Some(BlobInfo { name, size: object.size, written_ms, is_stub: false })
             });
@@ -198,10 +199,10 @@ impl ObjectTier for BucketTier {
     }
 
     async fn remove(&self, names: &[BlobName]) -> io::Result<()> {
-        let shared = Arc::clone(&self.clients().await?.others.0);
-        let paths = names.iter().map(|name| shared.path(&name.to_string())).collect::<io::Result<Vec<_>>>()?;
-        let removed = shared.s3.delete_stream(stream::iter(paths).map(Ok).boxed());
-        removed.try_for_each(|_| async { Ok(()) }).await.map_err(|error| shared.convert_error("", &error))
+        let client = Arc::clone(&self.clients().await?.requests.0);
+        let paths = names.iter().map(|name| client.path(&name.to_string())).collect::<io::Result<Vec<_>>>()?;
+        let removed = client.s3.delete_stream(stream::iter(paths).map(Ok).boxed());
+        removed.try_for_each(|_| async { Ok(()) }).await.map_err(|error| client.convert_error("", &error))
     }
 
     fn location(&self) -> String {

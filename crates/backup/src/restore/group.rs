@@ -3,11 +3,11 @@
 //! Invariant: after each link that is not cut, the state matches the summary in that link's manifest. A resumed attempt
 //! continues only if it reads the same rows as the interrupted one.
 
-use super::control::Plane;
-use super::cut::Cut;
-use super::{Progress, Source};
-use crate::schedule::part::{part_name, state_of};
-use crate::{Chain, Manifest, defects, invalid};
+use super::control::RestoredControl;
+use super::cut::GroupCut;
+use super::{ProgressFn, RestoreSource};
+use crate::schedule::part::{part_name, to_manifest_summary};
+use crate::{Chain, Manifest, defects, invalid_data};
 use anyhow::Context as _;
 use machine::backups::rebuild::GroupRebuilder;
 use machine::state::log_writer::AuditLogWriter;
@@ -22,57 +22,71 @@ use storage::{Batch, StateStore};
 const CHUNK_BYTES: usize = if cfg!(test) { 1 } else { 16 << 20 };
 /// No region has this origin, so all changes count as changes of other regions.
 const NO_ORIGIN: Origin = Origin::new(RegionId::new(u16::MAX), u16::MAX);
-const REPLACED: &str = "the file was replaced since the restore began: empty the data folder, and restore again";
+const REPLACED_MESSAGE: &str =
+    "the file was replaced since the restore began: empty the data folder, and restore again";
 
 /// The stored progress. `link_index` is an index into the chain's links; earlier links are applied and verified.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-struct Mark {
-    segment: usize,
+struct ResumePoint {
+    link_index: usize,
     /// The number of its chunks that were applied.
-    pieces: u64,
+    chunks: u64,
     /// The hash of these chunks and of the next, which may be partly applied. Anybody can encrypt a segment, and only
     /// its end shows whether it is the signed one, so the next attempt must find the same rows.
     hash: Option<[u8; 32]>,
 }
 
 /// Applies the rows of a segment in chunks, and skips those that an earlier attempt has applied.
-struct Loader<'a> {
+struct SegmentLoader<'a> {
     rebuild: &'a mut GroupRebuilder,
     /// Whether the segment has a full state instead of an increment.
     is_full_state: bool,
     /// The progress of an earlier attempt. Its hash is cleared once it has been compared.
-    resume: Mark,
-    cut: Option<&'a Cut>,
-    count: u64,
+    resume: ResumePoint,
+    cut: Option<&'a GroupCut>,
+    chunk_count: u64,
     hasher: blake3::Hasher,
     chunk: Batch,
 }
 
-impl<'a> Loader<'a> {
-    fn new(rebuild: &'a mut GroupRebuilder, is_full_state: bool, resume: Mark, cut: Option<&'a Cut>) -> Self {
-        Self { rebuild, is_full_state, resume, cut, count: 0, hasher: blake3::Hasher::new(), chunk: Batch::default() }
+impl<'a> SegmentLoader<'a> {
+    fn new(
+        rebuild: &'a mut GroupRebuilder,
+        is_full_state: bool,
+        resume: ResumePoint,
+        cut: Option<&'a GroupCut>,
+    ) -> Self {
+        Self {
+            rebuild,
+            is_full_state,
+            resume,
+            cut,
+            chunk_count: 0,
+            hasher: blake3::Hasher::new(),
+            chunk: Batch::default(),
+        }
     }
 
     fn push(&mut self, batch: &Batch) -> io::Result<()> {
-        let earlier = self.cut.map(|cut| cut.apply(batch)).transpose()?;
+        let earlier = self.cut.map(|cut| cut.filter(batch)).transpose()?;
         self.chunk.append(earlier.as_ref().unwrap_or(batch).as_bytes())?;
         if self.chunk.as_bytes().len() >= CHUNK_BYTES { self.apply_chunk() } else { Ok(()) }
     }
 
     fn apply_chunk(&mut self) -> io::Result<()> {
         let chunk = std::mem::take(&mut self.chunk);
-        let pieces = self.count;
+        let chunks = self.chunk_count;
         let hash = Some(self.hasher.update(chunk.as_bytes()).finalize().into());
-        self.count += 1;
+        self.chunk_count += 1;
         // Applied by an earlier attempt, so only hashed. The first chunk after those must match that attempt's hash.
-        if pieces < self.resume.pieces {
+        if chunks < self.resume.chunks {
             return Ok(());
         }
         if self.resume.hash.take().is_some_and(|before| Some(before) != hash) {
-            return Err(io::Error::other(REPLACED));
+            return Err(io::Error::other(REPLACED_MESSAGE));
         }
         // The resume point is stored before the chunk, so that a crash in the middle of the chunk resumes here.
-        self.rebuild.checkpoint(&encode(&Mark { pieces, hash, ..self.resume }))?;
+        self.rebuild.checkpoint(&encode(&ResumePoint { chunks, hash, ..self.resume }))?;
         chunk.writes().try_for_each(|row| {
             if self.is_full_state { self.rebuild.put_full_backup_row(row) } else { self.rebuild.put_increment_row(row) }
         })
@@ -82,47 +96,57 @@ impl<'a> Loader<'a> {
     fn finish(mut self) -> io::Result<()> {
         self.apply_chunk()?;
         if self.resume.hash.is_some() {
-            return Err(io::Error::other(REPLACED));
+            return Err(io::Error::other(REPLACED_MESSAGE));
         }
-        self.rebuild.checkpoint(&encode(&Mark { pieces: self.count, ..self.resume }))
+        self.rebuild.checkpoint(&encode(&ResumePoint { chunks: self.chunk_count, ..self.resume }))
     }
 }
 
-impl Source {
+impl RestoreSource {
     /// Rebuilds a data group's state in a store that is empty, or has an interrupted attempt with the same backups.
     /// With `only_tenant`, other tenants may lack changes that a wrong clock has stamped.
-    pub(super) fn data(
+    pub(super) fn restore_group(
         &self,
-        (chain, plane): (&Chain, &Plane),
-        (group, only): (GroupId, Option<TenantId>),
-        space: Arc<dyn StateStore>,
-        progress: Progress<'_>,
+        (chain, restored_control): (&Chain, &RestoredControl),
+        (group, only_tenant): (GroupId, Option<TenantId>),
+        state_store: Arc<dyn StateStore>,
+        progress: ProgressFn<'_>,
     ) -> anyhow::Result<GroupRebuilder> {
-        let cluster = &plane.cluster;
+        let cluster = &restored_control.cluster;
         let name = part_name(group);
         let region = cluster.regions.iter().find(|region| region.name == self.catalog.region);
-        let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
-        let cut = self.cut(chain, &name, here, only)?;
+        let local_origin =
+            Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
+        let cut = self.compute_cut(chain, &name, local_origin, only_tenant)?;
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
-        let mut rebuild = GroupRebuilder::new(group, NO_ORIGIN, cluster.partitions, space, log_writer)?;
-        rebuild.departed_tenants.clone_from(&plane.left);
-        let mut mark: Mark = rebuild.last_checkpoint()?.as_deref().map(decode).transpose()?.unwrap_or_default();
+        let mut rebuild = GroupRebuilder::new(group, NO_ORIGIN, cluster.partitions, state_store, log_writer)?;
+        rebuild.departed_tenants.clone_from(&restored_control.departed_tenants);
+        let mut resume_point: ResumePoint =
+            rebuild.last_checkpoint()?.as_deref().map(decode).transpose()?.unwrap_or_default();
         // The backups before a group was added have no part for it.
-        mark.segment = mark.segment.max(
+        resume_point.link_index = resume_point.link_index.max(
             chain
                 .links
                 .iter()
                 .take_while(|link| group.get() >= cluster.groups && !link.steps.contains_key(&name))
                 .count(),
         );
-        let done = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
-        progress(done.map(|segment| segment.size_bytes).sum());
-        self.steps(chain, (&name, mark.segment), |index, step, file| {
-            assert_eq!(index, mark.segment, "the resume point belongs to the link being applied");
+        let applied =
+            chain.links.iter().take(resume_point.link_index).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
+        progress(applied.map(|segment| segment.size_bytes).sum());
+        self.for_each_step(chain, (&name, resume_point.link_index), |index, step, file| {
+            assert_eq!(index, resume_point.link_index, "the resume point belongs to the link being applied");
             // Apply this link's changes of how long tables keep earlier versions, for the tenants of this group.
-            let history = plane.history.get(&index).filter(|_| !self.defect.has(defects::VERSIONS_NOT_RESTORED));
+            let history = restored_control
+                .history_changes
+                .get(&index)
+                .filter(|_| !self.defect.has(defects::VERSIONS_NOT_RESTORED));
             for ((tenant, table), days) in history.into_iter().flatten() {
-                let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows_region(here.region));
+                let is_here = restored_control
+                    .control
+                    .tenants
+                    .get(tenant)
+                    .is_some_and(|owner| owner.allows_region(local_origin.region));
                 if is_here && chain.group_of(cluster.partition(*tenant), cluster.groups) == group {
                     rebuild.set_history_days(*tenant, *table, *days)?;
                 }
@@ -130,54 +154,62 @@ impl Source {
             // A backup can have changes from shortly after its time, but none from after that of the next one. So
             // only the last two links can have changes that must be cut off.
             let cut = cut.as_ref().filter(|_| index > 0 && index + 2 >= chain.links.len());
-            let bridged = chain.bridged.iter().find(|one| one.number == chain.links[index].number);
+            let bridged = chain.bridged_backups.iter().find(|manifest| manifest.number == chain.links[index].number);
             if file.is_some() || bridged.is_some() {
                 // The cut has chosen the changes, whatever their stamps.
-                rebuild.start_increment(here, cut.map(|_| Hlc::from_bits(u64::MAX)));
-                let mut loader = Loader::new(&mut rebuild, index == 0, mark, cut);
+                rebuild.start_increment(local_origin, cut.map(|_| Hlc::from_bits(u64::MAX)));
+                let mut loader = SegmentLoader::new(&mut rebuild, index == 0, resume_point, cut);
                 if let Some(link) = bridged {
-                    self.bridge(chain, link, (group, cluster.groups), progress, &mut loader)?;
+                    self.load_bridged_link(chain, link, (group, cluster.groups), progress, &mut loader)?;
                 } else if let Some(file) = file {
-                    self.read(file, progress, |batch| loader.push(batch))?;
+                    self.read_segment(file, progress, |batch| loader.push(batch))?;
                 }
                 loader.finish()?;
             }
             // A link that is cut off cannot match its manifest, whose hashes include the later changes.
-            if cut.is_none() && state_of(rebuild.summary()?).digest() != step.state {
-                return Err(invalid(format!(
+            if cut.is_none() && to_manifest_summary(rebuild.summary()?).digest() != step.summary_digest {
+                return Err(invalid_data(format!(
                     "group {}: the restored state differs from the one that was backed up",
                     group.name()
                 )));
             }
             if let Some(at_ms) = self.at_ms.filter(|_| index == 0) {
-                chain.refuse_later_stamp(at_ms, rebuild.machine().hlc().wall_ms()).map_err(io::Error::other)?;
+                chain.ensure_no_later_stamp(at_ms, rebuild.machine().hlc().wall_ms()).map_err(io::Error::other)?;
             }
-            mark = Mark { segment: index + 1, ..Mark::default() };
+            resume_point = ResumePoint { link_index: index + 1, ..ResumePoint::default() };
             // A link without rows needs no stored resume point: repeating it changes nothing.
-            if step.segment.is_some() || bridged.is_some() { rebuild.checkpoint(&encode(&mark)) } else { Ok(()) }
+            if step.segment.is_some() || bridged.is_some() {
+                rebuild.checkpoint(&encode(&resume_point))
+            } else {
+                Ok(())
+            }
         })?;
         Ok(rebuild)
     }
 
     /// Reads a group's share of a link in which its partitions may be in other parts.
-    fn bridge(
+    fn load_bridged_link(
         &self,
         chain: &Chain,
         link: &Manifest,
         (group, groups): (GroupId, u16),
-        progress: Progress<'_>,
-        loader: &mut Loader<'_>,
+        progress: ProgressFn<'_>,
+        loader: &mut SegmentLoader<'_>,
     ) -> io::Result<()> {
-        let place = |partition| chain.group_of(partition, groups);
+        let group_of = |partition| chain.group_of(partition, groups);
         for (name, part) in &link.parts {
-            let is_own = *name == part_name(group);
-            let is_needed =
-                is_own || part.state.partitions.keys().any(|one| place(model::PartitionId::new(*one)) == group);
+            let is_own_part = *name == part_name(group);
+            let is_needed = is_own_part
+                || part
+                    .summary
+                    .partitions
+                    .keys()
+                    .any(|partition_id| group_of(model::PartitionId::new(*partition_id)) == group);
             if let Some(segment) = part.increment.as_ref().filter(|_| is_needed) {
                 let share = |batch: &Batch| {
-                    loader.push(&machine::backups::across_moves::rows_for_group(batch, group, is_own, place)?)
+                    loader.push(&machine::backups::across_moves::rows_for_group(batch, group, is_own_part, group_of)?)
                 };
-                self.read(self.open(segment), if is_own { progress } else { &|_| {} }, share)?;
+                self.read_segment(self.open_segment(segment), if is_own_part { progress } else { &|_| {} }, share)?;
             }
         }
         Ok(())
@@ -192,19 +224,20 @@ mod tests {
     use storage::{Engine as _, MemoryEngine};
 
     /// Loads a segment with one row for each key, from the last resume point on. Stops early unless it `finishes`.
-    fn attempt(space: &Arc<dyn StateStore>, keys: &[u8], ends: bool) -> io::Result<()> {
+    fn load_segment(state_store: &Arc<dyn StateStore>, keys: &[u8], finishes: bool) -> io::Result<()> {
         let group = GroupId::new(0);
         let origin = Origin::new(RegionId::new(1), 1);
         let log_writer = AuditLogWriter::new(Arc::new(Cluster::parse(CLUSTER).unwrap()), "eu", group);
-        let mut rebuild = GroupRebuilder::new(group, origin, 4, Arc::clone(space), log_writer)?;
-        let mark = rebuild.last_checkpoint()?.map(|mark| decode(&mark).unwrap()).unwrap_or_default();
-        let mut loader = Loader::new(&mut rebuild, true, mark, None);
+        let mut rebuild = GroupRebuilder::new(group, origin, 4, Arc::clone(state_store), log_writer)?;
+        let resume_point =
+            rebuild.last_checkpoint()?.map(|resume_point| decode(&resume_point).unwrap()).unwrap_or_default();
+        let mut loader = SegmentLoader::new(&mut rebuild, true, resume_point, None);
         for key in keys {
             let mut batch = Batch::default();
             batch.put(CONFLICT, [*key], b"");
             loader.push(&batch)?;
         }
-        if ends { loader.finish() } else { Ok(()) }
+        if finishes { loader.finish() } else { Ok(()) }
     }
 
     const CLUSTER: &str = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n\
@@ -212,16 +245,16 @@ mod tests {
         link = '127.0.0.1:1'\napi = '127.0.0.1:2'\nmetrics = '127.0.0.1:3'";
 
     #[test]
-    fn a_restore_goes_on_only_with_the_rows_that_it_has_begun_with() {
-        for (first, goes_on) in
+    fn restore_resumes_only_with_identical_rows() {
+        for (first, resumes) in
             [("ab", true), ("abc", true), ("x", false), ("ax", false), ("xb", false), ("abcde", false)]
         {
-            let space = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
-            attempt(&space, first.as_bytes(), false).unwrap();
-            assert_eq!(attempt(&space, b"abc", true).is_ok(), goes_on, "after {first}");
-            if goes_on {
-                attempt(&space, b"abc", true).unwrap();
-                assert!(b"abc".iter().all(|key| space.get(CONFLICT, &[*key]).unwrap().is_some()));
+            let state_store = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
+            load_segment(&state_store, first.as_bytes(), false).unwrap();
+            assert_eq!(load_segment(&state_store, b"abc", true).is_ok(), resumes, "after {first}");
+            if resumes {
+                load_segment(&state_store, b"abc", true).unwrap();
+                assert!(b"abc".iter().all(|key| state_store.get(CONFLICT, &[*key]).unwrap().is_some()));
             }
         }
     }

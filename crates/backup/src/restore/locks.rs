@@ -4,9 +4,9 @@
 //! Invariant: only locks that are stricter than the restored ones are returned, and `is_partial` is set if a later
 //! backup's segments cannot be read.
 
-use super::Source;
-use super::control::Plane;
-use crate::chain::Broken;
+use super::RestoreSource;
+use super::control::RestoredControl;
+use crate::chain::ChainError;
 use crate::schedule::part::part_name;
 use crate::{Chain, ManifestError};
 use anyhow::Context as _;
@@ -26,13 +26,13 @@ use storage::{Batch, Engine, StateStore};
 
 /// The later locks of recordings' versions, where they are stricter than the restored ones.
 #[derive(Default)]
-pub struct Locks {
+pub struct LaterLocks {
     pub versions: BTreeMap<BlobName, Lock>,
     /// Whether later backups are damaged, or not in the handover.
     pub is_partial: bool,
 }
 
-impl Locks {
+impl LaterLocks {
     pub fn note(&self) -> Option<String> {
         if self.is_partial {
             return Some(
@@ -52,27 +52,29 @@ impl Locks {
     }
 }
 
-impl Source {
+impl RestoreSource {
     /// Finds the locks of the buckets among the restored `tables`, each in the last backup that has it.
     pub(super) fn later_locks(
         &self,
         chain: &Chain,
-        plane: &Plane,
+        restored_control: &RestoredControl,
         mut tables: TableSet,
         engine: &dyn Engine,
-    ) -> anyhow::Result<Locks> {
-        let mut locks = Locks::default();
+    ) -> anyhow::Result<LaterLocks> {
+        let mut locks = LaterLocks::default();
         tables.retain(|(tenant, table)| {
             self.at_ms.is_some()
-                && plane.control.is_bucket(*tenant, *table)
-                && plane.control.needs_latest_changes(*tenant, *table)
+                && restored_control.control.is_bucket(*tenant, *table)
+                && restored_control.control.needs_latest_changes(*tenant, *table)
         });
-        let here =
-            plane.cluster.region_by_name(&self.catalog.region).context("the backup describes another cluster")?;
+        let region = restored_control
+            .cluster
+            .region_by_name(&self.catalog.region)
+            .context("the backup describes another cluster")?;
         // If the region has lost its disks since, its last backups may not have the recordings at all.
         let latest = self.catalog.last_readable(self.catalog.numbers(0)?.context("there is no backup")?)?;
         for incarnation in BTreeSet::from([chain.last.incarnation, latest.map_or(u16::MAX, |last| last.incarnation)]) {
-            self.add_locks(chain, plane, tables.clone(), (here, incarnation), engine, &mut locks)?;
+            self.add_locks(chain, restored_control, tables.clone(), (region, incarnation), engine, &mut locks)?;
         }
         Ok(locks)
     }
@@ -80,26 +82,29 @@ impl Source {
     fn add_locks(
         &self,
         chain: &Chain,
-        plane: &Plane,
+        restored_control: &RestoredControl,
         mut tables: TableSet,
-        (here, incarnation): (&Region, u16),
+        (region, incarnation): (&Region, u16),
         engine: &dyn Engine,
-        locks: &mut Locks,
+        locks: &mut LaterLocks,
     ) -> anyhow::Result<()> {
         while let Some(first) = tables.pop_first() {
-            let found = self.last_with(&plane.cluster, |control| {
-                (control.incarnation(here) <= incarnation).then(|| [first].into())
+            let latest = self.latest_with_tables(&restored_control.cluster, |control| {
+                (control.incarnation(region) <= incarnation).then(|| [first].into())
             })?;
-            let Some(last) = found else { continue };
+            let Some(last) = latest else { continue };
             // An earlier backup need not be the last one of the other buckets.
-            let others = if last.is_outdated { TableSet::new() } else { &tables & &last.control.tables_in(here.id) };
+            let others = if last.is_outdated { TableSet::new() } else { &tables & &last.control.tables_in(region.id) };
             tables = &tables - &others;
             let buckets = others.into_iter().chain([first]).collect();
             if let Err(error) =
-                self.read_locks((chain, last.manifest.number), plane, &buckets, engine, &mut locks.versions)
+                self.read_locks((chain, last.manifest.number), restored_control, &buckets, engine, &mut locks.versions)
             {
-                let is_closed = |cause: &ManifestError| matches!(cause, ManifestError::Io(why) if why.kind() == io::ErrorKind::PermissionDenied);
-                if !error.downcast_ref::<Broken>().is_some_and(|one| one.damaged.is_some() || is_closed(&one.cause)) {
+                let is_denied = |cause: &ManifestError| matches!(cause, ManifestError::Io(io_error) if io_error.kind() == io::ErrorKind::PermissionDenied);
+                if !error
+                    .downcast_ref::<ChainError>()
+                    .is_some_and(|chain_error| chain_error.damaged_backup.is_some() || is_denied(&chain_error.cause))
+                {
                     return Err(error);
                 }
                 locks.is_partial = true;
@@ -111,20 +116,20 @@ impl Source {
     fn read_locks(
         &self,
         (chain, last): (&Chain, u64),
-        plane: &Plane,
+        restored_control: &RestoredControl,
         buckets: &TableSet,
         engine: &dyn Engine,
         locks: &mut BTreeMap<BlobName, Lock>,
     ) -> anyhow::Result<()> {
         let last = self.catalog.chain_to(last, u64::MAX)?;
-        let cluster = &plane.cluster;
-        let part = |of: &Chain, tenant| part_name(of.group_of(cluster.partition(tenant), cluster.groups));
-        let mut note = |name: BlobName, row: Option<Row>| -> io::Result<()> {
+        let cluster = &restored_control.cluster;
+        let part = |in_chain: &Chain, tenant| part_name(in_chain.group_of(cluster.partition(tenant), cluster.groups));
+        let mut record_lock = |name: BlobName, row: Option<Row>| -> io::Result<()> {
             locks.remove(&name);
             let Some(Row::Version(later)) = row else { return Ok(()) };
             let key = keys::record(name.tenant, name.bucket, &name.id.to_string());
             let restored = engine.state_store(&part(chain, name.tenant), &KEYSPACES)?.get(keys::DATA, &key)?;
-            let lock = match restored.and_then(|row| row_of(&row)) {
+            let lock = match restored.and_then(|row| decode_row(&row)) {
                 Some(Row::Version(restored)) => restored.lock,
                 // Another region may have had it at that time.
                 _ if Some(later.created_ms) <= self.at_ms => Lock::default(),
@@ -134,29 +139,31 @@ impl Source {
             Ok(())
         };
         // Only the last two links of the restored chain can have later changes.
-        let is_same = last.links[0].number == chain.links[0].number;
-        let from = if is_same { chain.links.len().saturating_sub(2).max(1) } else { 0 };
+        let is_same_chain = last.links[0].number == chain.links[0].number;
+        let from = if is_same_chain { chain.links.len().saturating_sub(2).max(1) } else { 0 };
         let parts: BTreeSet<String> = buckets.iter().map(|(tenant, _)| part(&last, *tenant)).collect();
         // A handover ends in the middle of each part, so all are read in spite of an error.
-        let read = parts.iter().map(|part| {
-            self.steps(&last, (part, from), |_, _, file| {
-                let take = |batch: &Batch| batch.writes().try_for_each(|row| versions(buckets, row, &mut note));
-                file.map_or(Ok(()), |file| self.read(file, &|_| {}, take))
+        let results = parts.iter().map(|part| {
+            self.for_each_step(&last, (part, from), |_, _, file| {
+                let on_batch = |batch: &Batch| {
+                    batch.writes().try_for_each(|row| for_each_bucket_row(buckets, row, &mut record_lock))
+                };
+                file.map_or(Ok(()), |file| self.read_segment(file, &|_| {}, on_batch))
             })
         });
-        read.collect::<Vec<_>>().into_iter().collect()
+        results.collect::<Vec<_>>().into_iter().collect()
     }
 }
 
-fn row_of(record: &[u8]) -> Option<Row> {
+fn decode_row(record: &[u8]) -> Option<Row> {
     Row::from_record(&decode(record).ok().filter(Record::exists)?).ok()
 }
 
 /// Calls `visit` for each row of these buckets that a row of a segment contains; with `None` for a deletion.
-fn versions(
+fn for_each_bucket_row(
     buckets: &TableSet,
     (keyspace, key, value): Write<'_>,
-    each: &mut impl FnMut(BlobName, Option<Row>) -> io::Result<()>,
+    visit: &mut impl FnMut(BlobName, Option<Row>) -> io::Result<()>,
 ) -> io::Result<()> {
     let name = |tenant: TenantId, bucket: TableId, key: &str| {
         buckets.get(&(tenant, bucket))?;
@@ -165,12 +172,12 @@ fn versions(
     match (keyspace, value.value()) {
         (keys::DATA, Some(record)) => {
             let (tenant, table, key) = keys::parse_record(key);
-            name(tenant, table, key).map_or(Ok(()), |name| each(name, row_of(record)))
+            name(tenant, table, key).map_or(Ok(()), |name| visit(name, decode_row(record)))
         }
         (keys::CHANGE, Some(change)) => {
-            let change: Change = decode(change).map_err(crate::invalid)?;
+            let change: Change = decode(change).map_err(crate::invalid_data)?;
             change.body().into_iter().flat_map(|body| &body.ops).try_for_each(|op| {
-                name(change.header.tenant, op.table, &op.key).map_or(Ok(()), |name| each(name, Row::from_op(op)))
+                name(change.header.tenant, op.table, &op.key).map_or(Ok(()), |name| visit(name, Row::from_op(op)))
             })
         }
         _ => Ok(()),

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a blob gets a stub only after its object was read from the store and matched its hash.
 
-use crate::Store;
+use crate::BackupStore;
 use blobs::BlobName;
 use blobs::files::{File, Files};
 use blobs::format::{FRAME_BYTES, sealed_size};
@@ -13,23 +13,23 @@ use std::io::{self, ErrorKind, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The blob of a restored row.
-pub(super) struct Needed {
+pub(super) struct NeededBlob {
     pub(super) name: BlobName,
     pub(super) blob: Blob,
     pub(super) created_ms: u64,
     pub(super) owner: model::TenantId,
 }
 
-impl Needed {
-    pub(super) fn of_file(row: &recordings::archive::FileRow, control: &ControlState) -> Self {
+impl NeededBlob {
+    pub(super) fn from_archive_file(row: &recordings::archive::FileRow, control: &ControlState) -> Self {
         Self { name: row.blob_name(), blob: row.blob(), created_ms: row.hour_start_ms(), owner: row.owner(control) }
     }
 }
 
 /// The object storage of the restored region. No node may use it meanwhile.
-pub struct Offload<'a> {
+pub struct Offloader<'a> {
     /// The store, whose names are those of blobs.
-    store: &'a dyn Store,
+    store: &'a dyn BackupStore,
     policy: OffloadPolicy,
     now_ms: u64,
     /// Set after an error. The store is then skipped, since records must not wait for it; the node moves the files
@@ -37,8 +37,8 @@ pub struct Offload<'a> {
     has_failed: AtomicBool,
 }
 
-impl<'a> Offload<'a> {
-    pub const fn new(store: &'a dyn Store, policy: OffloadPolicy, now_ms: u64) -> Self {
+impl<'a> Offloader<'a> {
+    pub const fn new(store: &'a dyn BackupStore, policy: OffloadPolicy, now_ms: u64) -> Self {
         Self { store, policy, now_ms, has_failed: AtomicBool::new(false) }
     }
 
@@ -48,7 +48,7 @@ impl<'a> Offload<'a> {
         &self,
         control: &ControlState,
         files: &dyn Files,
-        needed: &Needed,
+        needed: &NeededBlob,
         write: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let name = needed.name;
@@ -58,17 +58,17 @@ impl<'a> Offload<'a> {
         if !is_due || files.open(name)?.is_some_and(|file| file.is_stub()) {
             return write();
         }
-        if !self.attempt(|| self.is_intact(needed)) {
+        if !self.try_store(|| self.is_intact(needed)) {
             write()?;
             let file = files.open(name)?.filter(|_| self.policy.check(control, needed.owner, self.now_ms).is_ok());
-            if !file.is_some_and(|file| self.attempt(|| self.upload(needed, &*file))) {
+            if !file.is_some_and(|file| self.try_store(|| self.upload(needed, &*file))) {
                 return Ok(());
             }
         }
         files.put_stub(name, size)
     }
 
-    fn attempt(&self, work: impl FnOnce() -> io::Result<bool>) -> bool {
+    fn try_store(&self, work: impl FnOnce() -> io::Result<bool>) -> bool {
         let fail = |error| {
             tracing::warn!(%error, "object store failed; restoring old recordings to the disk");
             self.has_failed.store(true, Ordering::Relaxed);
@@ -77,14 +77,14 @@ impl<'a> Offload<'a> {
         !self.has_failed.load(Ordering::Relaxed) && work().unwrap_or_else(fail)
     }
 
-    fn is_intact(&self, needed: &Needed) -> io::Result<bool> {
+    fn is_intact(&self, needed: &NeededBlob) -> io::Result<bool> {
         match self.store.open(&needed.name.to_string(), None) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
             object => Ok(blake3::Hasher::new().update_reader(object?)?.finalize() == needed.blob.hash),
         }
     }
 
-    fn upload(&self, needed: &Needed, file: &dyn File) -> io::Result<bool> {
+    fn upload(&self, needed: &NeededBlob, file: &dyn File) -> io::Result<bool> {
         let name = needed.name.to_string();
         self.store.remove(std::slice::from_ref(&name))?;
         let mut upload = self.store.create(&name)?;

@@ -7,11 +7,11 @@
 //! knows, so new changes cannot be confused with old ones.
 
 use super::buckets::BlobCounts;
-use super::control::Plane;
-use super::latest::Latest;
-use super::{Progress, Source};
-use crate::schedule::part::{CONTROL, part_name};
-use crate::{Chain, time};
+use super::control::RestoredControl;
+use super::latest::LatestControl;
+use super::{ProgressFn, RestoreSource};
+use crate::schedule::part::{CONTROL_PART, part_name};
+use crate::{Chain, format_time};
 use anyhow::{Context as _, ensure};
 use archive::LocalArchive;
 use archive::transfer::ArchiveImport;
@@ -30,19 +30,20 @@ use std::io;
 use std::sync::Arc;
 use storage::{Batch, Engine};
 
-const OTHER_HISTORY: &str = "the backups of this region are from before or after another restore than the cluster's: restore \
+const OTHER_TIMELINE_MESSAGE: &str = "the backups of this region are from before or after another restore than the cluster's: restore \
                              all regions with the same --at, or empty this data folder to go on without these backups";
-const KNOWS_MORE: &str = "the backups of this region know of groups, tables, erasures or legal holds that the cluster \
+const AHEAD_OF_CLUSTER_MESSAGE: &str = "the backups of this region know of groups, tables, erasures or legal holds that the cluster \
     lacks: stop all nodes, empty their data folders, restore the regions again, and start this one first";
 
 /// The result of a restore. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Restored {
+pub struct RestoreReport {
     /// The number of the last backup that was used.
     pub number: u64,
     /// The point in time that the region is back at.
-    pub moment_ms: u64,
+    #[serde(rename = "moment_ms")]
+    pub point_in_time_ms: u64,
     /// The region's new incarnation, if it starts the cluster.
     pub incarnation: u16,
     /// The number of data groups; 0 after a restore by an earlier release.
@@ -65,7 +66,7 @@ pub struct Restored {
 }
 
 /// The storage that a region is restored into.
-pub struct Target<'a> {
+pub struct RestoreTarget<'a> {
     /// The storage: empty, or with the data groups of an interrupted attempt with the same backups.
     pub engine: &'a dyn Engine,
     /// The place for an archive of events that the region had not taken over.
@@ -79,83 +80,86 @@ pub struct Target<'a> {
     pub is_trial: bool,
 }
 
-/// Rebuilds all groups and the archive. [`lead`] makes them ready for a start.
+/// Rebuilds all groups and the archive. [`make_sole_member`] makes them ready for a start.
 pub fn rebuild(
-    source: &Source,
+    source: &RestoreSource,
     chain: &Chain,
-    target: &Target<'_>,
-    progress: Progress<'_>,
-) -> anyhow::Result<Restored> {
-    let space = target.engine.state_store(CONTROL, &KEYSPACES)?;
+    target: &RestoreTarget<'_>,
+    progress: ProgressFn<'_>,
+) -> anyhow::Result<RestoreReport> {
+    let state_store = target.engine.state_store(CONTROL_PART, &KEYSPACES)?;
     // `restored_control` is the control plane at the point in time; `latest` is the newest one, whose erasures and
     // holds still apply.
-    let plane = source.control(chain, &space, progress)?;
-    let cluster = target.cluster.unwrap_or(&plane.cluster);
-    let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
-    let latest = source.latest(&plane.cluster)?;
+    let restored_control = source.restore_control(chain, &state_store, progress)?;
+    let cluster = target.cluster.unwrap_or(&restored_control.cluster);
+    let region = matching_region_id(cluster, &restored_control.cluster, &source.catalog.region)?;
+    let latest = source.latest_control(&restored_control.cluster)?;
     ensure!(
-        plane.cluster.environment == cluster.environment
+        restored_control.cluster.environment == cluster.environment
             || !latest.control.has_change_control(model::TenantId::PLATFORM),
         "the backups are of {:?} and this cluster is of {:?}: a cluster under change control keeps its environment",
-        plane.cluster.environment,
+        restored_control.cluster.environment,
         cluster.environment
     );
     let mut id = [0; 8];
     target.entropy.fill(&mut id);
-    // A summary by which `misfit` later tells whether another region's backups know more than these.
-    let mut entries = plane.stopped_at.unwrap_or(latest.manifest.parts[CONTROL].state.audit_size);
+    // A summary by which `mismatch_reason` later tells whether another region's backups know more than these.
+    let mut entries = restored_control.stopped_at.unwrap_or(latest.manifest.parts[CONTROL_PART].summary.audit_size);
     // After an earlier restore all regions share a later log, whose size does not tell what each knew at the point in
     // time. So that counts first, and the later log only among equals.
     if latest.manifest.timeline != chain.last.timeline {
-        entries = plane.entries_until << u32::BITS | entries.min(u32::MAX.into());
+        entries = restored_control.audit_size << u32::BITS | entries.min(u32::MAX.into());
     }
-    let knowledge = ControlPlaneSummary::new(&plane.control, &latest.control, entries);
+    let knowledge = ControlPlaneSummary::new(&restored_control.control, &latest.control, entries);
     // The id 0 stands for a cluster that was never restored.
     let restore =
         ClusterRestore { id: u64::from_le_bytes(id).max(1), from: chain.last.timeline, at_ms: source.at_ms, knowledge };
     // New incarnations must be higher than any that was ever used, also after the restored point in time.
-    let vectors = chain.last.parts.values().flat_map(|part| part.state.partitions.values()).flat_map(|one| &one.vector);
-    let known = cluster.regions.iter().flat_map(|one| [one.incarnation, plane.control.incarnation(one)]);
-    let later = latest.control.incarnations.values().copied().chain([latest.manifest.incarnation]);
-    let incarnation = vectors.map(|(_, number, _)| *number).chain(known).chain(later).max().unwrap_or(0);
+    let vectors =
+        chain.last.parts.values().flat_map(|part| part.summary.partitions.values()).flat_map(|item| &item.vector);
+    let known_incarnations =
+        cluster.regions.iter().flat_map(|item| [item.incarnation, restored_control.control.incarnation(item)]);
+    let later_incarnations = latest.control.incarnations.values().copied().chain([latest.manifest.incarnation]);
+    let incarnation =
+        vectors.map(|(_, number, _)| *number).chain(known_incarnations).chain(later_incarnations).max().unwrap_or(0);
     ensure!(incarnation < u16::MAX - 1, "the regions have used up their incarnation numbers");
     let key = SessionKey::generate(KeyId::FIRST, target.entropy);
     let now_ms = target.now_ms;
-    let full_ms = chain.links[0].moment_ms;
+    let full_ms = chain.links[0].timestamp_ms;
     let backups = (region, full_ms);
     let beginning = TimelineParams {
         restore,
         latest: &latest.control,
         backups,
-        tables: &plane.tables,
+        tables: &restored_control.tables,
         is_isolated: target.is_trial,
         incarnation,
         key,
         now_ms,
         defect: source.defect,
     };
-    let begun = timeline::start(&space, cluster, &beginning)?;
-    for group in begun.topology.group_ids() {
-        let space = target.engine.state_store(&part_name(group), &KEYSPACES)?;
-        drop(source.data((chain, &plane), (group, None), Arc::clone(&space), progress)?);
-        space.flush()?;
+    let new_control = timeline::start(&state_store, cluster, &beginning)?;
+    for group in new_control.topology.group_ids() {
+        let state_store = target.engine.state_store(&part_name(group), &KEYSPACES)?;
+        drop(source.restore_group((chain, &restored_control), (group, None), Arc::clone(&state_store), progress)?);
+        state_store.flush()?;
     }
     if let Some(archive) = target.archive.as_ref().filter(|archive| archive.is_new()) {
-        fill_archive(source, chain, archive, progress)?;
+        restore_archive(source, chain, archive, progress)?;
     }
-    let mut notes = notes((&plane, &begun), &latest, cluster, region);
+    let mut notes = restore_notes((&restored_control, &new_control), &latest, cluster, region);
     let home = target.engine.state_store(&part_name(cluster.home_group()), &KEYSPACES)?;
     if chain.archive.is_none() && recordings::archive::ArchiveHead::read(&*home)?.is_none() {
         notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
     }
-    let locks = source.later_locks(chain, &plane, plane.tables.clone(), target.engine)?;
+    let locks = source.later_locks(chain, &restored_control, restored_control.tables.clone(), target.engine)?;
     locks.store(&*home)?;
     notes.extend(locks.note());
     let number = chain.last.number;
-    let moment_ms = source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms);
-    if let Some(at_ms) = source.at_ms.filter(|at_ms| *at_ms > moment_ms) {
-        let end = time(moment_ms);
-        let at = time(at_ms);
+    let point_in_time_ms = source.at_ms.unwrap_or(u64::MAX).min(chain.last.timestamp_ms);
+    if let Some(at_ms) = source.at_ms.filter(|at_ms| *at_ms > point_in_time_ms) {
+        let end = format_time(point_in_time_ms);
+        let at = format_time(at_ms);
         notes.push(format!(
             "The backups end at {end}, or have a gap there: the changes up to {at} are lost, unless their tenant was in \
              another region too."
@@ -163,63 +167,75 @@ pub fn rebuild(
     }
     let last_timeline = latest.manifest.timeline;
     let incarnation = incarnation + 1;
-    Ok(Restored {
+    Ok(RestoreReport {
         number,
-        groups: begun.topology.group_count(),
-        moment_ms,
+        groups: new_control.topology.group_count(),
+        point_in_time_ms,
         incarnation,
         full_ms,
         last_timeline,
         restore,
         notes,
-        tables: Some(plane.tables),
-        ..Restored::default()
+        tables: Some(restored_control.tables),
+        ..RestoreReport::default()
     })
 }
 
 /// Returns the id of a region, or an error if the two descriptions of the cluster distribute data differently.
-fn same_region(now: &Cluster, then: &Cluster, name: &str) -> anyhow::Result<RegionId> {
-    for (key, now, then) in [("groups", now.groups, then.groups), ("partitions", now.partitions, then.partitions)] {
-        ensure!(now == then, "{key} = {now}: the region was backed up with {key} = {then}; correct cluster.toml");
+fn matching_region_id(current: &Cluster, backed_up: &Cluster, name: &str) -> anyhow::Result<RegionId> {
+    for (key, current, backed_up) in
+        [("groups", current.groups, backed_up.groups), ("partitions", current.partitions, backed_up.partitions)]
+    {
+        ensure!(
+            current == backed_up,
+            "{key} = {current}: the region was backed up with {key} = {backed_up}; correct cluster.toml"
+        );
     }
     let id = |cluster: &Cluster| cluster.regions.iter().find(|region| region.name == name).map(|region| region.id);
-    id(now)
-        .filter(|_| id(now) == id(then))
+    id(current)
+        .filter(|_| id(current) == id(backed_up))
         .with_context(|| format!("region {name} was backed up with another id; correct cluster.toml"))
 }
 
 /// Imports the archive of events. `ArchiveImport::receive` returns whether a chunk was the last one.
-fn fill_archive(
-    source: &Source,
+fn restore_archive(
+    source: &RestoreSource,
     chain: &Chain,
     archive: &Arc<LocalArchive>,
-    progress: Progress<'_>,
+    progress: ProgressFn<'_>,
 ) -> anyhow::Result<()> {
     let Some(segment) = &chain.archive else { return Ok(()) };
     let mut import = ArchiveImport::new(Arc::clone(archive));
-    let mut last = None::<Vec<u8>>;
+    let mut pending = None::<Vec<u8>>;
     // The last chunk commits the import, so it is held back until the segment has proved to be the signed one.
-    let read = source.read(source.open(segment), progress, |batch| {
+    let read = source.read_segment(source.open_segment(segment), progress, |batch| {
         let mut chunks = batch.writes().filter_map(|(.., chunk)| chunk.value());
-        chunks.try_for_each(|chunk| match last.replace(chunk.to_vec()).map(|before| import.receive(&before)) {
-            Some(Ok(true)) => Err(crate::invalid("unexpected data after the end of the archive")),
-            taken => taken.transpose().map(drop),
+        chunks.try_for_each(|chunk| match pending.replace(chunk.to_vec()).map(|before| import.receive(&before)) {
+            Some(Ok(true)) => Err(crate::invalid_data("unexpected data after the end of the archive")),
+            result => result.transpose().map(drop),
         })
     });
-    read.map_err(|error| source.catalog.broken(chain.links[0].number, error.into()))?;
-    ensure!(import.receive(&last.unwrap_or_default())?, "{}: the archive is truncated", segment.file);
+    read.map_err(|error| source.catalog.chain_error(chain.links[0].number, error.into()))?;
+    ensure!(import.receive(&pending.unwrap_or_default())?, "{}: the archive is truncated", segment.file);
     Ok(())
 }
 
-fn notes((plane, begun): (&Plane, &ControlState), latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
-    let control = &plane.control;
+fn restore_notes(
+    (restored_control, new_control): (&RestoredControl, &ControlState),
+    latest: &LatestControl,
+    cluster: &Cluster,
+    region_id: RegionId,
+) -> Vec<String> {
+    let control = &restored_control.control;
     let mut notes = Vec::new();
     let name = |region: &RegionId| {
         cluster.region(*region).map_or_else(|| control.topology.region_name(*region), |region| region.name.clone())
     };
     for tenant in control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM) {
-        let is_restored = |table: &model::Table| plane.tables.contains(&(tenant.id, table.id));
-        if tenant.allows_region(here) && !tenant.tables.iter().all(is_restored) && !latest.control.is_deleted(tenant.id)
+        let is_restored = |table: &model::Table| restored_control.tables.contains(&(tenant.id, table.id));
+        if tenant.allows_region(region_id)
+            && !tenant.tables.iter().all(is_restored)
+            && !latest.control.is_deleted(tenant.id)
         {
             notes.push(format!(
                 "This backup lacks tables of tenant {}: unless another region has them, it needs `holdfast restore \
@@ -227,7 +243,7 @@ fn notes((plane, begun): (&Plane, &ControlState), latest: &Latest, cluster: &Clu
                 tenant.name
             ));
         }
-        if !tenant.allows_region(here)
+        if !tenant.allows_region(region_id)
             && !tenant.tables.iter().any(is_restored)
             && !latest.control.is_deleted(tenant.id)
         {
@@ -241,7 +257,8 @@ fn notes((plane, begun): (&Plane, &ControlState), latest: &Latest, cluster: &Clu
         notes.extend(is_gone.then(|| {
             format!("Tenant {} was deleted later and stays so: see `holdfast tenants restore`.", tenant.name)
         }));
-        let hold = begun.retention.holds.get(&tenant.id).filter(|_| !control.retention.holds.contains_key(&tenant.id));
+        let hold =
+            new_control.retention.holds.get(&tenant.id).filter(|_| !control.retention.holds.contains_key(&tenant.id));
         notes.extend(hold.map(|reason| format!("The later legal hold on tenant {} stays: {reason}", tenant.name)));
     }
     let later = latest.control.tenants.values().filter(|tenant| !control.tenants.contains_key(&tenant.id));
@@ -249,17 +266,18 @@ fn notes((plane, begun): (&Plane, &ControlState), latest: &Latest, cluster: &Clu
         notes.push(format!("Tenant {} was created later and is under a legal hold: keep its backups.", tenant.name));
     }
     if latest.is_outdated {
-        let since = time(latest.manifest.moment_ms);
+        let since = format_time(latest.manifest.timestamp_ms);
         notes.push(format!(
             "Later backups are damaged: repeat the erasures and legal holds that were requested after {since}."
         ));
     }
-    if plane.stopped_at.is_some() && cluster.regions.len() > 1 {
+    if restored_control.stopped_at.is_some() && cluster.regions.len() > 1 {
         notes.push(
             "The next backups are damaged or begin anew, and may know more tables: start the cluster from another region.".into(),
         );
     }
-    if plane.cluster.environment == Environment::Production && cluster.environment != Environment::Production {
+    if restored_control.cluster.environment == Environment::Production && cluster.environment != Environment::Production
+    {
         notes.push("The backups are of production and this cluster is not: protect it like production.".into());
     }
     if control.topology.is_adopted() || latest.control.topology.is_adopted() {
@@ -293,46 +311,52 @@ fn topology_notes(before: &Topology, cluster: &Cluster) -> Vec<String> {
 
 /// Makes a node the only member of the rebuilt data groups, and of the control group if it `starts_cluster`. The log
 /// must be empty.
-pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io::Result<()> {
+pub fn make_sole_member(engine: &dyn Engine, groups: u16, node: NodeId, starts_cluster: bool) -> io::Result<()> {
     let data = (0..groups).map(GroupId::new).map(|group| (group, part_name(group)));
-    for (group, name) in data.chain(starts.then(|| (GroupId::CONTROL, CONTROL.to_owned()))) {
-        let space = engine.state_store(&name, &KEYSPACES)?;
+    for (group, name) in data.chain(starts_cluster.then(|| (GroupId::CONTROL, CONTROL_PART.to_owned()))) {
+        let state_store = engine.state_store(&name, &KEYSPACES)?;
         let mut batch = Batch::default();
-        rebuild::finish(&*space)?;
+        rebuild::finish(&*state_store)?;
         batch.put(keys::META, keys::META_POSITION, consensus::init_restored_log(group, node, &*engine.log())?);
-        space.write(batch)?;
-        space.flush()?;
+        state_store.write(batch)?;
+        state_store.flush()?;
     }
     Ok(())
 }
 
-impl Restored {
-    /// Adds the outcome of [`Buckets::restore`](super::buckets::Buckets::restore).
+impl RestoreReport {
+    /// Adds the outcome of [`RestoredBuckets::restore`](super::buckets::RestoredBuckets::restore).
     pub fn add_blobs(&mut self, blobs: BlobCounts) {
         self.notes.extend(blobs.notes());
         self.blobs = blobs;
     }
 
     /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
-    pub fn misfit(&self, control: &ControlState) -> Option<String> {
+    pub fn mismatch_reason(&self, control: &ControlState) -> Option<String> {
         let local = &self.restore;
         if self.groups > control.topology.group_count() {
-            return Some(KNOWS_MORE.into());
+            return Some(AHEAD_OF_CLUSTER_MESSAGE.into());
         }
         // Without a restore of the cluster since these backups, the data fits if it is of the cluster's timeline.
-        let cluster = control.timeline.restores.last().filter(|cluster| cluster.id != local.from);
-        let Some(cluster) = cluster else { return (control.timeline.id() != local.from).then(|| OTHER_HISTORY.into()) };
-        let ends_earlier = local.at_ms.is_none() && Some(self.moment_ms) <= cluster.at_ms;
-        if cluster.at_ms != local.at_ms && !ends_earlier {
-            let at = cluster.at_ms.map_or_else(|| "without --at".into(), |at_ms| format!("with --at {}", time(at_ms)));
+        let cluster_restore =
+            control.timeline.restores.last().filter(|cluster_restore| cluster_restore.id != local.from);
+        let Some(cluster_restore) = cluster_restore else {
+            return (control.timeline.id() != local.from).then(|| OTHER_TIMELINE_MESSAGE.into());
+        };
+        let ends_earlier = local.at_ms.is_none() && Some(self.point_in_time_ms) <= cluster_restore.at_ms;
+        if cluster_restore.at_ms != local.at_ms && !ends_earlier {
+            let at = cluster_restore
+                .at_ms
+                .map_or_else(|| "without --at".into(), |at_ms| format!("with --at {}", format_time(at_ms)));
             return Some(format!(
                 "the cluster was restored {at}: empty this data folder, and restore it in the same way"
             ));
         }
-        if cluster.from != local.from {
-            return Some(OTHER_HISTORY.into());
+        if cluster_restore.from != local.from {
+            return Some(OTHER_TIMELINE_MESSAGE.into());
         }
         // The backups must not know more than the cluster, unless the region has already run in the new timeline.
-        (self.last_timeline != cluster.id && local.knowledge.is_ahead_of(&cluster.knowledge)).then(|| KNOWS_MORE.into())
+        (self.last_timeline != cluster_restore.id && local.knowledge.is_ahead_of(&cluster_restore.knowledge))
+            .then(|| AHEAD_OF_CLUSTER_MESSAGE.into())
     }
 }

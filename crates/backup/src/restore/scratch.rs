@@ -2,15 +2,15 @@
 //!
 //! Invariant: the folder is encrypted with a key that only this process has, so nothing readable is left on the disk.
 
-use super::buckets::Buckets;
-use super::buckets::Reader;
-use super::control::Plane;
-use super::offload::Needed;
-use super::region::{self, Restored, Target};
-use super::{Progress, Source};
+use super::buckets::BlobRestorer;
+use super::buckets::RestoredBuckets;
+use super::control::RestoredControl;
+use super::offload::NeededBlob;
+use super::region::{self, RestoreReport, RestoreTarget};
+use super::{ProgressFn, RestoreSource};
 use crate::Chain;
-use crate::blob::file::Tag;
-use crate::schedule::part::{CONTROL, part_name};
+use crate::blob::file::RecipientsTag;
+use crate::schedule::part::{CONTROL_PART, part_name};
 use ::store::retention::erasure::follow_up::covering_searches;
 use ::store::retention::search::IdentifyingFields;
 use ::store::retention::search::terms::{self, MatchDegree};
@@ -42,18 +42,18 @@ use tempfile::TempDir;
 
 const PAGE_RECORDS: u32 = 1_000;
 
-struct Temporary {
+struct TemporaryStorage {
     engine: RocksEngine,
     files: FileCipher,
     // Declared last, so that the folder is removed after everything is closed.
     folder: TempDir,
 }
 
-impl Temporary {
-    fn new(below: &Path) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("holdfast-restore-").tempdir_in(below);
-        let folder =
-            folder.with_context(|| format!("the scratch folder {} must exist and be writable", below.display()))?;
+impl TemporaryStorage {
+    fn new(parent_folder: &Path) -> anyhow::Result<Self> {
+        let folder = tempfile::Builder::new().prefix("holdfast-restore-").tempdir_in(parent_folder);
+        let folder = folder
+            .with_context(|| format!("the scratch folder {} must exist and be writable", parent_folder.display()))?;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let (_, key) = KeyFile::create(folder.path(), &RootKey::new(Secret::generate(&SystemEntropy)), &entropy)?;
         let files = FileCipher::encrypted(key);
@@ -65,16 +65,16 @@ impl Temporary {
 
 /// Restores a region into a temporary folder, and removes it again. Without `cluster`, the description in the backups
 /// is used. The bytes of recordings are verified as they are read, and need no disk space.
-pub fn rehearse(
-    source: &Source,
+pub fn test_restore(
+    source: &RestoreSource,
     chain: &Chain,
     cluster: Option<&Cluster>,
-    below: &Path,
-    progress: Progress<'_>,
-) -> anyhow::Result<Restored> {
-    let temporary = Temporary::new(below)?;
+    parent_folder: &Path,
+    progress: ProgressFn<'_>,
+) -> anyhow::Result<RestoreReport> {
+    let temporary = TemporaryStorage::new(parent_folder)?;
     let archive = Some(Arc::new(LocalArchive::open_with(&temporary.folder.path().join("archive"), &temporary.files)?));
-    let target = Target {
+    let target = RestoreTarget {
         engine: &temporary.engine,
         archive,
         cluster,
@@ -83,29 +83,32 @@ pub fn rehearse(
         is_trial: cluster.is_none(),
     };
     let mut restored = region::rebuild(source, chain, &target, progress)?;
-    if let Some(buckets) = Buckets::find(source, chain, &temporary.engine)? {
+    if let Some(buckets) = RestoredBuckets::find(source, chain, &temporary.engine)? {
         restored.add_blobs(buckets.restore(None, progress)?);
     }
     Ok(restored)
 }
 
 /// Returns the description of the cluster at the point in time. Restores the control plane temporarily for that.
-pub fn description(source: &Source, below: &Path) -> anyhow::Result<Cluster> {
+pub fn cluster_description(source: &RestoreSource, parent_folder: &Path) -> anyhow::Result<Cluster> {
     let chain = source.region_chain()?;
-    let temporary = Temporary::new(below)?;
-    let plane = source.control(&chain, &temporary.engine.state_store(CONTROL, &KEYSPACES)?, &|_| {})?;
-    Ok(Cluster::clone(&plane.cluster))
+    let temporary = TemporaryStorage::new(parent_folder)?;
+    let restored_control =
+        source.restore_control(&chain, &temporary.engine.state_store(CONTROL_PART, &KEYSPACES)?, &|_| {})?;
+    Ok(Cluster::clone(&restored_control.cluster))
 }
 
 /// Returns a tenant of which the backups have all tables.
-fn find(source: &Source, plane: &Plane, name: &str) -> anyhow::Result<Arc<Tenant>> {
-    let tenant = plane.control.tenant(name).with_context(|| format!("there was no tenant '{name}' at that time"))?;
-    let Some(table) = tenant.tables.iter().find(|table| !plane.tables.contains(&(tenant.id, table.id))) else {
+fn find_tenant(source: &RestoreSource, restored_control: &RestoredControl, name: &str) -> anyhow::Result<Arc<Tenant>> {
+    let tenant =
+        restored_control.control.tenant(name).with_context(|| format!("there was no tenant '{name}' at that time"))?;
+    let Some(table) = tenant.tables.iter().find(|table| !restored_control.tables.contains(&(tenant.id, table.id)))
+    else {
         return Ok(Arc::clone(tenant));
     };
-    let regions = plane.cluster.regions.iter().filter(|region| tenant.allows_region(region.id));
+    let regions = restored_control.cluster.regions.iter().filter(|region| tenant.allows_region(region.id));
     let region = &source.catalog.region;
-    let regions = regions.map(|one| one.name.clone()).collect::<Vec<_>>();
+    let regions = regions.map(|candidate| candidate.name.clone()).collect::<Vec<_>>();
     if regions.contains(region) {
         bail!(
             "the backups of region {region} lack {name}/{} at that time: give an earlier --at, to a handover too",
@@ -116,55 +119,68 @@ fn find(source: &Source, plane: &Plane, name: &str) -> anyhow::Result<Arc<Tenant
 }
 
 /// A restored tenant.
-pub struct Scratch {
+pub struct RestoredTenant {
     /// The tenant, with its tables as they were.
     pub tenant: Arc<Tenant>,
-    pub moment_ms: u64,
-    pub locks: super::locks::Locks,
+    pub point_in_time_ms: u64,
+    pub locks: super::locks::LaterLocks,
     control: ControlState,
     /// The control plane of the last backup, for its erasures and retention periods.
     latest: ControlState,
     rebuild: GroupRebuilder,
-    recipients: Option<Tag>,
-    _temporary: Temporary,
+    recipients: Option<RecipientsTag>,
+    _temporary: TemporaryStorage,
 }
 
-impl Scratch {
+impl RestoredTenant {
     /// Restores a tenant under `parent_folder`, which needs space for all tenants in the same group. Without a point in
     /// time, the last backup that has the tenant is used.
-    pub fn restore(source: &Source, tenant: &str, below: &Path, progress: Progress<'_>) -> anyhow::Result<Self> {
+    pub fn restore(
+        source: &RestoreSource,
+        tenant: &str,
+        parent_folder: &Path,
+        progress: ProgressFn<'_>,
+    ) -> anyhow::Result<Self> {
         let mut chain = source.region_chain()?;
-        let temporary = Temporary::new(below)?;
+        let temporary = TemporaryStorage::new(parent_folder)?;
         if source.catalog.numbers(chain.last.number + 1)?.is_none() {
             // The next backup of a running region will have a later point in time, so the last one is no stand-in.
             chain = source.chain()?;
         }
-        let mut plane = source.control(&chain, &temporary.engine.state_store(CONTROL, &KEYSPACES)?, progress)?;
-        if let Err(lack) = find(source, &plane, tenant) {
+        let mut restored_control =
+            source.restore_control(&chain, &temporary.engine.state_store(CONTROL_PART, &KEYSPACES)?, progress)?;
+        if let Err(error) = find_tenant(source, &restored_control, tenant) {
             // The tenant has left the region, or the region has lost it.
-            let all = |control: &ControlState| {
-                control.tenant(tenant).map(|one| one.tables.iter().map(|table| (one.id, table.id)).collect())
+            let tenant_tables = |control: &ControlState| {
+                control.tenant(tenant).map(|owner| owner.tables.iter().map(|table| (owner.id, table.id)).collect())
             };
-            let earlier = source.at_ms.is_none().then(|| source.last_with(&plane.cluster, all)).transpose()?.flatten();
-            chain = source.catalog.chain_to(earlier.ok_or(lack)?.manifest.number, u64::MAX)?;
-            plane = source.control(&chain, &temporary.engine.state_store("earlier", &KEYSPACES)?, progress)?;
+            let earlier = source
+                .at_ms
+                .is_none()
+                .then(|| source.latest_with_tables(&restored_control.cluster, tenant_tables))
+                .transpose()?
+                .flatten();
+            chain = source.catalog.chain_to(earlier.ok_or(error)?.manifest.number, u64::MAX)?;
+            restored_control =
+                source.restore_control(&chain, &temporary.engine.state_store("earlier", &KEYSPACES)?, progress)?;
         }
-        let tenant = find(source, &plane, tenant)?;
-        let group = chain.group_of(plane.cluster.partition(tenant.id), plane.cluster.groups);
-        let space = temporary.engine.state_store(&part_name(group), &KEYSPACES)?;
-        let rebuild = source.data((&chain, &plane), (group, Some(tenant.id)), space, progress)?;
+        let tenant = find_tenant(source, &restored_control, tenant)?;
+        let group = chain.group_of(restored_control.cluster.partition(tenant.id), restored_control.cluster.groups);
+        let state_store = temporary.engine.state_store(&part_name(group), &KEYSPACES)?;
+        let rebuild =
+            source.restore_group((&chain, &restored_control), (group, Some(tenant.id)), state_store, progress)?;
         let tables = tenant.tables.iter().map(|table| (tenant.id, table.id)).collect();
-        let locks = source.later_locks(&chain, &plane, tables, &temporary.engine)?;
-        let moment_ms = source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms);
-        let recipients = chain.last.recipients.map(Tag::from);
-        let mut latest = source.latest(&plane.cluster)?.control;
-        latest.erasures.retain(|_, erasure| erasure.tenant == tenant.id && erasure.at_ms >= moment_ms);
+        let locks = source.later_locks(&chain, &restored_control, tables, &temporary.engine)?;
+        let point_in_time_ms = source.at_ms.unwrap_or(u64::MAX).min(chain.last.timestamp_ms);
+        let recipients = chain.last.recipients.map(RecipientsTag::from);
+        let mut latest = source.latest_control(&restored_control.cluster)?.control;
+        latest.erasures.retain(|_, erasure| erasure.tenant == tenant.id && erasure.at_ms >= point_in_time_ms);
         Ok(Self {
             tenant,
-            moment_ms,
+            point_in_time_ms,
             locks,
             latest,
-            control: plane.control,
+            control: restored_control.control,
             rebuild,
             recipients,
             _temporary: temporary,
@@ -177,7 +193,7 @@ impl Scratch {
     }
 
     /// Returns whether a record has a value of a person whom a later erasure has searched for.
-    pub fn is_forgotten(&self, table: &Table, key: &str, record: &Record) -> bool {
+    pub fn is_erased(&self, table: &Table, key: &str, record: &Record) -> bool {
         let mut persons =
             covering_searches(&self.latest, self.tenant.id, table.id, key, record.written_at().wall_ms()).peekable();
         let Some(identifiers) =
@@ -194,7 +210,10 @@ impl Scratch {
         })
     }
 
-    pub fn settings(&self, bucket: &Table) -> Option<(model::bucket::BucketSettings, model::bucket::BucketLimits)> {
+    pub fn bucket_settings(
+        &self,
+        bucket: &Table,
+    ) -> Option<(model::bucket::BucketSettings, model::bucket::BucketLimits)> {
         let details = self.control.details(self.tenant.id, bucket.id)?;
         Some((details.bucket?, (*details.limits).clone()))
     }
@@ -205,12 +224,12 @@ impl Scratch {
     }
 
     /// Returns that period as of the last backup.
-    pub fn last_retention_ms(&self, bucket: &Table) -> Option<u64> {
+    pub fn latest_retention_ms(&self, bucket: &Table) -> Option<u64> {
         self.latest.retention.tables.get(&(self.tenant.id, bucket.id)).copied()
     }
 
     /// Gives a version the lock that it got later, where that is stricter.
-    pub fn tighten(&self, bucket: &Table, version: &mut recordings::row::Version) {
+    pub fn apply_later_lock(&self, bucket: &Table, version: &mut recordings::row::Version) {
         let later = self.locks.versions.get(&BlobName { id: version.id, tenant: self.tenant.id, bucket: bucket.id });
         for change in later.map(|later| relock::missing_lock_changes(version.lock, *later)).unwrap_or_default() {
             match change {
@@ -221,9 +240,9 @@ impl Scratch {
     }
 
     fn record(&self, table: model::TableId, id: Id) -> anyhow::Result<Record> {
-        let mut found =
+        let mut result =
             self.rebuild.machine().read_local(self.tenant.id, table, &RecordSelection::Key(id.to_string()))?;
-        Ok(found.records.pop().with_context(|| format!("the backups lack the row {id}"))?.1)
+        Ok(result.records.pop().with_context(|| format!("the backups lack the row {id}"))?.1)
     }
 
     pub fn row(&self, bucket: &Table, id: Id) -> anyhow::Result<Row> {
@@ -233,7 +252,7 @@ impl Scratch {
     /// Appends the plaintext of a blob to `out`, once it has matched its hash.
     pub fn read_blob(
         &self,
-        source: &Source,
+        source: &RestoreSource,
         bucket: &Table,
         (id, blob): (Id, &Blob),
         out: &mut Vec<u8>,
@@ -245,8 +264,9 @@ impl Scratch {
         );
         let secret =
             key.and_then(|key| key.unwrap_key(name, blob)).context("the tenant's keys cannot decrypt the blob")?;
-        let needed = Needed { name, blob: blob.clone(), created_ms: 0, owner: name.tenant };
-        Reader::decrypt(source, self.recipients, &needed, &secret, out).context("cannot read the blob from the backups")
+        let needed = NeededBlob { name, blob: blob.clone(), created_ms: 0, owner: name.tenant };
+        BlobRestorer::decrypt(source, self.recipients, &needed, &secret, out)
+            .context("cannot read the blob from the backups")
     }
 
     /// Returns the next page of a table's records after a key, and the key to continue with.
@@ -256,13 +276,13 @@ impl Scratch {
         after: Option<String>,
     ) -> anyhow::Result<(Vec<(String, Record)>, Option<String>)> {
         let select = RecordSelection::Range { from: String::new(), to: None, after, limit: PAGE_RECORDS };
-        let found = self.rebuild.machine().read_local(self.tenant.id, table.id, &select)?;
+        let result = self.rebuild.machine().read_local(self.tenant.id, table.id, &select)?;
         // Fields whose type or merge rule was changed have their values under other ids, or in the old type.
         let details = self.control.details(self.tenant.id, table.id).unwrap_or_default();
-        let records = found
+        let records = result
             .records
             .into_iter()
             .map(|(key, record)| (key, resolve_record(&record, &details.evolved).into_owned()));
-        Ok((records.collect(), found.next_cursor))
+        Ok((records.collect(), result.next_cursor))
     }
 }

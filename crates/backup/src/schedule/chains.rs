@@ -10,24 +10,26 @@ use crate::{Catalog, ManifestError};
 const CHAINS_MAX: usize = 100;
 
 /// Returns the chains, newest first.
-pub(super) fn list(all: &Catalog) -> Result<Vec<BackupChain>, ManifestError> {
-    let Some(numbers) = all.numbers(0)? else { return Ok(Vec::new()) };
+pub(super) fn list(catalog: &Catalog) -> Result<Vec<BackupChain>, ManifestError> {
+    let Some(numbers) = catalog.numbers(0)? else { return Ok(Vec::new()) };
     let mut chains = Vec::<BackupChain>::new();
     let mut end = *numbers.end();
     let mut is_reported = false;
-    let mut leads_across = false;
+    let mut next_continues = false;
     while chains.len() < CHAINS_MAX
-        && let Some(last) = all.last_readable(*numbers.start()..=end)?
+        && let Some(last) = catalog.last_readable(*numbers.start()..=end)?
     {
-        let full = all.last_readable(last.full..=last.full)?;
+        let full = catalog.last_readable(last.full..=last.full)?;
         let restorable_ms = match &full {
             Some(full) if full.taken_ms > 0 => full.taken_ms,
             // Older feature versions do not record it, but it precedes the next backup.
-            _ => all.last_readable(last.full + 1..=last.full + 1)?.map_or(last.moment_ms, |next| next.moment_ms),
+            _ => catalog
+                .last_readable(last.full + 1..=last.full + 1)?
+                .map_or(last.timestamp_ms, |next| next.timestamp_ms),
         };
         let broken = is_reported || full.is_none() || last.number != end;
         // A restore takes this chain for the time in which the next full backup was taken.
-        if let Some(next) = chains.last_mut().filter(|_| leads_across && !broken) {
+        if let Some(next) = chains.last_mut().filter(|_| next_continues && !broken) {
             next.restorable_ms = next.from_ms;
         }
         chains.push(BackupChain {
@@ -35,11 +37,11 @@ pub(super) fn list(all: &Catalog) -> Result<Vec<BackupChain>, ManifestError> {
             last: last.number,
             from_ms: last.full_ms,
             restorable_ms,
-            until_ms: last.moment_ms,
+            until_ms: last.timestamp_ms,
             continues: full.as_ref().is_some_and(|full| full.continues),
             broken,
         });
-        leads_across = full.as_ref().is_some_and(|full| full.continues && full.taken_ms > 0);
+        next_continues = full.as_ref().is_some_and(|full| full.continues && full.taken_ms > 0);
         // A full backup names no previous one if it follows a chain that was reported as broken.
         is_reported = full.is_some_and(|full| full.previous.is_none());
         end = last.full.saturating_sub(1);
@@ -51,31 +53,32 @@ pub(super) fn list(all: &Catalog) -> Result<Vec<BackupChain>, ManifestError> {
 mod tests {
     use super::*;
     use crate::Manifest;
-    use crate::catalog::tests::{key, written};
+    use crate::catalog::tests::{catalog_with_backups, signing_key};
 
     #[test]
-    fn the_time_of_a_full_backup_is_restorable_only_if_a_sound_chain_leads_there() {
+    fn time_during_full_backup_needs_intact_predecessor() {
         let folder = tempfile::tempdir().unwrap();
-        let all = written(folder.path(), 4, &[1, 4]);
-        let restorable = || list(&all).unwrap().iter().map(|one| one.restorable_ms).collect::<Vec<_>>();
+        let catalog = catalog_with_backups(folder.path(), 4, &[1, 4]);
+        let restorable = || list(&catalog).unwrap().iter().map(|chain| chain.restorable_ms).collect::<Vec<_>>();
         assert_eq!(restorable(), [40, 20]);
         for (number, continues) in [(5, false), (6, true)] {
-            let last = all.manifest(number - 1).unwrap();
-            let moment_ms = number * 10;
-            let full = Manifest { number, full: number, moment_ms, full_ms: moment_ms, continues, ..last };
-            Manifest { taken_ms: moment_ms + 7, ..full }.store(&*all.store, &key(1)).unwrap();
+            let last = catalog.manifest(number - 1).unwrap();
+            let timestamp_ms = number * 10;
+            let full = Manifest { number, full: number, timestamp_ms, full_ms: timestamp_ms, continues, ..last };
+            Manifest { taken_ms: timestamp_ms + 7, ..full }.store(&*catalog.store, &signing_key(1)).unwrap();
         }
         assert_eq!(restorable(), [60, 57, 50, 20]);
-        all.store.remove(&[all.name(5)]).unwrap();
+        catalog.store.remove(&[catalog.manifest_name(5)]).unwrap();
         assert_eq!(restorable()[0], 67);
     }
 
     #[test]
-    fn a_chain_without_its_full_backup_is_broken() {
+    fn chain_without_full_backup_is_broken() {
         let folder = tempfile::tempdir().unwrap();
-        let all = written(folder.path(), 7, &[1, 4, 7]);
-        all.store.remove(&[all.name(4)]).unwrap();
-        let found: Vec<_> = list(&all).unwrap().iter().map(|one| (one.first, one.until_ms, one.broken)).collect();
-        assert_eq!(found, [(7, 70, false), (4, 60, true), (1, 30, false)]);
+        let catalog = catalog_with_backups(folder.path(), 7, &[1, 4, 7]);
+        catalog.store.remove(&[catalog.manifest_name(4)]).unwrap();
+        let chains: Vec<_> =
+            list(&catalog).unwrap().iter().map(|chain| (chain.first, chain.until_ms, chain.broken)).collect();
+        assert_eq!(chains, [(7, 70, false), (4, 60, true), (1, 30, false)]);
     }
 }

@@ -8,12 +8,12 @@
 //! Invariant: [`BlobStatus::through`] never decreases, and reaches the latest full backup only after that chain was
 //! compared with the store.
 
-use super::demand::Span;
+use super::demand::ChainSpan;
 use super::destination::Destination;
-use super::part::delayed;
+use super::part::retry_later;
 use super::recipient;
 use super::status::BlobStatus;
-use crate::blob::file::{Entry, Folder, Tag};
+use crate::blob::file::{BlobEntry, BlobFolder, RecipientsTag};
 use crate::blob::inventory;
 use crate::{Catalog, Manifest, ManifestError};
 use blobs::BlobName;
@@ -37,46 +37,46 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The number of blobs that each loop copies at once. One for a bucket buffers up to 8 MiB.
-const BLOBS_AT_ONCE: usize = 8;
+const CONCURRENT_BLOBS: usize = 8;
 /// The number of increments whose lists are read together.
-const BACKUPS_AT_ONCE: u64 = 64;
+const BACKUP_BATCH: u64 = 64;
 /// The number of missing blobs, and of purged ones, that are tracked. Another comparison finds further missing ones.
-const REMEMBERED_MAX: usize = 100_000;
+const TRACKED_BLOBS_MAX: usize = 100_000;
 /// The interval between two comparisons: this many times the duration of the last one, within these bounds.
-const COMPARE_FACTOR: u32 = 100;
+const COMPARE_INTERVAL_FACTOR: u32 = 100;
 const COMPARE_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(120)..=Duration::from_secs(3_600);
 /// The bounds of the exponential backoff between two attempts.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-struct State {
-    chain: Span,
+struct CopierState {
+    chain: ChainSpan,
     /// The last backup whose increment was copied, and the backups that were last compared with the store.
-    followed: u64,
-    compared: Span,
+    last_copied: u64,
+    compared: ChainSpan,
     /// The full backup of the last chain whose comparison has ended.
-    whole: u64,
+    last_compared_full: u64,
     /// The highest [`BlobStatus::through`] so far.
     through: u64,
-    missing: BTreeMap<BlobName, Entry>,
+    missing: BTreeMap<BlobName, BlobEntry>,
     /// Whether `missing` is incomplete, because it overflowed or a comparison failed.
-    has_forgotten: bool,
+    has_untracked: bool,
     purged: BTreeSet<BlobName>,
     /// The last error, until nothing is left to do; and damage in the lists of this chain.
     failure: Option<String>,
     damage: Option<String>,
 }
 
-impl State {
+impl CopierState {
     const fn is_compared(&self) -> bool {
-        self.compared.full == self.chain.full && !self.has_forgotten
+        self.compared.full == self.chain.full && !self.has_untracked
     }
 
     /// Returns whether a copy of each blob of these backups was attempted. Later chains need not be compared yet: full
     /// backups may follow each other faster than comparisons.
-    const fn has_tried_all_of(&self, backups: Span) -> bool {
-        self.followed >= backups.last && self.compared.full >= backups.full && !self.has_forgotten
+    const fn has_attempted_all(&self, backups: ChainSpan) -> bool {
+        self.last_copied >= backups.last && self.compared.full >= backups.full && !self.has_untracked
     }
 
     fn is_settled(&self) -> bool {
@@ -84,51 +84,54 @@ impl State {
     }
 }
 
-pub(super) struct Copier<'a> {
+pub(super) struct BlobCopier<'a> {
     node: &'a Node,
-    to: &'a Arc<Destination>,
+    destination: &'a Arc<Destination>,
     copies: &'a Arc<Copies>,
-    tag: Tag,
-    state: Mutex<State>,
-    backed_up: Notify,
-    unsettled: Notify,
+    tag: RecipientsTag,
+    state: Mutex<CopierState>,
+    new_backup: Notify,
+    has_work: Notify,
     /// Ends the backoff early: a blob that stays missing must not delay a comparison that a move awaits.
-    outdated: Notify,
+    skip_backoff: Notify,
 }
 
-impl<'a> Copier<'a> {
-    pub(super) fn new(node: &'a Node, to: &'a Arc<Destination>, copies: &'a Arc<Copies>) -> Self {
-        let state = State { through: BlobStatus::of(node).map_or(0, |stored| stored.through), ..State::default() };
-        let tag = Tag::of(&to.config.recipients);
+impl<'a> BlobCopier<'a> {
+    pub(super) fn new(node: &'a Node, destination: &'a Arc<Destination>, copies: &'a Arc<Copies>) -> Self {
+        let state = CopierState {
+            through: BlobStatus::load(node).map_or(0, |stored| stored.through),
+            ..CopierState::default()
+        };
+        let tag = RecipientsTag::new(&destination.config.recipients);
         let state = Mutex::new(state);
         Self {
             node,
-            to,
+            destination,
             copies,
             tag,
             state,
-            backed_up: Notify::new(),
-            unsettled: Notify::new(),
-            outdated: Notify::new(),
+            new_backup: Notify::new(),
+            has_work: Notify::new(),
+            skip_backoff: Notify::new(),
         }
     }
 
     /// Takes note of the last stored backup. Nothing wakes up in a region that never had recordings.
     pub(super) fn observe(&self, last: &Manifest) {
         let mut state = self.state.lock();
-        let chain = Span::up_to(last);
+        let chain = ChainSpan::up_to(last);
         let is_first = state.chain.last == 0;
         if state.chain == chain || is_first && state.through == 0 && last.recipients.is_none() {
             return;
         }
         // The first comparison covers all backups up to this one.
-        state.followed = if is_first { chain.last } else { state.followed.min(chain.last) };
+        state.last_copied = if is_first { chain.last } else { state.last_copied.min(chain.last) };
         if state.chain.full != chain.full {
-            self.outdated.notify_one();
+            self.skip_backoff.notify_one();
         }
         state.chain = chain;
-        self.backed_up.notify_one();
-        self.unsettled.notify_one();
+        self.new_backup.notify_one();
+        self.has_work.notify_one();
     }
 
     /// Returns the progress and updates the metrics, once there is a backup with recordings.
@@ -138,7 +141,7 @@ impl<'a> Copier<'a> {
             return None;
         }
         let compared = if state.compared.full == state.chain.full { u64::MAX } else { state.compared.last };
-        state.through = state.through.max(state.followed.min(compared));
+        state.through = state.through.max(state.last_copied.min(compared));
         if state.is_settled() && state.through >= state.chain.last {
             state.failure = None;
         }
@@ -146,8 +149,8 @@ impl<'a> Copier<'a> {
         let missing = state.missing.len() as u64;
         let purged = state.purged.len() as u64;
         let behind = state.chain.last.saturating_sub(through);
-        for (what, count) in [("missing", missing), ("purged", purged), ("backups_behind", behind)] {
-            self.node.metrics.backup_recordings.with_label_values(&[what]).set(count as f64);
+        for (label, count) in [("missing", missing), ("purged", purged), ("backups_behind", behind)] {
+            self.node.metrics.backup_recordings.with_label_values(&[label]).set(count as f64);
         }
         self.node.metrics.backup_number.with_label_values(&["copied"]).set(through as f64);
         self.node.metrics.backup_number.with_label_values(&["last"]).set(state.chain.last as f64);
@@ -155,9 +158,9 @@ impl<'a> Copier<'a> {
     }
 
     /// Returns how far the blobs of a tenant are copied, up to a backup.
-    pub(super) fn outcome(&self, backups: Span, tenant: TenantId) -> BackupState {
+    pub(super) fn backup_state(&self, backups: ChainSpan, tenant: TenantId) -> BackupState {
         let state = self.state.lock();
-        if state.chain.last == 0 || state.has_tried_all_of(backups) {
+        if state.chain.last == 0 || state.has_attempted_all(backups) {
             let missing_files = state.missing.keys().filter(|name| name.tenant == tenant).count() as u64;
             return BackupState::Done { missing_files };
         }
@@ -165,60 +168,61 @@ impl<'a> Copier<'a> {
         state
             .failure
             .clone()
-            .filter(|_| state.has_forgotten || state.missing.is_empty())
+            .filter(|_| state.has_untracked || state.missing.is_empty())
             .map_or(BackupState::Running, BackupState::Failed)
     }
 
     /// Requests another comparison of the chain with the store, which may have lost files.
-    pub(super) fn compare_again(&self) {
-        self.state.lock().compared = Span::default();
-        self.outdated.notify_one();
-        self.unsettled.notify_one();
+    pub(super) fn request_comparison(&self) {
+        self.state.lock().compared = ChainSpan::default();
+        self.skip_backoff.notify_one();
+        self.has_work.notify_one();
     }
 
     pub(super) async fn run(&self) -> Infallible {
-        join(self.follow(), self.settle()).await.0
+        join(self.follow_increments(), self.reconcile()).await.0
     }
 
-    async fn follow(&self) -> Infallible {
+    async fn follow_increments(&self) -> Infallible {
         loop {
             let (first, last) = {
                 let state = self.state.lock();
-                (state.followed + 1, state.chain.last.min(state.followed + BACKUPS_AT_ONCE))
+                (state.last_copied + 1, state.chain.last.min(state.last_copied + BACKUP_BATCH))
             };
             if first > last {
-                self.backed_up.notified().await;
+                self.new_backup.notified().await;
                 continue;
             }
-            let read = move |all: Catalog| {
-                let mut named = BTreeMap::new();
-                let walk = inventory::walk(&all, first..=last, true, |entry| _ = named.insert(entry.name, entry));
-                Ok((named, walk.map_err(io::Error::other)?))
+            let read = move |catalog: Catalog| {
+                let mut entries = BTreeMap::new();
+                let walk =
+                    inventory::walk_blobs(&catalog, first..=last, true, |entry| _ = entries.insert(entry.name, entry));
+                Ok((entries, walk.map_err(io::Error::other)?))
             };
-            match self.to.with(self.node, read).await {
-                Ok((named, walk)) => {
-                    self.note_damage(walk.damage);
-                    self.copy_all(named).await;
-                    self.state.lock().followed = last;
+            match self.destination.with_catalog(self.node, read).await {
+                Ok((entries, walk)) => {
+                    self.record_damage(walk.damage);
+                    self.copy_all(entries).await;
+                    self.state.lock().last_copied = last;
                 }
                 Err(error) => {
-                    self.note_failure(&error);
-                    tokio::time::sleep(PAUSE_MAX).await;
+                    self.record_failure(&error);
+                    tokio::time::sleep(BACKOFF_MAX).await;
                 }
             }
         }
     }
 
-    async fn settle(&self) -> Infallible {
-        let mut pause = PAUSE_MIN;
-        let mut due = Instant::now() + *COMPARE_INTERVAL.start();
+    async fn reconcile(&self) -> Infallible {
+        let mut backoff = BACKOFF_MIN;
+        let mut next_comparison = Instant::now() + *COMPARE_INTERVAL.start();
         loop {
             while self.state.lock().is_settled() {
-                pause = PAUSE_MIN;
+                backoff = BACKOFF_MIN;
                 if self.state.lock().chain.last == 0 {
-                    self.unsettled.notified().await;
-                } else if tokio::time::timeout_at(due, self.unsettled.notified()).await.is_err() {
-                    self.compare_again();
+                    self.has_work.notified().await;
+                } else if tokio::time::timeout_at(next_comparison, self.has_work.notified()).await.is_err() {
+                    self.request_comparison();
                 }
             }
             let (is_compared, chain, missing) = {
@@ -228,89 +232,107 @@ impl<'a> Copier<'a> {
             if is_compared {
                 self.copy_all(missing).await;
             } else {
-                let began = Instant::now();
+                let started = Instant::now();
                 if let Err(error) = self.compare(chain, missing).await {
-                    self.note_failure(&error);
-                    self.state.lock().has_forgotten = true;
+                    self.record_failure(&error);
+                    self.state.lock().has_untracked = true;
                 }
-                let interval = COMPARE_FACTOR * began.elapsed();
-                due = Instant::now() + interval.clamp(*COMPARE_INTERVAL.start(), *COMPARE_INTERVAL.end());
+                let interval = COMPARE_INTERVAL_FACTOR * started.elapsed();
+                next_comparison = Instant::now() + interval.clamp(*COMPARE_INTERVAL.start(), *COMPARE_INTERVAL.end());
             }
             if !self.state.lock().is_settled() {
-                let _ = tokio::time::timeout(pause, self.outdated.notified()).await;
-                pause = PAUSE_MAX.min(2 * pause);
+                let _ = tokio::time::timeout(backoff, self.skip_backoff.notified()).await;
+                backoff = BACKOFF_MAX.min(2 * backoff);
             }
         }
     }
 
     /// Copies the blobs of a chain that the store lacks. Gives up the `missing` ones of earlier chains.
-    async fn compare(&self, chain: Span, missing: BTreeMap<BlobName, Entry>) -> io::Result<()> {
-        let read = move |all: Catalog| all.manifest(chain.full).map_err(io::Error::other);
-        let passes = inventory::passes(&self.to.with(self.node, read).await?);
+    async fn compare(&self, chain: ChainSpan, missing: BTreeMap<BlobName, BlobEntry>) -> io::Result<()> {
+        let read = move |catalog: Catalog| catalog.manifest(chain.full).map_err(io::Error::other);
+        let slot_ranges = inventory::slot_ranges(&self.destination.with_catalog(self.node, read).await?);
         let tag = Some(self.tag);
         // The backups up to `copied_through` had all their files, except for the `known_missing` ones.
-        let (copied, known, mut lost) = {
+        let (copied_through, known_missing, mut lost_count) = {
             let mut state = self.state.lock();
-            let copied = if state.whole == chain.full && !state.has_forgotten { state.followed } else { 0 };
-            if state.has_forgotten {
-                state.compared = Span::default();
+            let copied_through =
+                if state.last_compared_full == chain.full && !state.has_untracked { state.last_copied } else { 0 };
+            if state.has_untracked {
+                state.compared = ChainSpan::default();
             }
-            state.has_forgotten = false;
+            state.has_untracked = false;
             state.damage = None;
-            let mut known = std::mem::take(&mut state.purged);
-            known.extend(state.missing.keys());
-            (copied, known, 0)
+            let mut known_missing = std::mem::take(&mut state.purged);
+            known_missing.extend(state.missing.keys());
+            (copied_through, known_missing, 0)
         };
-        for slots in passes {
+        for slots in slot_ranges {
             let numbers = chain.full..=chain.last;
-            let asked = slots.clone();
-            let find = move |all: Catalog| inventory::absent(&all, numbers, asked, tag).map_err(io::Error::other);
-            let (absent, walk) = self.to.with(self.node, find).await?;
-            self.note_damage(walk.damage);
-            lost += self.count_lost(&absent, (chain.full..=copied, slots.clone()), &known).await?;
+            let pass_slots = slots.clone();
+            let find = move |catalog: Catalog| {
+                inventory::find_missing(&catalog, numbers, pass_slots, tag).map_err(io::Error::other)
+            };
+            let (absent, walk) = self.destination.with_catalog(self.node, find).await?;
+            self.record_damage(walk.damage);
+            lost_count +=
+                self.count_lost(&absent, (chain.full..=copied_through, slots.clone()), &known_missing).await?;
             self.state.lock().missing.retain(|name, _| {
                 absent.contains_key(name) || !slots.contains(&name.slot()) || !missing.contains_key(name)
             });
             self.copy_all(absent).await;
         }
-        if lost > 0 {
-            let reason = format!("{lost} files of recordings are gone from the backups, and are copied again");
-            super::audit_log::record(self.node, audit::Action::BackupOverdue, None, Some(reason)).await?;
+        if lost_count > 0 {
+            let reason = format!("{lost_count} files of recordings are gone from the backups, and are copied again");
+            super::audit_log::write_audit_entry(self.node, audit::Action::BackupOverdue, None, Some(reason)).await?;
         }
         let mut state = self.state.lock();
         state.compared = chain;
-        state.whole = chain.full;
+        state.last_compared_full = chain.full;
         Ok(())
     }
 
     /// Returns how many of the absent blobs are referenced by these backups, whose files were complete before.
     async fn count_lost(
         &self,
-        absent: &BTreeMap<BlobName, Entry>,
+        absent: &BTreeMap<BlobName, BlobEntry>,
         (numbers, slots): (RangeInclusive<u64>, RangeInclusive<u8>),
-        known: &BTreeSet<BlobName>,
+        known_missing: &BTreeSet<BlobName>,
     ) -> io::Result<usize> {
-        if numbers.is_empty() || absent.keys().all(|name| known.contains(name)) {
+        if numbers.is_empty() || absent.keys().all(|name| known_missing.contains(name)) {
             return Ok(0);
         }
         let tag = Some(self.tag);
-        let find = move |all: Catalog| inventory::absent(&all, numbers, slots, tag).map_err(io::Error::other);
-        Ok(self.to.with(self.node, find).await?.0.keys().filter(|name| !known.contains(name)).count())
+        let find =
+            move |catalog: Catalog| inventory::find_missing(&catalog, numbers, slots, tag).map_err(io::Error::other);
+        Ok(self
+            .destination
+            .with_catalog(self.node, find)
+            .await?
+            .0
+            .keys()
+            .filter(|name| !known_missing.contains(name))
+            .count())
     }
 
     /// Copies the archive files that a full backup references, before its manifest is stored: merges soon replace them,
     /// and no increment references their successors. Files without a readable copy are left to the comparison.
-    pub(super) async fn copy_events(&self, full: &Manifest) -> io::Result<()> {
-        for slots in inventory::passes(full) {
+    pub(super) async fn copy_archive_files(&self, full: &Manifest) -> io::Result<()> {
+        for slots in inventory::slot_ranges(full) {
             let full = full.clone();
             let tag = self.tag;
-            let find = move |all: Catalog| inventory::absent_events(&all, &full, slots, tag).map_err(io::Error::other);
-            let copy = async |entry: Entry| match self.copy(entry).await {
-                Err(_) if self.is_replaced(entry.name) => Err(delayed("files of the archive were merged meanwhile")),
-                Err(error) if !is_unreadable(&error) => Err(error),
+            let find = move |catalog: Catalog| {
+                inventory::find_missing_archive_files(&catalog, &full, slots, tag).map_err(io::Error::other)
+            };
+            let copy = async |entry: BlobEntry| match self.copy(entry).await {
+                Err(_) if self.is_replaced(entry.name) => {
+                    Err(retry_later("files of the archive were merged meanwhile"))
+                }
+                Err(error) if !is_source_error(&error) => Err(error),
                 _ => Ok(()),
             };
-            let copies = stream::iter(self.to.with(self.node, find).await?).map(copy).buffer_unordered(BLOBS_AT_ONCE);
+            let copies = stream::iter(self.destination.with_catalog(self.node, find).await?)
+                .map(copy)
+                .buffer_unordered(CONCURRENT_BLOBS);
             copies.boxed().try_collect::<()>().await?;
         }
         Ok(())
@@ -320,20 +342,20 @@ impl<'a> Copier<'a> {
         matches!(FileRow::read(&*self.node.home_group().machine.read_store(), name.id), Ok(None))
     }
 
-    async fn copy_all(&self, entries: BTreeMap<BlobName, Entry>) {
-        let entries: Vec<Entry> = entries.into_values().collect();
-        stream::iter(entries).for_each_concurrent(BLOBS_AT_ONCE, |entry| self.attempt(entry)).await;
+    async fn copy_all(&self, entries: BTreeMap<BlobName, BlobEntry>) {
+        let entries: Vec<BlobEntry> = entries.into_values().collect();
+        stream::iter(entries).for_each_concurrent(CONCURRENT_BLOBS, |entry| self.copy_and_track(entry)).await;
     }
 
-    async fn attempt(&self, entry: Entry) {
-        let copied = self.copy(entry).await;
-        let is_purged = copied.is_err() && self.is_purged(entry.name).await;
+    async fn copy_and_track(&self, entry: BlobEntry) {
+        let result = self.copy(entry).await;
+        let is_purged = result.is_err() && self.is_purged(entry.name).await;
         let mut state = self.state.lock();
         let was_missing = state.missing.remove(&entry.name).is_some();
-        match copied {
+        match result {
             Ok(()) => {}
             Err(_) if is_purged => {
-                if state.purged.len() < REMEMBERED_MAX {
+                if state.purged.len() < TRACKED_BLOBS_MAX {
                     state.purged.insert(entry.name);
                 }
             }
@@ -342,32 +364,36 @@ impl<'a> Copier<'a> {
                     tracing::warn!(%error, blob = %entry.name, "a recording is not in the backups yet; retrying");
                 }
                 state.failure = Some(format!("{}: {error}", entry.name));
-                if state.missing.len() < REMEMBERED_MAX {
+                if state.missing.len() < TRACKED_BLOBS_MAX {
                     state.missing.insert(entry.name, entry);
                 } else {
-                    state.has_forgotten = true;
+                    state.has_untracked = true;
                 }
-                self.unsettled.notify_one();
+                self.has_work.notify_one();
             }
         }
     }
 
-    async fn copy(&self, entry: Entry) -> io::Result<()> {
+    async fn copy(&self, entry: BlobEntry) -> io::Result<()> {
         let tag = self.tag;
-        let cipher = Arc::clone(&self.to.cipher);
+        let cipher = Arc::clone(&self.destination.cipher);
         // A row is written again when its lock changes.
-        if self.to.with(self.node, move |all| Folder(&all).has(entry.name, tag)).await? {
+        if self
+            .destination
+            .with_catalog(self.node, move |catalog| BlobFolder(&catalog).contains(entry.name, tag))
+            .await?
+        {
             return Ok(());
         }
-        recipient::require(self.node, &self.to.config)?;
+        recipient::ensure_allowed(self.node, &self.destination.config)?;
         // Ciphertext is read without its key.
         let blob = Blob::without_key(entry.size, entry.hash);
         let frames = self.copies.read_sealed(entry.name, &blob).map(|frame| frame.map_err(io::Error::other)).boxed();
-        let stored = self
-            .to
-            .with_frames(self.node, frames, move |all, frames| Folder(&all).write(&entry, (tag, &*cipher), frames));
-        stored.await?;
-        recipient::count(self.node, &self.to.config, blobs::format::sealed_size(entry.size));
+        let write = self.destination.with_catalog_and_frames(self.node, frames, move |catalog, frames| {
+            BlobFolder(&catalog).write(&entry, (tag, &*cipher), frames)
+        });
+        write.await?;
+        recipient::count_delivery(self.node, &self.destination.config, blobs::format::sealed_size(entry.size));
         Ok(())
     }
 
@@ -378,12 +404,12 @@ impl<'a> Copier<'a> {
             || if name.is_archive() { self.is_replaced(name) } else { matches!(rows.get(name.id).await, Ok(None)) }
     }
 
-    fn note_failure(&self, error: &io::Error) {
+    fn record_failure(&self, error: &io::Error) {
         tracing::warn!(%error, "recordings are not being backed up; retrying");
         self.state.lock().failure = Some(error.to_string());
     }
 
-    fn note_damage(&self, damage: Option<ManifestError>) {
+    fn record_damage(&self, damage: Option<ManifestError>) {
         if let Some(error) = damage {
             tracing::error!(%error, "the recordings of a damaged backup wait for the next full one");
             self.state.lock().damage = Some(format!("{error}; run `holdfast backups create --full`"));
@@ -392,11 +418,11 @@ impl<'a> Copier<'a> {
 }
 
 /// Returns whether a copy has failed for lack of a source, and not because of the destination.
-fn is_unreadable(error: &io::Error) -> bool {
+fn is_source_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<recordings::Error>())
 }
 
-impl Drop for Copier<'_> {
+impl Drop for BlobCopier<'_> {
     fn drop(&mut self) {
         // The next holder of the lease reports them.
         self.node.metrics.backup_recordings.reset();
@@ -409,9 +435,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_waits_for_the_files_of_its_own_backup_only() {
-        let full = |number| Span { full: number, last: number };
-        let state = State { chain: full(9), followed: 9, compared: full(8), ..State::default() };
-        assert_eq!([7, 8, 9].map(|number| state.has_tried_all_of(full(number))), [true, true, false]);
+    fn move_waits_only_for_its_own_backup() {
+        let full = |number| ChainSpan { full: number, last: number };
+        let state = CopierState { chain: full(9), last_copied: 9, compared: full(8), ..CopierState::default() };
+        assert_eq!([7, 8, 9].map(|number| state.has_attempted_all(full(number))), [true, true, false]);
     }
 }

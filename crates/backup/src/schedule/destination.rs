@@ -2,8 +2,8 @@
 //!
 //! Invariant: in strict mode, [`Destination::with_catalog`] sends nothing to another machine without TLS.
 
-use crate::store::Lock;
-use crate::{Access, Catalog, Credentials, Encrypt, Recipients, Store};
+use crate::store::ObjectLock;
+use crate::{BackupStore, BucketAccess, Catalog, Credentials, Encrypt, Recipients};
 use anyhow::{Context as _, bail};
 use bia::Bia;
 use bytes::Bytes;
@@ -26,9 +26,9 @@ use tokio::sync::{Notify, mpsc};
 use zeroize::Zeroizing;
 
 /// The business impact analysis that comes with Holdfast.
-pub const CONTINUITY: &str = include_str!("../../../../cluster/bia.toml");
+pub const BUILT_IN_BIA: &str = include_str!("../../../../cluster/bia.toml");
 /// The number of frames that wait for a thread that writes them. Their source waits while there are more.
-const FRAMES_AHEAD: usize = 2;
+const QUEUED_FRAMES_MAX: usize = 2;
 
 /// Backups of the region. The settings must be the same on all nodes of a region, since any of them may write.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -92,7 +92,7 @@ fn default_region() -> String {
 
 impl BucketConfig {
     /// Returns whether requests go to another machine without TLS.
-    pub(crate) fn is_exposed(&self) -> bool {
+    pub(crate) fn is_remote_without_tls(&self) -> bool {
         // An endpoint that is no URL cannot be used at all.
         let Ok(url) = self.endpoint.parse::<http::Uri>() else { return false };
         let is_local = match url.host().unwrap_or_default().parse::<Host>() {
@@ -104,17 +104,17 @@ impl BucketConfig {
     }
 
     /// Reads the credentials and the CA certificate from their files.
-    pub fn access(&self) -> io::Result<Access> {
+    pub fn load_access(&self) -> io::Result<BucketAccess> {
         let read = |path: &PathBuf| {
-            let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-            std::fs::read_to_string(path).map_err(named)
+            let with_path = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+            std::fs::read_to_string(path).map_err(with_path)
         };
         let credentials = match (&self.credentials, self.role) {
             (Some(path), false) => Credentials::File { text: read(path)?, profile: self.profile.clone() },
             (None, true) => Credentials::Role,
             _ => return Err(io::Error::new(io::ErrorKind::InvalidInput, "bucket: give either credentials or role")),
         };
-        Ok(Access {
+        Ok(BucketAccess {
             endpoint: self.endpoint.clone(),
             is_virtual_host: self.virtual_host,
             region: self.region.clone(),
@@ -124,48 +124,48 @@ impl BucketConfig {
     }
 
     /// Makes relative paths absolute, based on the folder of the configuration.
-    pub fn resolve(&mut self, folder: &Path) {
+    pub fn resolve_paths(&mut self, folder: &Path) {
         self.credentials.iter_mut().chain(&mut self.authority).for_each(|path| *path = folder.join(&*path));
     }
 }
 
 impl BackupConfig {
     /// Makes relative paths absolute, based on the folder of the configuration.
-    pub fn resolve(&mut self, folder: &Path) {
+    pub fn resolve_paths(&mut self, folder: &Path) {
         if !self.to.starts_with("s3://") {
             self.to = folder.join(&self.to).display().to_string();
         }
-        self.bucket.iter_mut().for_each(|bucket| bucket.resolve(folder));
+        self.bucket.iter_mut().for_each(|bucket| bucket.resolve_paths(folder));
         self.continuity.iter_mut().chain(&mut self.signing_key).for_each(|path| *path = folder.join(&*path));
     }
 
-    fn access(&self) -> io::Result<Option<Access>> {
-        self.bucket.as_ref().map(BucketConfig::access).transpose()
+    fn load_access(&self) -> io::Result<Option<BucketAccess>> {
+        self.bucket.as_ref().map(BucketConfig::load_access).transpose()
     }
 
-    pub fn store(&self) -> io::Result<Arc<dyn Store>> {
-        crate::open(&self.to, self.access()?.as_ref())
+    pub fn open_store(&self) -> io::Result<Arc<dyn BackupStore>> {
+        crate::open(&self.to, self.load_access()?.as_ref())
     }
 
     /// Returns whether backups go to another machine without TLS. Requests to a bucket are always signed.
-    pub fn is_exposed(&self) -> bool {
-        self.to.starts_with("s3://") && self.bucket.as_ref().is_some_and(BucketConfig::is_exposed)
+    pub fn is_remote_without_tls(&self) -> bool {
+        self.to.starts_with("s3://") && self.bucket.as_ref().is_some_and(BucketConfig::is_remote_without_tls)
     }
 
     /// Returns warnings about a destination that could be lost together with the region's data, or has no TLS.
-    fn concerns(&self, region: &str, data: &Path) -> Vec<String> {
-        let disk =
-            |path: &Path| path.ancestors().find_map(|path| std::fs::metadata(path).ok()).map(|found| found.dev());
+    fn concerns(&self, region: &str, data_folder: &Path) -> Vec<String> {
+        let device =
+            |path: &Path| path.ancestors().find_map(|path| std::fs::metadata(path).ok()).map(|metadata| metadata.dev());
         let endpoint = self.bucket.as_ref().map_or("", |bucket| &bucket.endpoint);
         let is_local = ["://localhost", "://127.", "://[::1]"].iter().any(|host| endpoint.contains(host));
-        let is_same_disk = Path::new(&self.to).is_dir() && disk(Path::new(&self.to)) == disk(data);
+        let is_same_disk = Path::new(&self.to).is_dir() && device(Path::new(&self.to)) == device(data_folder);
         let concerns = [
             (is_same_disk, "backup.to is on the disk of the data, and would be lost with it"),
             (is_local, "backup.bucket.endpoint is on the machine of the data, and would be lost with it"),
             (self.site.as_deref() == Some(region), "backup.site is the region itself: choose another site"),
             (endpoint.starts_with("http:") && !is_local, "backup.bucket.endpoint has no TLS"),
         ];
-        concerns.into_iter().filter(|(is_so, _)| *is_so).map(|(_, concern)| concern.to_owned()).collect()
+        concerns.into_iter().filter(|(applies, _)| *applies).map(|(_, concern)| concern.to_owned()).collect()
     }
 
     /// Returns the number of days for which a backup is needed: the oldest point in time needs the full one before it.
@@ -174,14 +174,14 @@ impl BackupConfig {
     }
 
     /// Returns why an intruder with the nodes' credentials could destroy backups that are still needed, if so.
-    pub(super) fn lock_concern(&self, lock: Option<Lock>) -> Option<String> {
-        let needed = self.needed_days();
+    pub(super) fn lock_concern(&self, lock: Option<ObjectLock>) -> Option<String> {
+        let needed_days = self.needed_days();
         match lock {
-            None => Some(format!("backups can be deleted: use a bucket with an object lock of {needed} days")),
-            Some(Lock { days, .. }) if days < needed => {
-                Some(format!("the object lock ends after {days} days, and a backup is needed for {needed}"))
+            None => Some(format!("backups can be deleted: use a bucket with an object lock of {needed_days} days")),
+            Some(ObjectLock { days, .. }) if days < needed_days => {
+                Some(format!("the object lock ends after {days} days, and a backup is needed for {needed_days}"))
             }
-            Some(Lock { is_compliance: false, .. }) => {
+            Some(ObjectLock { is_compliance: false, .. }) => {
                 Some("the bucket's administrators can lift the object lock: use the mode COMPLIANCE".into())
             }
             Some(_) => None,
@@ -197,7 +197,7 @@ const fn default_keep_days() -> u32 {
     35
 }
 
-fn read_key(path: &Path) -> anyhow::Result<SigningKey> {
+fn read_signing_key(path: &Path) -> anyhow::Result<SigningKey> {
     let read = || anyhow::Ok(SigningKey::from_base64(Zeroizing::new(std::fs::read_to_string(path)?).trim())?);
     read().with_context(|| format!("backup.signing_key: {}", path.display()))
 }
@@ -210,39 +210,39 @@ pub struct Destination {
     /// The encryption for the recipients.
     pub cipher: Arc<dyn Encrypt>,
     /// The key of the backup zone, if one reports its test restores.
-    pub zone: Option<VerifyingKey>,
+    pub zone_key: Option<VerifyingKey>,
     /// The key in `signing_key`.
-    pub(super) own_key: Option<Arc<SigningKey>>,
+    pub(super) configured_key: Option<Arc<SigningKey>>,
     pub bia: Bia,
     /// The warnings that follow from the configuration.
     pub concerns: Vec<String>,
-    data: PathBuf,
+    data_folder: PathBuf,
     /// Wakes this node's task, if it has the lease, for a backup that was requested here.
-    pub(crate) requested: Notify,
+    pub(crate) backup_requested: Notify,
     /// The bucket with its connections, and the access that it was opened with.
-    bucket: Mutex<Option<(Access, Arc<dyn Store>)>>,
+    cached_bucket: Mutex<Option<(BucketAccess, Arc<dyn BackupStore>)>>,
     /// The store of a simulation, which has only one thread.
-    simulated: Option<Arc<dyn Store>>,
+    simulated_store: Option<Arc<dyn BackupStore>>,
 }
 
 impl Destination {
     /// Returns the key that signs the backups.
     pub fn signing_key(&self, node: &Node) -> Arc<SigningKey> {
-        Arc::clone(self.own_key.as_ref().unwrap_or(&node.audit_key))
+        Arc::clone(self.configured_key.as_ref().unwrap_or(&node.audit_key))
     }
 
     /// Returns the warnings about the folder to which the region writes now. Mounts and links change while a node runs.
-    pub fn present_concerns(&self, node: &Node) -> Vec<String> {
+    pub fn current_concerns(&self, node: &Node) -> Vec<String> {
         let to = format!("{}/{}/{}", self.config.to, node.cluster().name, node.region.name);
-        if self.simulated.is_some() || !Path::new(&to).is_dir() {
+        if self.simulated_store.is_some() || !Path::new(&to).is_dir() {
             return self.concerns.clone();
         }
-        BackupConfig { to, ..self.config.clone() }.concerns(&node.region.name, &self.data)
+        BackupConfig { to, ..self.config.clone() }.concerns(&node.region.name, &self.data_folder)
     }
 
     /// Returns whether both have the same settings, wherever the file of their analysis is.
-    pub fn is_same(&self, other: &Self) -> bool {
-        let signer = |to: &Self| to.own_key.as_ref().map(|key| key.verifying_key());
+    pub fn has_same_settings(&self, other: &Self) -> bool {
+        let signer = |destination: &Self| destination.configured_key.as_ref().map(|key| key.verifying_key());
         self.bia == other.bia
             && signer(self) == signer(other)
             && self.config == BackupConfig { continuity: self.config.continuity.clone(), ..other.config.clone() }
@@ -250,7 +250,7 @@ impl Destination {
 
     /// Returns the time for which the backups keep today's data. A full backup and its increments are kept as long as
     /// one of them is needed, and removed when the next full one is made.
-    pub fn kept_ms(&self) -> u64 {
+    pub fn retention_ms(&self) -> u64 {
         (u64::from(self.config.keep_days) + 2 * u64::from(self.config.full_every_days)) * DAY_MS
     }
 
@@ -258,7 +258,12 @@ impl Destination {
     ///
     /// # Errors
     /// A key or number is invalid, or the analysis cannot be read. The destination itself need not be reachable.
-    pub fn new(config: &BackupConfig, region: &str, environment: Environment, data: &Path) -> anyhow::Result<Self> {
+    pub fn new(
+        config: &BackupConfig,
+        region: &str,
+        environment: Environment,
+        data_folder: &Path,
+    ) -> anyhow::Result<Self> {
         if config.recipients.is_empty() {
             bail!(
                 "backup.recipients: a public key is required; generate a pair with \
@@ -279,91 +284,91 @@ impl Destination {
         }
         let text = match &config.continuity {
             Some(path) => std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
-            None => CONTINUITY.to_owned(),
+            None => BUILT_IN_BIA.to_owned(),
         };
-        let zone = config.zone.as_deref().map(VerifyingKey::from_base64).transpose();
-        let zone = zone.context("backup.zone: the key that `holdfast backups test` prints")?;
+        let zone_key = config.zone.as_deref().map(VerifyingKey::from_base64).transpose();
+        let zone_key = zone_key.context("backup.zone: the key that `holdfast backups test` prints")?;
         let bia = Bia::parse(&text).context("backup.continuity")?;
-        let concerns = config.concerns(region, data);
+        let concerns = config.concerns(region, data_folder);
         Ok(Self {
             revision: 0,
             config: config.clone(),
             cipher,
-            zone,
-            own_key: config.signing_key.as_deref().map(read_key).transpose()?.map(Arc::new),
+            zone_key,
+            configured_key: config.signing_key.as_deref().map(read_signing_key).transpose()?.map(Arc::new),
             bia,
             concerns,
-            data: data.to_owned(),
-            requested: Notify::new(),
-            bucket: Mutex::default(),
-            simulated: None,
+            data_folder: data_folder.to_owned(),
+            backup_requested: Notify::new(),
+            cached_bucket: Mutex::default(),
+            simulated_store: None,
         })
     }
 
     /// Returns the destination of a simulated node.
-    pub fn simulated(store: Arc<dyn Store>, cipher: Arc<dyn Encrypt>) -> Self {
+    pub fn simulated(store: Arc<dyn BackupStore>, cipher: Arc<dyn Encrypt>) -> Self {
         let config = toml::from_str("to = 'memory'\nrecipients = []").expect("the other keys have defaults");
-        let bia = Bia::parse(CONTINUITY).expect("the built-in analysis is valid");
+        let bia = Bia::parse(BUILT_IN_BIA).expect("the built-in analysis is valid");
         Self {
             revision: 0,
             config,
             cipher,
-            zone: None,
-            own_key: None,
+            zone_key: None,
+            configured_key: None,
             bia,
             concerns: Vec::new(),
-            data: PathBuf::new(),
-            requested: Notify::new(),
-            bucket: Mutex::default(),
-            simulated: Some(store),
+            data_folder: PathBuf::new(),
+            backup_requested: Notify::new(),
+            cached_bucket: Mutex::default(),
+            simulated_store: Some(store),
         }
     }
 
     /// Opens the store. The credentials are read each time, so that they can be replaced.
-    pub fn store(&self) -> io::Result<Arc<dyn Store>> {
-        let Some(access) = self.config.access()? else {
-            return self.simulated.clone().map_or_else(|| self.config.store(), Ok);
+    pub fn open_store(&self) -> io::Result<Arc<dyn BackupStore>> {
+        let Some(access) = self.config.load_access()? else {
+            return self.simulated_store.clone().map_or_else(|| self.config.open_store(), Ok);
         };
-        let mut bucket = self.bucket.lock();
-        let known = bucket.take().filter(|(known, _)| *known == access).map(|(_, store)| store);
-        let store = known.map_or_else(|| crate::open(&self.config.to, Some(&access)), Ok)?;
+        let mut bucket = self.cached_bucket.lock();
+        let cached = bucket.take().filter(|(cached, _)| *cached == access).map(|(_, store)| store);
+        let store = cached.map_or_else(|| crate::open(&self.config.to, Some(&access)), Ok)?;
         *bucket = Some((access, Arc::clone(&store)));
         Ok(store)
     }
 
     /// Runs `work` on the catalog of a node's region, on a thread for blocking work. Fails if strict mode refuses the
     /// destination.
-    pub async fn with<T: Send + 'static>(
+    pub async fn with_catalog<T: Send + 'static>(
         self: &Arc<Self>,
         node: &Node,
         work: impl FnOnce(Catalog) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        if self.config.is_exposed() && node.control().is_strict(TenantId::PLATFORM) {
+        if self.config.is_remote_without_tls() && node.control().is_strict(TenantId::PLATFORM) {
             return Err(io::Error::other("strict mode refuses backup.bucket.endpoint without TLS: write https://…"));
         }
         let cluster = node.cluster().name.clone();
         let region = node.region.name.clone();
-        let to = Arc::clone(self);
+        let destination = Arc::clone(self);
         let signer = self.signing_key(node).verifying_key();
-        let work = move || work(Catalog { store: to.store()?, cluster, region, signer });
-        match self.simulated {
+        let work = move || work(Catalog { store: destination.open_store()?, cluster, region, signer });
+        match self.simulated_store {
             Some(_) => work(),
             None => tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?,
         }
     }
 
-    /// Like [`Self::with`], for work that consumes a stream. The frames end early if this future is dropped.
-    pub(super) async fn with_frames(
+    /// Like [`Self::with_catalog`], for work that consumes a stream. The frames end early if this future is dropped.
+    pub(super) async fn with_catalog_and_frames(
         self: &Arc<Self>,
         node: &Node,
         mut frames: BoxStream<'static, io::Result<Bytes>>,
         work: impl FnOnce(Catalog, &mut dyn Iterator<Item = io::Result<Bytes>>) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
-        if self.simulated.is_some() {
+        if self.simulated_store.is_some() {
             let frames: Vec<io::Result<Bytes>> = frames.collect().await;
-            return self.with(node, move |all| work(all, &mut frames.into_iter())).await;
+            return self.with_catalog(node, move |catalog| work(catalog, &mut frames.into_iter())).await;
         }
-        let (sender, mut receiver) = mpsc::channel(FRAMES_AHEAD);
+        let (sender, mut receiver) = mpsc::channel(QUEUED_FRAMES_MAX);
         let send = async move {
             while let Some(frame) = frames.next().await {
                 if sender.send(frame).await.is_err() {
@@ -371,7 +376,8 @@ impl Destination {
                 }
             }
         };
-        let write = self.with(node, move |all| work(all, &mut std::iter::from_fn(|| receiver.blocking_recv())));
+        let write =
+            self.with_catalog(node, move |catalog| work(catalog, &mut std::iter::from_fn(|| receiver.blocking_recv())));
         join(send, write).await.1
     }
 }
@@ -380,27 +386,28 @@ impl Destination {
 mod tests {
     use super::*;
 
-    fn destination(more: &str) -> anyhow::Result<Destination> {
+    fn parse_destination(extra_config: &str) -> anyhow::Result<Destination> {
         let recipients = "recipients = ['age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj']";
-        let config = toml::from_str(&format!("to = 's3://backups'\n{recipients}\n{more}"))?;
+        let config = toml::from_str(&format!("to = 's3://backups'\n{recipients}\n{extra_config}"))?;
         Destination::new(&config, "eu", Environment::Production, Path::new("/"))
     }
 
     #[test]
-    fn the_site_the_environment_and_the_lock_are_checked() {
+    fn destination_checks_site_environment_and_lock() {
         let bucket = |endpoint: &str| format!("bucket = {{ endpoint = '{endpoint}', credentials = 'file' }}\n");
-        let good = destination(&(bucket("https://s3.example") + "site = 'bern'\nenvironment = 'production'")).unwrap();
+        let good =
+            parse_destination(&(bucket("https://s3.example") + "site = 'bern'\nenvironment = 'production'")).unwrap();
         assert_eq!(good.concerns, [""; 0]);
-        for (more, expected) in [
+        for (extra_config, expected) in [
             (bucket("http://s3.example"), "no TLS"),
             (bucket("http://127.0.0.1:9"), "machine"),
             ("site = 'eu'".into(), "site"),
         ] {
-            let concerns = destination(&more).unwrap().concerns;
+            let concerns = parse_destination(&extra_config).unwrap().concerns;
             assert!(concerns.len() == 1 && concerns[0].contains(expected), "{concerns:?}");
         }
-        assert!(destination("environment = 'staging'").err().unwrap().to_string().contains("separate them"));
-        let concern = |days, is_compliance| good.config.lock_concern(Some(Lock { days, is_compliance }));
+        assert!(parse_destination("environment = 'staging'").err().unwrap().to_string().contains("separate them"));
+        let concern = |days, is_compliance| good.config.lock_concern(Some(ObjectLock { days, is_compliance }));
         assert_eq!(concern(42, true), None);
         assert!(concern(35, true).unwrap().contains("needed for 42") && concern(42, false).is_some());
     }

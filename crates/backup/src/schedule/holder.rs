@@ -8,8 +8,8 @@
 //! snapshot.
 
 use super::destination::Destination;
-use super::part::{PartOptions, PartWriter, Segments, Source};
-use crate::manifest::Lists;
+use super::part::{GroupSnapshot, PartOptions, PartSegments, PartWriter};
+use crate::manifest::BlobLists;
 use model::{GroupId, NodeId, PartitionId, VersionVector};
 use parking_lot::Mutex;
 use replica::call::{Call, CallRegistry};
@@ -27,24 +27,24 @@ use transport::Peer;
 
 /// The time for which a snapshot waits for its [`WritePart`]. Then it is released, because it pins deleted data on
 /// disk.
-const ORDER_WAIT: Duration = Duration::from_secs(60);
-/// The time for which one [`Write`] waits for the files.
-const WRITE_WAIT: Duration = Duration::from_secs(2);
+const WRITE_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for which one [`WritePart`] waits for the files.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The member that the JSON of a summary has if the group lacks the history of the last backup. The previous release
 /// ignores it.
-pub(super) const FORKED: &str = "forked";
+pub(super) const FORKED_KEY: &str = "forked";
 
 /// The numbers of a group's changes, events and audit log entries.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Positions {
+pub(super) struct GroupPositions {
     pub(super) vectors: BTreeMap<PartitionId, VersionVector>,
     pub(super) event_next: u64,
     pub(super) audit_size: u64,
 }
 
-impl Positions {
-    pub(super) fn of(data: &DataGroup) -> Self {
+impl GroupPositions {
+    pub(super) fn from_group(data: &DataGroup) -> Self {
         let vectors = data.machine.vectors().iter().map(|(id, vector)| (*id, vector.clone())).collect();
         Self { vectors, event_next: data.machine.next_event(), audit_size: data.machine.audit_head().0 }
     }
@@ -52,12 +52,12 @@ impl Positions {
 
 /// Asks for the positions of a group.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Look(pub(super) GroupId);
+pub(super) struct GetPositions(pub(super) GroupId);
 
-impl Call for Look {
+impl Call for GetPositions {
     const NAME: &'static str = "backup.look";
     const TIMEOUT: Duration = Duration::from_secs(1);
-    type Response = Positions;
+    type Response = GroupPositions;
 }
 
 /// Asks for [`wait_caught_up`]. A node without a destination refuses.
@@ -72,72 +72,72 @@ impl Call for CatchUp {
 
 /// Asks a node to take a snapshot of a group, which replaces the one that it has taken for the sender before.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Take {
+pub(super) struct TakeSnapshot {
     pub(super) group: GroupId,
     /// The random number of the attempt.
-    pub(super) ticket: u64,
+    pub(super) attempt_id: u64,
     /// The summary in the last backup. It is JSON because a manifest's types omit members, which postcard cannot
     /// decode.
-    pub(super) before: String,
+    pub(super) previous_summary: String,
     pub(super) is_full: bool,
 }
 
-impl Call for Take {
+impl Call for TakeSnapshot {
     const NAME: &'static str = "backup.take";
     const TIMEOUT: Duration = Duration::from_secs(20);
     /// The snapshot's summary as JSON, and the partitions that the group serves in it.
-    type Response = Result<(String, BTreeSet<PartitionId>), Failure>;
+    type Response = Result<(String, BTreeSet<PartitionId>), RemoteError>;
 }
 
 /// Asks a node to write the files of a snapshot. The sender repeats it until there is a result.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Write {
+pub(super) struct WritePart {
     pub(super) group: GroupId,
-    pub(super) ticket: u64,
+    pub(super) attempt_id: u64,
     pub(super) options: PartOptions,
 }
 
-impl Call for Write {
+impl Call for WritePart {
     const NAME: &'static str = "backup.write";
-    type Response = Option<Written>;
+    type Response = Option<WriteOutcome>;
 }
 
-/// The result of a [`Write`]. The first two variants are encoded as a `Result` is. New variants go last.
+/// The result of a [`WritePart`]. The first two variants are encoded as a `Result` is. New variants go last.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) enum Written {
-    Done(Segments),
-    Failed(Failure),
-    WithBlobs(Segments, Lists),
+pub(super) enum WriteOutcome {
+    Done(PartSegments),
+    Failed(RemoteError),
+    WithBlobs(PartSegments, BlobLists),
 }
 
-impl Written {
-    fn of(node: &Node, written: io::Result<Segments>) -> Self {
-        match written {
+impl WriteOutcome {
+    fn from_result(node: &Node, result: io::Result<PartSegments>) -> Self {
+        match result {
             Ok(segments) if segments.blobs.is_empty() => Self::Done(segments),
             Ok(segments) => Self::WithBlobs(segments.clone(), segments.blobs),
-            Err(error) => Self::Failed(Failure::of(node, &error)),
+            Err(error) => Self::Failed(RemoteError::from_io(node, &error)),
         }
     }
 
-    pub(super) fn into_result(self) -> io::Result<Segments> {
+    pub(super) fn into_result(self) -> io::Result<PartSegments> {
         match self {
             Self::Done(segments) => Ok(segments),
-            Self::Failed(failure) => Err(failure.into_error()),
-            Self::WithBlobs(segments, blobs) => Ok(Segments { blobs, ..segments }),
+            Self::Failed(failure) => Err(failure.into_io()),
+            Self::WithBlobs(segments, blobs) => Ok(PartSegments { blobs, ..segments }),
         }
     }
 }
 
 /// An error between nodes, with the kinds that the task tells apart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Failure {
+pub(super) enum RemoteError {
     Purged(String),
     Delayed(String),
     Other(String),
 }
 
-impl Failure {
-    fn of(node: &Node, error: &io::Error) -> Self {
+impl RemoteError {
+    fn from_io(node: &Node, error: &io::Error) -> Self {
         let reason = format!("node {}: {error}", node.local.name);
         match error.kind() {
             io::ErrorKind::NotFound => Self::Purged(reason),
@@ -146,7 +146,7 @@ impl Failure {
         }
     }
 
-    pub(super) fn into_error(self) -> io::Error {
+    pub(super) fn into_io(self) -> io::Error {
         match self {
             Self::Purged(reason) => io::Error::new(io::ErrorKind::NotFound, reason),
             Self::Delayed(reason) => io::Error::new(io::ErrorKind::WouldBlock, reason),
@@ -156,105 +156,114 @@ impl Failure {
 }
 
 /// The task that owns a snapshot, and the channels to it.
-struct Job {
-    ticket: u64,
-    options: Option<oneshot::Sender<PartOptions>>,
-    written: watch::Receiver<Option<Written>>,
+struct WriteJob {
+    attempt_id: u64,
+    options_sender: Option<oneshot::Sender<PartOptions>>,
+    outcome: watch::Receiver<Option<WriteOutcome>>,
     _task: JoinSet<()>,
 }
 
-pub(super) struct Holder {
+pub(super) struct HolderService {
     node: Arc<Node>,
-    pub(super) to: Mutex<Option<Arc<Destination>>>,
+    pub(super) destination: Mutex<Option<Arc<Destination>>>,
     /// The last job for each other node and group.
-    jobs: Mutex<BTreeMap<(NodeId, GroupId), Job>>,
+    jobs: Mutex<BTreeMap<(NodeId, GroupId), WriteJob>>,
 }
 
-impl Holder {
-    pub(super) fn new(node: Arc<Node>, to: Option<Arc<Destination>>) -> Self {
-        Self { node, to: Mutex::new(to), jobs: Mutex::default() }
+impl HolderService {
+    pub(super) fn new(node: Arc<Node>, destination: Option<Arc<Destination>>) -> Self {
+        Self { node, destination: Mutex::new(destination), jobs: Mutex::default() }
     }
 
     pub(super) fn register(self: &Arc<Self>, calls: &mut CallRegistry) {
-        calls.register(self, Self::look);
-        calls.register(self, Self::catch_up);
-        calls.register(self, Self::take);
-        calls.register(self, Self::write);
+        calls.register(self, Self::handle_get_positions);
+        calls.register(self, Self::handle_catch_up);
+        calls.register(self, Self::handle_take_snapshot);
+        calls.register(self, Self::handle_write_part);
     }
 
-    fn held(&self, group: GroupId) -> Option<&DataGroup> {
+    fn held_group(&self, group: GroupId) -> Option<&DataGroup> {
         self.node.data_groups.get(&group).filter(|_| self.node.holds(group))
     }
 
-    async fn look(self: Arc<Self>, _: Peer, request: Look) -> Option<Positions> {
-        self.held(request.0).map(Positions::of)
+    async fn handle_get_positions(self: Arc<Self>, _: Peer, request: GetPositions) -> Option<GroupPositions> {
+        self.held_group(request.0).map(GroupPositions::from_group)
     }
 
-    async fn catch_up(self: Arc<Self>, _: Peer, request: CatchUp) -> Option<bool> {
-        let data = self.held(request.0).filter(|_| self.to.lock().is_some())?;
+    async fn handle_catch_up(self: Arc<Self>, _: Peer, request: CatchUp) -> Option<bool> {
+        let data = self.held_group(request.0).filter(|_| self.destination.lock().is_some())?;
         Some(wait_caught_up(&data.group).await)
     }
 
-    async fn take(self: Arc<Self>, peer: Peer, request: Take) -> Option<<Take as Call>::Response> {
-        let taken = self.begin(peer.node, request).await;
-        Some(taken.map_err(|error| Failure::of(&self.node, &error)))
+    async fn handle_take_snapshot(
+        self: Arc<Self>,
+        peer: Peer,
+        request: TakeSnapshot,
+    ) -> Option<<TakeSnapshot as Call>::Response> {
+        let result = self.start_job(peer.node, request).await;
+        Some(result.map_err(|error| RemoteError::from_io(&self.node, &error)))
     }
 
-    async fn begin(&self, sender: NodeId, request: Take) -> io::Result<(String, BTreeSet<PartitionId>)> {
-        let missing = || io::Error::other("its settings have no section [backup]");
-        let to = self.to.lock().clone().ok_or_else(missing)?;
+    async fn start_job(&self, sender: NodeId, request: TakeSnapshot) -> io::Result<(String, BTreeSet<PartitionId>)> {
+        let not_configured = || io::Error::other("its settings have no section [backup]");
+        let destination = self.destination.lock().clone().ok_or_else(not_configured)?;
         let node = Arc::clone(&self.node);
-        let Take { group, ticket, before, is_full } = request;
-        let take = move |_| Source::of_group(&node, group, serde_json::from_str(&before)?, is_full);
-        let source = to.with(&self.node, take).await?;
-        let mut state = serde_json::to_value(&source.now)?;
-        if source.is_forked {
-            state[FORKED] = true.into();
+        let TakeSnapshot { group, attempt_id, previous_summary, is_full } = request;
+        let take =
+            move |_| GroupSnapshot::take_data_group(&node, group, serde_json::from_str(&previous_summary)?, is_full);
+        let snapshot = destination.with_catalog(&self.node, take).await?;
+        let mut summary = serde_json::to_value(&snapshot.current)?;
+        if snapshot.is_forked {
+            summary[FORKED_KEY] = true.into();
         }
-        let taken = (state.to_string(), source.owned.clone());
-        let (options, sent_options) = oneshot::channel();
-        let (done, written) = watch::channel(None);
+        let response = (summary.to_string(), snapshot.owned_partitions.clone());
+        let (options_sender, options_receiver) = oneshot::channel();
+        let (outcome_sender, outcome) = watch::channel(None);
         let mut task = JoinSet::new();
         task.spawn_on(
-            write_on_order(Arc::clone(&self.node), to, source, sent_options, done),
+            write_when_requested(Arc::clone(&self.node), destination, snapshot, options_receiver, outcome_sender),
             &self.node.world.background,
         );
         // Replacing the sender's earlier job ends its task, and so releases its snapshot.
-        self.jobs.lock().insert((sender, group), Job { ticket, options: Some(options), written, _task: task });
-        Ok(taken)
+        self.jobs.lock().insert(
+            (sender, group),
+            WriteJob { attempt_id, options_sender: Some(options_sender), outcome, _task: task },
+        );
+        Ok(response)
     }
 
-    async fn write(self: Arc<Self>, peer: Peer, request: Write) -> Option<Option<Written>> {
-        let mut written = self.pass_on(peer.node, request)?;
-        let is_gone = matches!(timeout(WRITE_WAIT, written.wait_for(Option::is_some)).await, Ok(Err(_)));
-        (!is_gone).then(|| written.borrow().clone())
+    async fn handle_write_part(self: Arc<Self>, peer: Peer, request: WritePart) -> Option<Option<WriteOutcome>> {
+        let mut outcome = self.trigger_job(peer.node, request)?;
+        let is_gone = matches!(timeout(LONG_POLL_TIMEOUT, outcome.wait_for(Option::is_some)).await, Ok(Err(_)));
+        (!is_gone).then(|| outcome.borrow().clone())
     }
 
     /// Tells a job to write, on the first request only. Returns the receiver of its outcome, or `None` if there is no
     /// such job.
-    fn pass_on(&self, sender: NodeId, request: Write) -> Option<watch::Receiver<Option<Written>>> {
+    fn trigger_job(&self, sender: NodeId, request: WritePart) -> Option<watch::Receiver<Option<WriteOutcome>>> {
         let mut jobs = self.jobs.lock();
-        let job = jobs.get_mut(&(sender, request.group)).filter(|job| job.ticket == request.ticket)?;
-        if let Some(options) = job.options.take() {
+        let job = jobs.get_mut(&(sender, request.group)).filter(|job| job.attempt_id == request.attempt_id)?;
+        if let Some(options) = job.options_sender.take() {
             options.send(request.options).ok()?;
         }
-        Some(job.written.clone())
+        Some(job.outcome.clone())
     }
 }
 
-async fn write_on_order(
+async fn write_when_requested(
     node: Arc<Node>,
-    to: Arc<Destination>,
-    source: Source,
-    sent_options: oneshot::Receiver<PartOptions>,
-    done: watch::Sender<Option<Written>>,
+    destination: Arc<Destination>,
+    snapshot: GroupSnapshot,
+    options_receiver: oneshot::Receiver<PartOptions>,
+    outcome_sender: watch::Sender<Option<WriteOutcome>>,
 ) {
-    let Ok(Ok(options)) = timeout(ORDER_WAIT, sent_options).await else { return };
-    let own = Arc::clone(&node);
-    let destination = Arc::clone(&to);
-    let write = move |all: crate::Catalog| {
-        PartWriter { node: &own, to: &destination, store: &*all.store, options: &options }.write(&source)
+    let Ok(Ok(options)) = timeout(WRITE_REQUEST_TIMEOUT, options_receiver).await else { return };
+    let writer_node = Arc::clone(&node);
+    let writer_destination = Arc::clone(&destination);
+    let write = move |catalog: crate::Catalog| {
+        PartWriter { node: &writer_node, destination: &writer_destination, store: &*catalog.store, options: &options }
+            .write(&snapshot)
     };
-    let written = to.with(&node, write).await;
-    done.send_replace(Some(Written::of(&node, written)));
+    let result = destination.with_catalog(&node, write).await;
+    outcome_sender.send_replace(Some(WriteOutcome::from_result(&node, result)));
 }

@@ -3,44 +3,47 @@
 //! The applied analysis replaces the built-in one. A file in `backup.continuity` still counts where it is stricter,
 //! because change control covers that setting, whereas one administrator applies an analysis.
 
-use super::destination::{CONTINUITY, Destination};
+use super::destination::{BUILT_IN_BIA, Destination};
 use bia::{Bia, ContinuityClass, Disruption};
 use model::Tenant;
 use std::sync::{Arc, LazyLock};
 use store::records::recovery_point::AppliedAnalysis;
 
-static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(CONTINUITY).expect("the built-in analysis is valid"));
+static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(BUILT_IN_BIA).expect("the built-in analysis is valid"));
 
 /// The business impact analyses that a node currently follows.
-pub struct Objectives {
+pub struct RecoveryObjectives {
     applied: Option<Arc<AppliedAnalysis>>,
-    to: Option<Arc<Destination>>,
+    destination: Option<Arc<Destination>>,
 }
 
-impl Objectives {
-    pub(super) fn new(applied: Option<Arc<AppliedAnalysis>>, to: Option<Arc<Destination>>) -> Self {
-        Self { applied: applied.filter(|applied| applied.is_binding), to }
+impl RecoveryObjectives {
+    pub(super) fn new(applied: Option<Arc<AppliedAnalysis>>, destination: Option<Arc<Destination>>) -> Self {
+        Self { applied: applied.filter(|applied| applied.is_binding), destination }
     }
 
     /// Returns the analysis that the configuration names, or else the built-in one.
     pub fn configured(&self) -> &Bia {
-        self.to.as_ref().map_or_else(|| &*BUILT_IN, |to| &to.bia)
+        self.destination.as_ref().map_or_else(|| &*BUILT_IN, |destination| &destination.bia)
     }
 
     /// Returns whether the configuration names an analysis.
-    pub fn is_named(&self) -> bool {
-        self.to.as_ref().is_some_and(|to| to.config.continuity.is_some())
+    pub fn has_configured_file(&self) -> bool {
+        self.destination.as_ref().is_some_and(|destination| destination.config.continuity.is_some())
     }
 
     /// Returns the strictest RPO of these tenants in milliseconds; `None` without tenants.
     pub fn rpo_ms(&self, tenants: &[&Tenant], disruption: Disruption) -> Option<u64> {
         let applied = self.applied().and_then(|bia| bia.strictest_rpo_ms(tenants, disruption));
-        applied.into_iter().chain(self.own().and_then(|bia| bia.class_rpo_ms(tenants, disruption))).min()
+        applied
+            .into_iter()
+            .chain(self.configured_if_effective().and_then(|bia| bia.class_rpo_ms(tenants, disruption)))
+            .min()
     }
 
     pub(super) fn class_rpo_ms(&self, class: ContinuityClass, disruption: Disruption) -> u64 {
-        let all = self.applied().into_iter().chain(self.own());
-        all.map(|bia| bia.target(class, disruption).rpo_ms).min().expect("at least one analysis applies")
+        let analyses = self.applied().into_iter().chain(self.configured_if_effective());
+        analyses.map(|bia| bia.target(class, disruption).rpo_ms).min().expect("at least one analysis applies")
     }
 
     pub(super) fn class_name(&self, class: ContinuityClass) -> &str {
@@ -52,7 +55,7 @@ impl Objectives {
     }
 
     /// Returns the configured analysis, unless the applied one replaces it.
-    fn own(&self) -> Option<&Bia> {
-        (self.applied.is_none() || self.is_named()).then(|| self.configured())
+    fn configured_if_effective(&self) -> Option<&Bia> {
+        (self.applied.is_none() || self.has_configured_file()).then(|| self.configured())
     }
 }

@@ -10,12 +10,12 @@
 //! Invariant: a part is returned only if this node held the same replica from the snapshot to the last row. A group
 //! that it does not hold reads as an empty state, which must never pass for a backup.
 
+use super::audit_prefix::has_audit_prefix;
 use super::destination::Destination;
-use super::prefix::has_log_of;
-use crate::blob::list::ListWriter;
-use crate::manifest::{Lists, Part, Partition, State};
+use crate::blob::list::BlobListWriter;
+use crate::manifest::{BlobLists, GroupSummary, ManifestPart, PartitionSummary};
 use crate::segment::Segment;
-use crate::{SegmentWriter, Store};
+use crate::{BackupStore, SegmentWriter};
 use machine::backups::across_moves;
 use machine::backups::dump::{self, StateSummary};
 use machine::backups::rebuild;
@@ -33,79 +33,95 @@ use std::sync::Arc;
 use storage::batch::{Update, Write};
 use storage::{Keyspace, StateStore};
 
-pub const CONTROL: &str = "control";
+pub const CONTROL_PART: &str = "control";
 
 pub fn part_name(group: GroupId) -> String {
-    if group == GroupId::CONTROL { CONTROL.into() } else { format!("data-{}", group.get()) }
+    if group == GroupId::CONTROL { CONTROL_PART.into() } else { format!("data-{}", group.get()) }
 }
 
 /// Returns an error after which the backup is tried again soon. It counts as a failure only if it lasts.
-pub(super) fn delayed(reason: impl Into<String>) -> io::Error {
+pub(super) fn retry_later(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::WouldBlock, reason.into())
 }
 
 /// The state of a group at the time of a backup.
-pub(super) struct Source {
+pub(super) struct GroupSnapshot {
     pub(super) group: GroupId,
-    space: Arc<dyn StateStore>,
+    state_store: Arc<dyn StateStore>,
     /// The summary in the last backup, and in this one.
-    before: State,
-    pub(super) now: State,
+    previous: GroupSummary,
+    pub(super) current: GroupSummary,
     /// The partitions that the group serves; none until the cluster is adopted.
-    pub(super) owned: BTreeSet<PartitionId>,
+    pub(super) owned_partitions: BTreeSet<PartitionId>,
     /// Whether the group lacks the history that it had in the last backup.
     pub(super) is_forked: bool,
     /// The number of times that this node had deleted its replica.
     deletions: u64,
 }
 
-impl Source {
-    pub(super) fn of_group(node: &Node, group: GroupId, mut before: State, is_full: bool) -> io::Result<Self> {
+impl GroupSnapshot {
+    pub(super) fn take_data_group(
+        node: &Node,
+        group: GroupId,
+        mut previous: GroupSummary,
+        is_full: bool,
+    ) -> io::Result<Self> {
         let data = node.data_groups.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
         let deletions = data.group.deletion_count();
-        let mut space = data.machine.read_store();
-        check_held(node, group, deletions)?;
+        let mut state_store = data.machine.read_store();
+        ensure_held(node, group, deletions)?;
         // A full backup scans rows that change, so it needs a frozen state. An increment reads numbered rows up to its
         // summary, which later entries leave alone; if they are purged meanwhile, it fails.
-        let now = if is_full {
-            space = space.frozen_view()?;
-            StateSummary::from_snapshot(&*space)?
+        let current = if is_full {
+            state_store = state_store.frozen_view()?;
+            StateSummary::from_snapshot(&*state_store)?
         } else {
-            data.machine.summary(&summary_of(&before))?
+            data.machine.summary(&from_manifest_summary(&previous))?
         };
-        let owned = match node.is_adopted() {
-            true => {
-                partitions::open_partitions(&*space, group, node.partitioning.partitions, node.partitioning.groups)?
-            }
+        let owned_partitions = match node.is_adopted() {
+            true => partitions::open_partitions(
+                &*state_store,
+                group,
+                node.partitioning.partitions,
+                node.partitioning.groups,
+            )?,
             false => BTreeSet::new(),
         };
-        let mut now = state_of(&now);
+        let mut current = to_manifest_summary(&current);
         let control = node.control();
         for (tenant, residence) in &control.topology.residences {
-            if owned.contains(&node.tenant_partition(*tenant))
+            if owned_partitions.contains(&node.tenant_partition(*tenant))
                 && let Some(owner) = control.tenants.get(tenant)
             {
-                now.copies.insert(
+                current.copies.insert(
                     tenant.get(),
-                    across_moves::tenant_copy_digests(&*space, owner, residence, node.region.id)?,
+                    across_moves::tenant_copy_digests(&*state_store, owner, residence, node.region.id)?,
                 );
             }
         }
-        before.partitions.retain(|partition, _| now.partitions.contains_key(partition));
+        previous.partitions.retain(|partition, _| current.partitions.contains_key(partition));
         // The replica has caught up since that backup, so a shorter log is no lag.
-        let is_forked = has_log_of(&*space, &before)? != Some(true);
+        let is_forked = has_audit_prefix(&*state_store, &previous)? != Some(true);
         // Again, because a replica that was deleted meanwhile reads as an empty state, not as an error.
-        check_held(node, group, deletions)?;
-        Ok(Self { group, space, before, now, owned, is_forked, deletions })
+        ensure_held(node, group, deletions)?;
+        Ok(Self { group, state_store, previous, current, owned_partitions, is_forked, deletions })
     }
 
-    pub(super) fn of_control(node: &Node, before: State) -> io::Result<Self> {
-        let space = node.control.machine.read_store().frozen_view()?;
-        let objects = hex::encode(rebuild::emit_control_objects(&*space, |_| Ok(()))?);
-        let now = State { objects, ..state_of(&StateSummary::from_snapshot(&*space)?) };
+    pub(super) fn take_control_group(node: &Node, previous: GroupSummary) -> io::Result<Self> {
+        let state_store = node.control.machine.read_store().frozen_view()?;
+        let objects = hex::encode(rebuild::emit_control_objects(&*state_store, |_| Ok(()))?);
+        let current = GroupSummary { objects, ..to_manifest_summary(&StateSummary::from_snapshot(&*state_store)?) };
         // This replica may lag: a region that is cut off is backed up too.
-        let is_forked = has_log_of(&*space, &before)? == Some(false);
-        Ok(Self { group: GroupId::CONTROL, space, before, now, owned: BTreeSet::new(), is_forked, deletions: 0 })
+        let is_forked = has_audit_prefix(&*state_store, &previous)? == Some(false);
+        Ok(Self {
+            group: GroupId::CONTROL,
+            state_store,
+            previous,
+            current,
+            owned_partitions: BTreeSet::new(),
+            is_forked,
+            deletions: 0,
+        })
     }
 
     fn is_control(&self) -> bool {
@@ -114,11 +130,11 @@ impl Source {
 }
 
 /// Fails unless this node holds a group, and has not deleted its replica since it counted `deletions`.
-fn check_held(node: &Node, group: GroupId, deletions: u64) -> io::Result<()> {
+fn ensure_held(node: &Node, group: GroupId, deletions: u64) -> io::Result<()> {
     if node.holds(group) && node.data_groups.get(&group).is_none_or(|data| data.group.deletion_count() == deletions) {
         return Ok(());
     }
-    Err(delayed(format!("group {} has left node {}", group.name(), node.local.name)))
+    Err(retry_later(format!("group {} has left node {}", group.name(), node.local.name)))
 }
 
 /// The members of a manifest that decide how its parts are written.
@@ -133,26 +149,26 @@ pub(super) struct PartOptions {
 
 /// The files of a part.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Segments {
+pub(super) struct PartSegments {
     pub(super) full_state: Option<Segment>,
     pub(super) increment: Option<Segment>,
     /// False if an increment was wanted, but its rows are not kept any more. It clears the manifest's `continues`.
     pub(super) is_gapless: bool,
     /// The lists are sent separately, and only if there are any, because nodes of earlier versions do not know them.
     #[serde(skip)]
-    pub(super) blobs: Lists,
+    pub(super) blobs: BlobLists,
 }
 
-impl Segments {
-    pub(super) fn into_part(self, state: State) -> Part {
-        Part { full_state: self.full_state, increment: self.increment, state, blobs: self.blobs }
+impl PartSegments {
+    pub(super) fn into_part(self, summary: GroupSummary) -> ManifestPart {
+        ManifestPart { full_state: self.full_state, increment: self.increment, summary, blobs: self.blobs }
     }
 }
 
 pub(super) struct PartWriter<'a> {
     pub(super) node: &'a Node,
-    pub(super) to: &'a Destination,
-    pub(super) store: &'a dyn Store,
+    pub(super) destination: &'a Destination,
+    pub(super) store: &'a dyn BackupStore,
     pub(super) options: &'a PartOptions,
 }
 
@@ -161,13 +177,15 @@ impl PartWriter<'_> {
     ///
     /// # Errors
     /// Has the kind `NotFound` if rows since the last backup are not kept any more: then only a full one is possible.
-    pub(super) fn write(&self, source: &Source) -> io::Result<Segments> {
+    pub(super) fn write(&self, snapshot: &GroupSnapshot) -> io::Result<PartSegments> {
         let mut increment = None;
         let mut is_gapless = true;
-        let mut blobs = Lists::default();
+        let mut blobs = BlobLists::default();
         // A group in which nothing has happened needs no segment.
-        if self.options.wants_increment && summary_of(&source.before) != summary_of(&source.now) {
-            match self.write_increment(source) {
+        if self.options.wants_increment
+            && from_manifest_summary(&snapshot.previous) != from_manifest_summary(&snapshot.current)
+        {
+            match self.write_increment(snapshot) {
                 Ok((segment, list)) => (increment, blobs.increment) = (Some(segment), list),
                 // A full backup does without the increment. Only points in time since the previous backup are then
                 // lost.
@@ -177,46 +195,47 @@ impl PartWriter<'_> {
         }
         let mut full_state = None;
         if self.options.is_full {
-            let name = format!("{}-whole", part_name(source.group));
+            let name = format!("{}-whole", part_name(snapshot.group));
             let mut out = self.create_segment(&name)?;
-            self.write_description(source, &mut out)?;
-            blobs.full_state = self.with_list(source, &name, &[keys::DATA, keys::AUXILIARY], &mut out, |emit| {
-                dump::emit_full_backup(&*source.space, source.is_control(), emit)
-            })?;
+            self.write_description(snapshot, &mut out)?;
+            blobs.full_state =
+                self.write_rows_and_list(snapshot, &name, &[keys::DATA, keys::AUXILIARY], &mut out, |emit| {
+                    dump::emit_full_backup(&*snapshot.state_store, snapshot.is_control(), emit)
+                })?;
             full_state = Some(out.finish()?);
         }
         // Checked last, so that no rows from after a deletion of the replica pass for the group's.
-        check_held(self.node, source.group, source.deletions)?;
+        ensure_held(self.node, snapshot.group, snapshot.deletions)?;
         assert!(is_gapless || full_state.is_some(), "only a full state can make up for a missing increment");
-        Ok(Segments { full_state, increment, is_gapless, blobs })
+        Ok(PartSegments { full_state, increment, is_gapless, blobs })
     }
 
     pub(super) fn create_segment(&self, name: &str) -> io::Result<SegmentWriter> {
-        SegmentWriter::create(self.store, self.file(name, "age"), &*self.to.cipher)
+        SegmentWriter::create(self.store, self.file_name(name, "age"), &*self.destination.cipher)
     }
 
-    fn file(&self, name: &str, ending: &str) -> String {
+    fn file_name(&self, name: &str, extension: &str) -> String {
         // Two nodes may briefly write a backup of the same number. Only one manifest is stored, and the random tag
         // ensures that it lists the files of its own attempt.
         let mut tag = [0; 4];
         self.node.world.entropy.fill(&mut tag);
-        format!("{}-{name}-{}.{ending}", self.options.prefix, hex::encode(tag))
+        format!("{}-{name}-{}.{extension}", self.options.prefix, hex::encode(tag))
     }
 
     /// Writes the rows that `read` emits to `out`. Returns the list of the blobs in the rows of `listed_keyspaces`.
-    fn with_list(
+    fn write_rows_and_list(
         &self,
-        source: &Source,
+        snapshot: &GroupSnapshot,
         name: &str,
-        listed: &[Keyspace],
+        listed_keyspaces: &[Keyspace],
         out: &mut SegmentWriter,
         read: impl FnOnce(&mut dyn FnMut(Write<'_>) -> io::Result<()>) -> io::Result<()>,
     ) -> io::Result<Option<Segment>> {
         let control = self.node.control();
-        let file = || self.file(name, "list");
-        let mut list = ListWriter::new(self.store, &file);
+        let file = || self.file_name(name, "list");
+        let mut list = BlobListWriter::new(self.store, &file);
         read(&mut |row| {
-            if listed.contains(&row.0) && !source.is_control() {
+            if listed_keyspaces.contains(&row.0) && !snapshot.is_control() {
                 list.push_row(&control, row)?;
             }
             out.push(row)
@@ -225,8 +244,8 @@ impl PartWriter<'_> {
     }
 
     /// Adds the cluster's description to the control plane's part, for those who restore without the cluster.
-    fn write_description(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
-        if !source.is_control() {
+    fn write_description(&self, snapshot: &GroupSnapshot, out: &mut SegmentWriter) -> io::Result<()> {
+        if !snapshot.is_control() {
             return Ok(());
         }
         out.push((keys::META, keys::META_DESCRIPTION, Update::Put(self.node.cluster().to_toml().as_bytes())))
@@ -234,27 +253,28 @@ impl PartWriter<'_> {
 
     /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.
     /// Also returns the list of their blobs.
-    fn write_increment(&self, source: &Source) -> io::Result<(Segment, Option<Segment>)> {
-        let mut before = summary_of(&source.before);
-        let now = summary_of(&source.now);
-        let mut out = self.create_segment(&part_name(source.group))?;
+    fn write_increment(&self, snapshot: &GroupSnapshot) -> io::Result<(Segment, Option<Segment>)> {
+        let mut previous = from_manifest_summary(&snapshot.previous);
+        let current = from_manifest_summary(&snapshot.current);
+        let mut out = self.create_segment(&part_name(snapshot.group))?;
         // An increment is wanted across a move only for a bridge.
-        if before.unlogged_digest != now.unlogged_digest && self.options.is_full && self.node.is_adopted() {
-            before.unlogged_digest = now.unlogged_digest;
-            across_moves::emit_routes(&*source.space, |row| out.push(row))?;
+        if previous.unlogged_digest != current.unlogged_digest && self.options.is_full && self.node.is_adopted() {
+            previous.unlogged_digest = current.unlogged_digest;
+            across_moves::emit_routes(&*snapshot.state_store, |row| out.push(row))?;
         }
-        if source.before.objects != source.now.objects {
-            self.write_description(source, &mut out)?;
-            rebuild::emit_control_objects(&*source.space, |row| out.push(row))?;
+        if snapshot.previous.objects != snapshot.current.objects {
+            self.write_description(snapshot, &mut out)?;
+            rebuild::emit_control_objects(&*snapshot.state_store, |row| out.push(row))?;
         }
-        let list = self.with_list(source, &part_name(source.group), &[keys::CHANGE], &mut out, |emit| {
-            dump::emit_increment(&*source.space, (&before, &now), self.node.region.origin(), emit)
-        })?;
-        if source.is_control() {
+        let list =
+            self.write_rows_and_list(snapshot, &part_name(snapshot.group), &[keys::CHANGE], &mut out, |emit| {
+                dump::emit_increment(&*snapshot.state_store, (&previous, &current), self.node.region.origin(), emit)
+            })?;
+        if snapshot.is_control() {
             // Objects are stored as of now. A restore to an earlier point in time undoes their changes with this log.
-            undo::emit_increment(&*source.space, before.audit_size..now.audit_size, |row| out.push(row))?;
+            undo::emit_increment(&*snapshot.state_store, previous.audit_size..current.audit_size, |row| out.push(row))?;
         } else {
-            self.write_fences(source, &mut out)?;
+            self.write_fences(snapshot, &mut out)?;
         }
         Ok((out.finish()?, list))
     }
@@ -263,44 +283,52 @@ impl PartWriter<'_> {
     ///
     /// A fence is this region's version vector at the erasure. A restored region that repeats the erasure needs it to
     /// tell erased records from new ones with the same keys. It is no change, so the increment would lack it otherwise.
-    fn write_fences(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
+    fn write_fences(&self, snapshot: &GroupSnapshot, out: &mut SegmentWriter) -> io::Result<()> {
         let control = self.node.control();
-        let here = self.node.region.id;
-        let mut open =
-            control.erasures.iter().filter(|(_, one)| one.ended_ms.is_none() && one.subject != ErasureScope::Tenant);
+        let region_id = self.node.region.id;
+        let mut open = control
+            .erasures
+            .iter()
+            .filter(|(_, erasure)| erasure.ended_ms.is_none() && erasure.subject != ErasureScope::Tenant);
         // Start at the first open erasure of records that lacks this region's report, or else after all known ones.
-        let unknown = control.erasures.last_key_value().map_or(0, |(id, _)| id + 1);
-        let first = open.find(|(id, _)| !control.is_fenced(**id, here)).map_or(unknown, |(id, _)| *id);
+        let next_id = control.erasures.last_key_value().map_or(0, |(id, _)| id + 1);
+        let first = open.find(|(id, _)| !control.is_fenced(**id, region_id)).map_or(next_id, |(id, _)| *id);
         let from = keys::erasure(first);
         let to = keys::erasure(u64::MAX);
-        let rows =
-            source.space.scan(keys::AUXILIARY, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
+        let rows = snapshot.state_store.scan(
+            keys::AUXILIARY,
+            Bound::Included(&from),
+            Bound::Included(&to),
+            false,
+            usize::MAX,
+        )?;
         rows.iter().try_for_each(|(key, value)| out.push((keys::AUXILIARY, key, Update::Put(value))))
     }
 }
 
 /// Converts a summary to its form in a manifest.
-pub(crate) fn state_of(summary: &StateSummary) -> State {
+pub(crate) fn to_manifest_summary(summary: &StateSummary) -> GroupSummary {
     let partition = |(id, (vector, hash)): (&PartitionId, &(VersionVector, [u8; 32]))| {
         let vector = vector.iter().map(|(origin, last)| (origin.region.get(), origin.incarnation, last)).collect();
-        (id.get(), Partition { hash: hex::encode(hash), vector })
+        (id.get(), PartitionSummary { hash: hex::encode(hash), vector })
     };
-    State {
+    GroupSummary {
         partitions: summary.partitions.iter().map(partition).collect(),
         audit_size: summary.audit_size,
         audit_root: hex::encode(summary.audit_root),
         event_next: summary.next_event,
         joins: if summary.unlogged_digest == [0; 32] { String::new() } else { hex::encode(summary.unlogged_digest) },
-        ..State::default()
+        ..GroupSummary::default()
     }
 }
 
 /// Returns the summary that a manifest describes.
-pub(super) fn summary_of(state: &State) -> StateSummary {
+pub(super) fn from_manifest_summary(state: &GroupSummary) -> StateSummary {
     let hash = |text: &str| hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
-    let partition = |(id, partition): (&u16, &Partition)| {
+    let partition = |(id, partition): (&u16, &PartitionSummary)| {
         let origins = partition.vector.iter();
-        let vector = origins.map(|(region, begun, last)| (Origin::new(RegionId::new(*region), *begun), *last));
+        let vector =
+            origins.map(|(region, incarnation, last)| (Origin::new(RegionId::new(*region), *incarnation), *last));
         (PartitionId::new(*id), (vector.collect(), hash(&partition.hash)))
     };
     StateSummary {

@@ -1,6 +1,6 @@
 //! The routes for backups.
 
-use super::Scheduler;
+use super::BackupScheduler;
 use crate::types::Backups;
 use api::ApiResult;
 use api::extract::{Query, State};
@@ -14,7 +14,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub fn router() -> OpenApiRouter<Arc<Scheduler>> {
+pub fn router() -> OpenApiRouter<Arc<BackupScheduler>> {
     OpenApiRouter::new().routes(routes!(backups, back_up))
 }
 
@@ -22,7 +22,7 @@ pub fn router() -> OpenApiRouter<Arc<Scheduler>> {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-struct StateQuery {
+struct StatusQuery {
     /// Whether the other regions are asked for their last backups too, for a second at most.
     #[serde(default)]
     others: bool,
@@ -32,12 +32,16 @@ struct StateQuery {
 }
 
 /// Get the schedule of the region's backups, and the last one
-#[utoipa::path(get, path = "/v1/backups", tag = "cluster", params(StateQuery),
+#[utoipa::path(get, path = "/v1/backups", tag = "cluster", params(StatusQuery),
     responses((status = 200, body = Backups)))]
-async fn backups(topic: State<Scheduler>, who: Requester, Query(query): Query<StateQuery>) -> ApiResult<Response> {
-    let mut state = topic.backups(&who, query.others).await?;
+async fn backups(
+    scheduler: State<BackupScheduler>,
+    requester: Requester,
+    Query(query): Query<StatusQuery>,
+) -> ApiResult<Response> {
+    let mut state = scheduler.get_backups(&requester, query.others).await?;
     if query.chains {
-        state.chains = topic.chains().await?;
+        state.chains = scheduler.list_chains().await?;
     }
     json(StatusCode::OK, &state)
 }
@@ -57,6 +61,10 @@ struct BackupQuery {
 /// The response does not wait for the backup: it exists once the moment of `last` has reached `requested_ms`.
 #[utoipa::path(post, path = "/v1/backups", tag = "cluster", params(BackupQuery),
     responses((status = 202, body = Backups)))]
-async fn back_up(topic: State<Scheduler>, who: Requester, Query(query): Query<BackupQuery>) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.back_up(&who, query.full).await?)
+async fn back_up(
+    scheduler: State<BackupScheduler>,
+    requester: Requester,
+    Query(query): Query<BackupQuery>,
+) -> ApiResult<Response> {
+    json(StatusCode::ACCEPTED, &scheduler.request_backup(&requester, query.full).await?)
 }

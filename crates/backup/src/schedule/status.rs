@@ -1,7 +1,7 @@
 //! The state of a region's backups and the requests for one, as every node can read them.
 
 use crate::Manifest;
-use crate::succession::Succession;
+use crate::key_rotation::KeyRotation;
 use api::ApiResult;
 use machine::command::WriteCondition;
 use machine::control::platform;
@@ -14,15 +14,15 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
-/// The row with the [`Status`].
-pub(super) const ROW: &[u8] = b"s";
+/// The row with the [`BackupStatus`].
+pub(super) const STATUS_ROW: &[u8] = b"s";
 /// The row with the [`BlobStatus`].
 pub(super) const BLOBS_ROW: &[u8] = b"b";
 /// The row with the [`KeyRotation`] of the current signing key.
-pub(super) const SUCCESSION_ROW: &[u8] = b"k";
+pub(super) const KEY_ROTATION_ROW: &[u8] = b"k";
 
-pub(super) fn succession(node: &Node) -> Option<Succession> {
-    decode(&node.home_group().machine.task_rows(TASK, SUCCESSION_ROW).ok()?.first()?.1).ok()
+pub(super) fn load_key_rotation(node: &Node) -> Option<KeyRotation> {
+    decode(&node.home_group().machine.task_rows(TASK, KEY_ROTATION_ROW).ok()?.first()?.1).ok()
 }
 
 #[derive(Serialize, Deserialize)]
@@ -32,39 +32,39 @@ impl Call for ReadStatus {
     const NAME: &'static str = "backups.status";
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
-    type Response = Status;
+    type Response = BackupStatus;
 }
 
 /// The outcome of the last attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
+pub struct BackupStatus {
     /// The number of the last backup; 0 if there is none.
     pub number: u64,
     /// Its time, in milliseconds since 1970.
-    pub moment_ms: u64,
+    pub timestamp_ms: u64,
     /// The time of the last full one.
     pub full_ms: u64,
     /// The size of its files.
     pub size_bytes: u64,
     /// The time and the reason if the latest attempt failed.
-    pub failed: Option<(u64, String)>,
+    pub last_failure: Option<(u64, String)>,
 }
 
-impl Status {
+impl BackupStatus {
     /// Returns the status of this node's region.
-    pub fn of(node: &Node) -> io::Result<Self> {
-        let rows = node.home_group().machine.task_rows(TASK, ROW)?;
+    pub fn load(node: &Node) -> io::Result<Self> {
+        let rows = node.home_group().machine.task_rows(TASK, STATUS_ROW)?;
         Ok(rows.first().and_then(|(_, value)| decode(value).ok()).unwrap_or_default())
     }
 
     /// Asks another node for the status of its region.
-    pub async fn ask(node: &Node, other: NodeId) -> Option<Self> {
+    pub async fn fetch(node: &Node, other: NodeId) -> Option<Self> {
         node.call(other, &ReadStatus).await.ok()
     }
 
-    pub(super) fn after(manifest: &Manifest) -> Self {
-        let Manifest { number, moment_ms, full_ms, .. } = *manifest;
-        Self { number, moment_ms, full_ms, size_bytes: manifest.size_bytes(), failed: None }
+    pub(super) fn from_manifest(manifest: &Manifest) -> Self {
+        let Manifest { number, timestamp_ms, full_ms, .. } = *manifest;
+        Self { number, timestamp_ms, full_ms, size_bytes: manifest.size_bytes(), last_failure: None }
     }
 }
 
@@ -83,14 +83,14 @@ pub struct BlobStatus {
 
 impl BlobStatus {
     /// Returns the status of this node's region; `None` until a backup has a bucket.
-    pub fn of(node: &Node) -> Option<Self> {
+    pub fn load(node: &Node) -> Option<Self> {
         decode(&node.home_group().machine.task_rows(TASK, BLOBS_ROW).ok()?.first()?.1).ok()
     }
 }
 
 /// The times of the last requests for an immediate backup, in milliseconds since 1970; 0 if there was none.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Requested {
+pub(crate) struct BackupRequests {
     pub(crate) at_ms: u64,
     /// The last one for a full backup.
     #[serde(default)]
@@ -100,10 +100,10 @@ pub(crate) struct Requested {
     pub(crate) healed_ms: u64,
 }
 
-impl Requested {
-    pub fn of(node: &Node) -> Self {
-        let found = node.json_record(platform::BACKUPS, &node.region.name);
-        found.ok().flatten().map_or_else(Self::default, |(_, found)| found)
+impl BackupRequests {
+    pub fn load(node: &Node) -> Self {
+        let record = node.json_record(platform::BACKUPS, &node.region.name);
+        record.ok().flatten().map_or_else(Self::default, |(_, record)| record)
     }
 
     pub async fn store(self, node: &Node, draft: AuditDraft) -> ApiResult<()> {

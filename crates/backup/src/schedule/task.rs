@@ -5,20 +5,20 @@
 //! Invariant: a backup's digest is in the audit log before its manifest is stored. Only one manifest of each number is
 //! stored, so two nodes that both believe they have the lease do no harm.
 
-use super::audit_log::{RECORD_ATTEMPTS, record};
-use super::copier::Copier;
-use super::demand::{Demands, Span};
+use super::audit_log::{AUDIT_ATTEMPTS_MAX, write_audit_entry};
+use super::copier::BlobCopier;
+use super::demand::{ChainSpan, DemandGuard};
 use super::destination::Destination;
-use super::history::{self, Forked};
-use super::inspection::{Inspector, check_successors};
-use super::part::delayed;
-use super::plan::{self, Plan};
-use super::remote::{Remote, without_leader};
-use super::status::{self, BlobStatus, Requested, Status, TASK};
+use super::history::{self, ForkedError};
+use super::inspection::{ChainInspector, check_successors};
+use super::part::retry_later;
+use super::plan::{self, BackupPlan};
+use super::remote::{RemoteGroup, no_leader_error};
+use super::status::{self, BackupRequests, BackupStatus, BlobStatus, TASK};
 use super::write::{BackupWriter, Delta};
-use super::{Scheduler, recipient, rehearsals, upkeep};
+use super::{BackupScheduler, maintenance, recipient, test_restores};
 use crate::chain::PRECISION_MS;
-use crate::succession::Succession;
+use crate::key_rotation::KeyRotation;
 use crate::{Catalog, Manifest, ManifestError};
 use async_trait::async_trait;
 use futures::future::try_join_all;
@@ -36,65 +36,69 @@ use tokio::runtime::Handle;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while a demand waits for recordings: a tenant's writes may be waiting too.
-const DEMAND_INTERVAL: Duration = Duration::from_millis(100);
+const DEMAND_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time within which all groups should have caught up, in milliseconds, and the number of attempts at that.
 const CATCH_UP_MS_MAX: u64 = 50;
 const CATCH_UP_ATTEMPTS: u32 = 3;
 /// The backoff after a failed backup, and the time for which a backup may be delayed before it counts as failed.
 const RETRY_AFTER_MS: u64 = 30_000;
 /// The longest time for which new entries of audit logs wait, if nothing else is new.
-const AUDIT_EVERY_MS: u64 = 3_600_000;
+const AUDIT_INTERVAL_MS: u64 = 3_600_000;
 /// The same for a new erasure, which a restore would undo.
-const ERASURE_EVERY_MS: u64 = 10_000;
+const ERASURE_INTERVAL_MS: u64 = 10_000;
 /// A backup is overdue after this many intervals, but not before [`OVERDUE_MS_MIN`].
 const OVERDUE_INTERVALS: u64 = 3;
 const OVERDUE_MS_MIN: u64 = 300_000;
 /// The interval at which an overdue backup is recorded again.
 const OVERDUE_REPEAT_MS: u64 = 3_600_000;
 /// The interval at which the recipient is checked for all tenants.
-const RECIPIENT_EVERY_MS: u64 = 60_000;
+const RECIPIENT_CHECK_INTERVAL_MS: u64 = 60_000;
 
 /// Returns the leased tasks of a region that is backed up.
-pub fn tasks(topic: &Arc<Scheduler>) -> Vec<Arc<dyn LeasedTask>> {
-    let Some(to) = topic.holder.to.lock().clone() else { return Vec::new() };
-    let reports =
-        to.zone.map(|zone| Arc::new(rehearsals::Rehearsals { to: Arc::clone(&to), zone }) as Arc<dyn LeasedTask>);
-    let always: [Arc<dyn LeasedTask>; 2] =
-        [Arc::new(BackupTask { to: Arc::clone(&to), topic: Arc::clone(topic) }), Arc::new(upkeep::Upkeep(to))];
-    reports.into_iter().chain(always).collect()
+pub fn leased_tasks(scheduler: &Arc<BackupScheduler>) -> Vec<Arc<dyn LeasedTask>> {
+    let Some(destination) = scheduler.holder.destination.lock().clone() else { return Vec::new() };
+    let monitor = destination.zone_key.map(|zone_key| {
+        Arc::new(test_restores::TestRestoreMonitor { destination: Arc::clone(&destination), zone_key })
+            as Arc<dyn LeasedTask>
+    });
+    let always: [Arc<dyn LeasedTask>; 2] = [
+        Arc::new(BackupTask { destination: Arc::clone(&destination), scheduler: Arc::clone(scheduler) }),
+        Arc::new(maintenance::MaintenanceTask(destination)),
+    ];
+    monitor.into_iter().chain(always).collect()
 }
 
 struct BackupTask {
-    to: Arc<Destination>,
-    topic: Arc<Scheduler>,
+    destination: Arc<Destination>,
+    scheduler: Arc<BackupScheduler>,
 }
 
 /// The work that runs beside the backups under one lease.
-struct Companions<'a> {
-    copier: Copier<'a>,
-    inspector: Inspector<'a>,
-    demands: Demands<'a>,
+struct SideTasks<'a> {
+    copier: BlobCopier<'a>,
+    inspector: ChainInspector<'a>,
+    demands: DemandGuard<'a>,
 }
 
 /// The state of the task under this node's lease.
 #[derive(Default)]
-struct Progress {
+struct TaskState {
     /// The number of the last backup, and its manifest if it can be continued; `None` until the destination was read.
     last: Option<(u64, Option<Manifest>)>,
     /// The time up to which everything is in a backup.
     covered_ms: u64,
     /// This node's time at the last backup under this lease.
-    made_ms: u64,
+    last_backup_ms: u64,
     /// The time since which a backup waits for this node to catch up.
-    waiting_ms: Option<u64>,
+    waiting_since_ms: Option<u64>,
     /// The time of the last attempt if it failed; otherwise 0.
     failed_ms: u64,
     overdue_recorded_ms: u64,
     recipient_checked_ms: u64,
-    status: Status,
+    status: BackupStatus,
     /// The last rotation of the signing key. The region stores it too, so that a lost file is written again with the
     /// same limit.
-    succession: Option<Succession>,
+    key_rotation: Option<KeyRotation>,
 }
 
 #[async_trait]
@@ -108,7 +112,7 @@ impl LeasedTask for BackupTask {
     }
 
     fn revision(&self) -> u64 {
-        self.to.revision
+        self.destination.revision
     }
 
     fn runtime<'a>(&self, world: &'a World) -> Option<&'a Handle> {
@@ -117,118 +121,121 @@ impl LeasedTask for BackupTask {
 
     async fn run(&self, lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let beside = Companions {
-            copier: Copier::new(&node, &self.to, &self.topic.recordings.copies),
-            inspector: Inspector::new(&node, &self.to),
-            demands: Demands::accept(&self.topic.demand),
+        let side_tasks = SideTasks {
+            copier: BlobCopier::new(&node, &self.destination, &self.scheduler.recordings.copies),
+            inspector: ChainInspector::new(&node, &self.destination),
+            demands: DemandGuard::new(&self.scheduler.demands),
         };
         tokio::select! {
             biased;
-            lost = self.run(lease, &beside) => lost,
-            never = beside.copier.run() => match never {},
-            never = beside.inspector.run() => match never {},
+            lost = self.run(lease, &side_tasks) => lost,
+            never = side_tasks.copier.run() => match never {},
+            never = side_tasks.inspector.run() => match never {},
             never = store::replication::lineage::retry_until_confirmed(&node) => match never {},
         }
     }
 }
 
 impl BackupTask {
-    async fn run(&self, mut lease: LeaseHandle, beside: &Companions<'_>) -> LeaseLost {
-        let Companions { copier, inspector, demands } = beside;
+    async fn run(&self, mut lease: LeaseHandle, side_tasks: &SideTasks<'_>) -> LeaseLost {
+        let SideTasks { copier, inspector, demands } = side_tasks;
         let node = Arc::clone(&lease.node);
-        let status = Status::of(&node).unwrap_or_default();
-        let mut blobs = BlobStatus::of(&node);
+        let status = BackupStatus::load(&node).unwrap_or_default();
+        let mut stored_blob_status = BlobStatus::load(&node);
         // A restart covers nothing. Only a region that has never tried gets time for its first backup.
         let now_ms = node.world.clock.wall_ms();
-        let is_new = status == Status::default();
-        let covered_ms = if is_new { now_ms } else { status.moment_ms.min(now_ms) };
-        let mut progress =
-            Progress { covered_ms, status, succession: status::succession(&node), ..Progress::default() };
+        let is_new = status == BackupStatus::default();
+        let covered_ms = if is_new { now_ms } else { status.timestamp_ms.min(now_ms) };
+        let mut state =
+            TaskState { covered_ms, status, key_rotation: status::load_key_rotation(&node), ..TaskState::default() };
         loop {
-            let before = progress.status.clone();
+            let previous_status = state.status.clone();
             let mut rows = Vec::new();
-            let succession = progress.succession;
-            if self.topic.events.get().is_some() {
-                self.tick(&node, &mut progress, beside).await;
+            let previous_rotation = state.key_rotation;
+            if self.scheduler.archive_exporter.get().is_some() {
+                self.tick(&node, &mut state, side_tasks).await;
             }
-            if progress.status != before {
-                rows.push((status::ROW.to_vec(), Some(encode(&progress.status))));
+            if state.status != previous_status {
+                rows.push((status::STATUS_ROW.to_vec(), Some(encode(&state.status))));
             }
-            if let Some(new) = progress.succession.filter(|new| Some(*new) != succession) {
-                rows.push((status::SUCCESSION_ROW.to_vec(), Some(encode(&new))));
+            if let Some(rotation) = state.key_rotation.filter(|rotation| Some(*rotation) != previous_rotation) {
+                rows.push((status::KEY_ROTATION_ROW.to_vec(), Some(encode(&rotation))));
             }
-            if let Some((_, Some(last))) = &progress.last {
+            if let Some((_, Some(last))) = &state.last {
                 copier.observe(last);
                 inspector.observe(last);
             }
-            if let Some(now) = copier.status().filter(|now| blobs.as_ref() != Some(now)) {
-                rows.push((status::BLOBS_ROW.to_vec(), Some(encode(&now))));
-                blobs = Some(now);
+            if let Some(blob_status) =
+                copier.status().filter(|blob_status| stored_blob_status.as_ref() != Some(blob_status))
+            {
+                rows.push((status::BLOBS_ROW.to_vec(), Some(encode(&blob_status))));
+                stored_blob_status = Some(blob_status);
             }
             if !rows.is_empty() && lease.checkpoint(rows, Vec::new()).await.is_err() {
                 return LeaseLost;
             }
             let is_awaited = demands
-                .update(progress.status.failed.as_ref().map(|(_, reason)| reason), |backup, tenant| {
-                    copier.outcome(backup, tenant)
+                .update_states(state.status.last_failure.as_ref().map(|(_, reason)| reason), |backup, tenant| {
+                    copier.backup_state(backup, tenant)
                 });
-            let pause = if is_awaited { DEMAND_INTERVAL } else { node.world.until_next_tick(POLL_INTERVAL) };
-            let _ = tokio::time::timeout(pause, self.to.requested.notified()).await;
+            let interval = if is_awaited { DEMAND_POLL_INTERVAL } else { node.world.until_next_tick(POLL_INTERVAL) };
+            let _ = tokio::time::timeout(interval, self.destination.backup_requested.notified()).await;
         }
     }
 
     /// Makes a backup if one is due, and records its outcome.
-    async fn tick(&self, node: &Arc<Node>, progress: &mut Progress, beside: &Companions<'_>) {
-        let plan = Plan::of(node, &self.topic.objectives());
+    async fn tick(&self, node: &Arc<Node>, state: &mut TaskState, side_tasks: &SideTasks<'_>) {
+        let plan = BackupPlan::for_region(node, &self.scheduler.objectives());
         let now_ms = node.world.clock.wall_ms();
-        let every_ms = plan.every.as_millis() as u64;
-        node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.every.as_secs_f64());
-        if now_ms.abs_diff(progress.recipient_checked_ms) >= RECIPIENT_EVERY_MS {
-            progress.recipient_checked_ms = now_ms;
-            recipient::observe(node, &self.to.config).await;
-            recipient::observe_period(node, self.to.kept_ms()).await;
+        let interval_ms = plan.interval.as_millis() as u64;
+        node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.interval.as_secs_f64());
+        if now_ms.abs_diff(state.recipient_checked_ms) >= RECIPIENT_CHECK_INTERVAL_MS {
+            state.recipient_checked_ms = now_ms;
+            recipient::observe(node, &self.destination.config).await;
+            recipient::observe_period(node, self.destination.retention_ms()).await;
         }
         // After a failure, pause until `RETRY_AFTER_MS` has passed or somebody requests a backup.
-        let is_requested = Requested::of(node).at_ms > progress.failed_ms;
-        if progress.failed_ms == 0 || is_requested || now_ms.abs_diff(progress.failed_ms) >= RETRY_AFTER_MS {
-            match self.back_up_if_due(node, progress, beside, every_ms, now_ms).await {
+        let is_requested = BackupRequests::load(node).at_ms > state.failed_ms;
+        if state.failed_ms == 0 || is_requested || now_ms.abs_diff(state.failed_ms) >= RETRY_AFTER_MS {
+            match self.back_up_if_due(node, state, side_tasks, interval_ms, now_ms).await {
                 // Another node has just made a backup, a node lags, or data moves. That is a failure only if it lasts.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::AlreadyExists)
-                        && now_ms.abs_diff(*progress.waiting_ms.get_or_insert(now_ms)) < RETRY_AFTER_MS =>
+                        && now_ms.abs_diff(*state.waiting_since_ms.get_or_insert(now_ms)) < RETRY_AFTER_MS =>
                 {
                     tracing::debug!(%error, "a backup is delayed");
-                    progress.last = None;
+                    state.last = None;
                 }
                 Ok(()) => {
-                    progress.failed_ms = 0;
-                    progress.overdue_recorded_ms = 0;
-                    progress.waiting_ms = None;
-                    progress.status.failed = None;
+                    state.failed_ms = 0;
+                    state.overdue_recorded_ms = 0;
+                    state.waiting_since_ms = None;
+                    state.status.last_failure = None;
                 }
                 Err(error) => {
                     tracing::error!(%error, "backup failed");
                     node.metrics.backup_failures.inc();
                     // The destination may have changed meanwhile.
-                    progress.last = None;
-                    if progress.failed_ms == 0 {
-                        let _ = record(node, audit::Action::BackupCreate, None, Some(error.to_string())).await;
+                    state.last = None;
+                    if state.failed_ms == 0 {
+                        let _ =
+                            write_audit_entry(node, audit::Action::BackupCreate, None, Some(error.to_string())).await;
                     }
-                    progress.failed_ms = now_ms;
-                    progress.status.failed = Some((now_ms, error.to_string()));
+                    state.failed_ms = now_ms;
+                    state.status.last_failure = Some((now_ms, error.to_string()));
                 }
             }
         }
-        node.metrics.backup_seconds.with_label_values(&["covered_until"]).set(progress.covered_ms as f64 / 1_000.0);
+        node.metrics.backup_seconds.with_label_values(&["covered_until"]).set(state.covered_ms as f64 / 1_000.0);
         // While backups fail and the last one is too old, write that to the audit log once per `OVERDUE_REPEAT_MS`.
-        let overdue_ms = (every_ms * OVERDUE_INTERVALS).max(OVERDUE_MS_MIN);
-        if let Some((_, reason)) = progress.status.failed.clone()
-            && now_ms > progress.covered_ms + overdue_ms
-            && now_ms.abs_diff(progress.overdue_recorded_ms) > OVERDUE_REPEAT_MS
+        let overdue_ms = (interval_ms * OVERDUE_INTERVALS).max(OVERDUE_MS_MIN);
+        if let Some((_, reason)) = state.status.last_failure.clone()
+            && now_ms > state.covered_ms + overdue_ms
+            && now_ms.abs_diff(state.overdue_recorded_ms) > OVERDUE_REPEAT_MS
             // An entry that cannot be written now is written in the next tick.
-            && record(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok()
+            && write_audit_entry(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok()
         {
-            progress.overdue_recorded_ms = now_ms;
+            state.overdue_recorded_ms = now_ms;
         }
     }
 
@@ -238,54 +245,63 @@ impl BackupTask {
     async fn back_up_if_due(
         &self,
         node: &Arc<Node>,
-        progress: &mut Progress,
-        Companions { copier, inspector, demands }: &Companions<'_>,
-        every_ms: u64,
+        state: &mut TaskState,
+        SideTasks { copier, inspector, demands }: &SideTasks<'_>,
+        interval_ms: u64,
         now_ms: u64,
     ) -> io::Result<()> {
-        let requested = Requested::of(node);
-        let open = demands.open();
-        let made_ms = plan::interval_start_ms(progress.status.moment_ms, progress.made_ms, now_ms);
-        let is_requested = (made_ms + 1..=now_ms).contains(&requested.at_ms);
+        let requested = BackupRequests::load(node);
+        let pending_demands = demands.pending();
+        let interval_start_ms = plan::interval_start_ms(state.status.timestamp_ms, state.last_backup_ms, now_ms);
+        let is_requested = (interval_start_ms + 1..=now_ms).contains(&requested.at_ms);
         // A move's last increment holds up writes, and follows a backup that was inspected.
-        let is_urgent =
-            node.topology().residences.values().any(|one| one.moving.as_ref().is_some_and(|to| to.barrier.is_some()));
-        let is_relied_on = is_requested || !open.is_empty() && !is_urgent;
-        let is_broken = matches!(&progress.last, Some((_, Some(last))) if inspector.is_broken(last));
+        let is_urgent = node
+            .topology()
+            .residences
+            .values()
+            .any(|residence| residence.moving.as_ref().is_some_and(|tenant_move| tenant_move.barrier.is_some()));
+        let is_relied_on = is_requested || !pending_demands.is_empty() && !is_urgent;
+        let is_broken = matches!(&state.last, Some((_, Some(last))) if inspector.is_broken(last));
         // The content of the destination may have changed.
-        if progress.last.is_none() || is_broken || (progress.status.full_ms + 1..=now_ms).contains(&requested.full_ms) {
-            self.find_last(node, progress, inspector, now_ms).await?;
+        if state.last.is_none() || is_broken || (state.status.full_ms + 1..=now_ms).contains(&requested.full_ms) {
+            self.load_last_backup(node, state, inspector, now_ms).await?;
         }
-        let (number, last) = progress.last.clone().unwrap_or_default();
+        let (number, last) = state.last.clone().unwrap_or_default();
         if let Some(last) = last.as_ref().filter(|_| is_relied_on) {
             inspector.inspect(last).await?;
-            copier.compare_again();
+            copier.request_comparison();
         }
         let last = last.filter(|last| !inspector.is_broken(last));
         let (is_due, is_full) = match &last {
             None => (true, true),
             Some(last) => {
-                let kind = Delta::since(node, last).await;
+                let delta = Delta::since(node, last).await;
                 // No new data, and no restore or new incarnation since: the last backup still covers everything.
-                if kind < Delta::Data && super::history::can_continue(node, last) {
-                    progress.covered_ms = now_ms;
+                if delta < Delta::Data && super::history::can_continue(node, last) {
+                    state.covered_ms = now_ms;
                 }
-                let made_ms = plan::interval_start_ms(last.moment_ms, progress.made_ms, now_ms);
+                let interval_start_ms = plan::interval_start_ms(last.timestamp_ms, state.last_backup_ms, now_ms);
                 // Ticks are not exactly a second apart, so round to the nearest one.
-                let since_ms = now_ms - made_ms + POLL_INTERVAL.as_millis() as u64 / 2;
-                let is_old = now_ms >= last.full_ms + u64::from(self.to.config.full_every_days) * DAY_MS;
+                let elapsed_ms = now_ms - interval_start_ms + POLL_INTERVAL.as_millis() as u64 / 2;
+                let is_old = now_ms >= last.full_ms + u64::from(self.destination.config.full_every_days) * DAY_MS;
                 // Backups of older feature versions have no `keep_days`, and lack the archive.
                 let is_outdated = last.keep_days == 0;
                 let wants_full = (last.full_ms + 1..=now_ms).contains(&requested.full_ms);
                 let is_full = is_old
                     || is_outdated
-                    || is_ahead(last.moment_ms, now_ms)
+                    || is_future_dated(last.timestamp_ms, now_ms)
                     || wants_full
                     || !super::history::can_continue(node, last);
-                let is_due = kind == Delta::Data && since_ms >= every_ms
-                    || kind == Delta::Audit && since_ms >= AUDIT_EVERY_MS
-                    || since_ms >= ERASURE_EVERY_MS && has_new_erasure(node, last.moment_ms, now_ms);
-                (is_due || is_full || !open.is_empty() || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
+                let is_due = delta == Delta::Data && elapsed_ms >= interval_ms
+                    || delta == Delta::Audit && elapsed_ms >= AUDIT_INTERVAL_MS
+                    || elapsed_ms >= ERASURE_INTERVAL_MS && has_new_erasure(node, last.timestamp_ms, now_ms);
+                (
+                    is_due
+                        || is_full
+                        || !pending_demands.is_empty()
+                        || (interval_start_ms + 1..=now_ms).contains(&requested.at_ms),
+                    is_full,
+                )
             }
         };
         if !is_due {
@@ -293,123 +309,151 @@ impl BackupTask {
         }
         // The destination may have been emptied, or its disk swapped.
         let ends: Vec<u64> = last.iter().flat_map(|last| [last.full, last.number]).collect();
-        let damage =
-            self.to.with(node, move |all| damage(ends.iter().try_for_each(|end| all.manifest(*end).map(drop)))).await?;
+        let damage = self
+            .destination
+            .with_catalog(node, move |catalog| {
+                split_damage(ends.iter().try_for_each(|end| catalog.manifest(*end).map(drop)))
+            })
+            .await?;
         if let Some((last, damage)) = last.as_ref().zip(damage.as_ref()) {
-            inspector.report(last.full, damage).await?;
+            inspector.report_broken(last.full, damage).await?;
         }
         let last = last.filter(|_| damage.is_none());
         let is_full = is_full || damage.is_some();
         if last.is_none() {
-            copier.compare_again();
+            copier.request_comparison();
         }
-        let mut remote = Remote::all(node).await?;
+        let mut remote = RemoteGroup::find_all(node).await?;
         let now_ms = catch_up(node, &mut remote).await?;
         // Within a chain, times ascend although the nodes' clocks differ a little. A wrong time begins an era instead.
-        let last_ms = progress.status.moment_ms;
-        let is_full = is_full || is_ahead(last_ms, now_ms);
-        let moment_ms = if is_ahead(last_ms, now_ms) { now_ms } else { now_ms.max(last_ms) };
+        let last_ms = state.status.timestamp_ms;
+        let is_full = is_full || is_future_dated(last_ms, now_ms);
+        let timestamp_ms = if is_future_dated(last_ms, now_ms) { now_ms } else { now_ms.max(last_ms) };
         let writer = BackupWriter {
-            events: self.topic.events.get().cloned().flatten(),
+            archive_exporter: self.scheduler.archive_exporter.get().cloned().flatten(),
             node: Arc::clone(node),
-            to: Arc::clone(&self.to),
-            number,
+            destination: Arc::clone(&self.destination),
+            last_number: number,
             last,
             is_full,
-            moment_ms,
+            timestamp_ms,
             remote,
         };
         let full = writer.last.as_ref().map_or(0, |last| last.full);
         let manifest = match self.back_up(node, writer, copier).await {
-            Err(error) if error.get_ref().is_some_and(|cause| cause.is::<Forked>()) => {
-                inspector.report(full, &error).await?;
-                return Err(delayed(error.to_string()));
+            Err(error) if error.get_ref().is_some_and(|cause| cause.is::<ForkedError>()) => {
+                inspector.report_broken(full, &error).await?;
+                return Err(retry_later(error.to_string()));
             }
-            written => written?,
+            result => result?,
         };
-        progress.covered_ms = now_ms;
-        progress.made_ms = now_ms;
-        progress.status = Status::after(&manifest);
-        observe(node, &manifest, last_ms);
-        demands.note_backup(&open, Span::up_to(&manifest));
-        progress.last = Some((manifest.number, Some(manifest)));
+        state.covered_ms = now_ms;
+        state.last_backup_ms = now_ms;
+        state.status = BackupStatus::from_manifest(&manifest);
+        update_metrics(node, &manifest, last_ms);
+        demands.record_backup(&pending_demands, ChainSpan::up_to(&manifest));
+        state.last = Some((manifest.number, Some(manifest)));
         Ok(())
     }
 
-    async fn find_last(
+    async fn load_last_backup(
         &self,
         node: &Node,
-        progress: &mut Progress,
-        inspector: &Inspector<'_>,
+        state: &mut TaskState,
+        inspector: &ChainInspector<'_>,
         now_ms: u64,
     ) -> io::Result<()> {
-        let known = progress.status.number;
-        if let Some(key) = self.to.own_key.clone() {
-            let noted = progress.succession;
-            let first = node.audit_key.verifying_key();
-            progress.succession =
-                Some(self.to.with(node, move |all| succeed(&all, &key, noted, (first, known))).await?);
+        let known_number = state.status.number;
+        if let Some(key) = self.destination.configured_key.clone() {
+            let stored_rotation = state.key_rotation;
+            let initial_key = node.audit_key.verifying_key();
+            state.key_rotation = Some(
+                self.destination
+                    .with_catalog(node, move |catalog| {
+                        ensure_key_rotation(&catalog, &key, stored_rotation, (initial_key, known_number))
+                    })
+                    .await?,
+            );
         }
-        let (number, mut found) =
-            self.to.with(node, move |all| read_last(&all, known).map_err(io::Error::other)).await?;
-        if known > 0 && found.as_ref().is_none_or(|found| !super::history::can_continue(node, found)) {
-            self.explain_end(node, inspector, known).await?;
+        let (number, mut last) = self
+            .destination
+            .with_catalog(node, move |catalog| read_last_manifest(&catalog, known_number).map_err(io::Error::other))
+            .await?;
+        if known_number > 0 && last.as_ref().is_none_or(|last| !super::history::can_continue(node, last)) {
+            self.report_lost_chain(node, inspector, known_number).await?;
         }
         // The region does not remember this backup: its node stopped just after making it, or it is from another
         // history.
         if let Some(other) =
-            found.as_ref().filter(|found| found.number > known && super::history::can_continue(node, found))
-            && !history::has_made(node, other).await?
+            last.as_ref().filter(|last| last.number > known_number && super::history::can_continue(node, last))
+            && !history::is_in_audit_log(node, other).await?
         {
-            inspector.report(other.full, &Forked(number)).await?;
-            found = None;
+            inspector.report_broken(other.full, &ForkedError(number)).await?;
+            last = None;
         }
-        if let Some(found) = &found {
-            progress.covered_ms = found.moment_ms.min(now_ms);
-            progress.status = Status { failed: progress.status.failed.take(), ..Status::after(found) };
+        if let Some(last) = &last {
+            state.covered_ms = last.timestamp_ms.min(now_ms);
+            state.status =
+                BackupStatus { last_failure: state.status.last_failure.take(), ..BackupStatus::from_manifest(last) };
         }
-        progress.last = Some((number, found));
+        state.last = Some((number, last));
         Ok(())
     }
 
     /// Raises the alert if the region's last backup is gone, or is followed by another's. After a restore, the backups
     /// of the earlier history are neither.
-    async fn explain_end(&self, node: &Node, inspector: &Inspector<'_>, known: u64) -> io::Result<()> {
-        let (full, checked) = match self.to.with(node, move |all| Ok(all.manifest(known))).await? {
-            Ok(own) if !super::history::can_continue(node, &own) => return Ok(()),
-            Ok(own) => (own.full, self.to.with(node, move |all| Ok(check_successors(&all, &own))).await?),
-            Err(error) => (known, Err(error)),
-        };
-        match damage(checked)? {
-            Some(damage) => inspector.report(full, &damage).await,
+    async fn report_lost_chain(
+        &self,
+        node: &Node,
+        inspector: &ChainInspector<'_>,
+        known_number: u64,
+    ) -> io::Result<()> {
+        let (full, result) =
+            match self.destination.with_catalog(node, move |catalog| Ok(catalog.manifest(known_number))).await? {
+                Ok(manifest) if !super::history::can_continue(node, &manifest) => return Ok(()),
+                Ok(manifest) => (
+                    manifest.full,
+                    self.destination
+                        .with_catalog(node, move |catalog| Ok(check_successors(&catalog, &manifest)))
+                        .await?,
+                ),
+                Err(error) => (known_number, Err(error)),
+            };
+        match split_damage(result)? {
+            Some(damage) => inspector.report_broken(full, &damage).await,
             None => Ok(()),
         }
     }
 
     /// Writes the segments, the audit log entry, then the manifest.
-    async fn back_up(&self, node: &Arc<Node>, writer: BackupWriter, copier: &Copier<'_>) -> io::Result<Manifest> {
-        recipient::require(node, &self.to.config)?;
+    async fn back_up(&self, node: &Arc<Node>, writer: BackupWriter, copier: &BlobCopier<'_>) -> io::Result<Manifest> {
+        recipient::ensure_allowed(node, &self.destination.config)?;
         let manifest = writer.run().await?;
         if manifest.is_full() && node.control().has_shared_archive {
-            copier.copy_events(&manifest).await?;
+            copier.copy_archive_files(&manifest).await?;
         }
         let number = manifest.number;
         let full = manifest.is_full();
         let bytes = manifest.size_bytes();
-        recipient::count(node, &self.to.config, bytes);
+        recipient::count_delivery(node, &self.destination.config, bytes);
         // The digest is in the audit log before the backup can be used, so that none exists unrecorded.
-        let new =
+        let details =
             serde_json::json!({"number": number, "full": full, "bytes": bytes, "manifest_blake3": manifest.digest()});
         let mut attempts = 1;
         // A change of leaders or a brief overload must not waste what was written.
-        while let Err(error) = record(node, audit::Action::BackupCreate, Some(new.to_string()), None).await {
+        while let Err(error) =
+            write_audit_entry(node, audit::Action::BackupCreate, Some(details.to_string()), None).await
+        {
             attempts += 1;
-            if attempts > RECORD_ATTEMPTS {
+            if attempts > AUDIT_ATTEMPTS_MAX {
                 return Err(error);
             }
         }
-        let key = self.to.signing_key(node);
-        let manifest = self.to.with(node, move |all| manifest.store(&*all.store, &key).map(|()| manifest)).await?;
+        let key = self.destination.signing_key(node);
+        let manifest = self
+            .destination
+            .with_catalog(node, move |catalog| manifest.store(&*catalog.store, &key).map(|()| manifest))
+            .await?;
         tracing::info!(number, full, bytes, "the region was backed up");
         Ok(manifest)
     }
@@ -420,19 +464,19 @@ fn has_new_erasure(node: &Node, last_ms: u64, now_ms: u64) -> bool {
 }
 
 /// Returns whether the time of a backup is so far in the future that its clock or this one is wrong.
-const fn is_ahead(moment_ms: u64, now_ms: u64) -> bool {
-    moment_ms > now_ms + PRECISION_MS
+const fn is_future_dated(timestamp_ms: u64, now_ms: u64) -> bool {
+    timestamp_ms > now_ms + PRECISION_MS
 }
 
 /// Updates the metrics after a backup, and warns if the one before has a later time.
-fn observe(node: &Node, manifest: &Manifest, last_ms: u64) {
-    if let ahead_ms @ 1.. = last_ms.saturating_sub(manifest.moment_ms) {
+fn update_metrics(node: &Node, manifest: &Manifest, last_ms: u64) {
+    if let ahead_ms @ 1.. = last_ms.saturating_sub(manifest.timestamp_ms) {
         tracing::warn!(
             ahead_ms,
             "an earlier backup is dated in the future, so a new chain has begun: check the clocks"
         );
     }
-    let size = |what| node.metrics.backup_bytes.with_label_values(&[what]);
+    let size = |label| node.metrics.backup_bytes.with_label_values(&[label]);
     size("last").set(manifest.size_bytes() as f64);
     if manifest.is_full() {
         size("full").set(manifest.size_bytes() as f64);
@@ -440,59 +484,63 @@ fn observe(node: &Node, manifest: &Manifest, last_ms: u64) {
 }
 
 /// Returns the number of the last backup, and its manifest unless that is damaged or gone. The region remembers the
-/// number `known`, which is not used again.
-fn read_last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), ManifestError> {
-    let Some(numbers) = all.numbers(known)? else { return Ok((known, None)) };
-    match all.manifest(*numbers.end()) {
+/// number `known_number`, which is not used again.
+fn read_last_manifest(catalog: &Catalog, known_number: u64) -> Result<(u64, Option<Manifest>), ManifestError> {
+    let Some(numbers) = catalog.numbers(known_number)? else { return Ok((known_number, None)) };
+    match catalog.manifest(*numbers.end()) {
         // If the region has never written here and can read nothing, these are the backups of another cluster.
-        Err(error) if error.is_damage() && (known > 0 || all.last_readable(numbers.clone())?.is_some()) => {
+        Err(error) if error.is_damage() && (known_number > 0 || catalog.last_readable(numbers.clone())?.is_some()) => {
             tracing::error!(%error, "the last backup is damaged: a full one follows");
             Ok((*numbers.end(), None))
         }
-        found => Ok((*numbers.end(), Some(found?))),
+        manifest => Ok((*numbers.end(), Some(manifest?))),
     }
 }
 
 /// Returns the rotation to the current key, and stores it if the destination lacks it. The former key is that of
 /// `stored_rotation`, or else `initial_key`; it stays valid for the backups that the region remembers.
-fn succeed(
-    all: &Catalog,
+fn ensure_key_rotation(
+    catalog: &Catalog,
     key: &SigningKey,
-    noted: Option<Succession>,
-    (first, known): (VerifyingKey, u64),
-) -> io::Result<Succession> {
-    if let Some(stored) = all.succession(&all.signer)? {
+    stored_rotation: Option<KeyRotation>,
+    (initial_key, known_number): (VerifyingKey, u64),
+) -> io::Result<KeyRotation> {
+    if let Some(stored) = catalog.read_key_rotation(&catalog.signer)? {
         return Ok(stored);
     }
     // A restored region remembers none.
-    let through = if known > 0 { known } else { all.numbers(0)?.map_or(0, |numbers| *numbers.end()) };
-    let new = Succession { signer: all.signer, former: noted.map_or(first, |noted| noted.signer), through };
-    let note = noted.filter(|noted| noted.signer == all.signer).unwrap_or(new);
-    all.succeed(&note, key).map(|()| note)
+    let through = if known_number > 0 { known_number } else { catalog.numbers(0)?.map_or(0, |numbers| *numbers.end()) };
+    let new = KeyRotation {
+        signer: catalog.signer,
+        former: stored_rotation.map_or(initial_key, |stored_rotation| stored_rotation.signer),
+        through,
+    };
+    let rotation = stored_rotation.filter(|stored_rotation| stored_rotation.signer == catalog.signer).unwrap_or(new);
+    catalog.store_key_rotation(&rotation, key).map(|()| rotation)
 }
 
 /// Separates damage from a failure to reach the store.
-fn damage(checked: Result<(), ManifestError>) -> io::Result<Option<ManifestError>> {
-    match checked {
+fn split_damage(result: Result<(), ManifestError>) -> io::Result<Option<ManifestError>> {
+    match result {
         Err(error) if !error.is_damage() => Err(io::Error::other(error)),
-        checked => Ok(checked.err()),
+        result => Ok(result.err()),
     }
 }
 
 /// Waits until the nodes that write have applied all that the region had acknowledged at some time. Returns that time.
-async fn catch_up(node: &Node, remote: &mut [Remote]) -> io::Result<u64> {
+async fn catch_up(node: &Node, remote: &mut [RemoteGroup]) -> io::Result<u64> {
     // A region that is cut off is backed up with the control plane as it knows it.
     if node.control.group.has_live_leader() {
         wait_caught_up(&node.control.group).await;
     }
-    let mut since_ms = 0;
+    let mut started_ms = 0;
     // A full backup also contains writes that arrive during the wait, so a long wait is repeated with a later time.
     for _ in 0..CATCH_UP_ATTEMPTS {
-        since_ms = node.world.clock.wall_ms();
+        started_ms = node.world.clock.wall_ms();
         for (group, data) in node.data_groups.iter() {
-            let is_own = remote.iter().all(|other| other.group != *group);
-            if is_own && !wait_caught_up(&data.group).await {
-                return Err(without_leader(*group));
+            let is_local = remote.iter().all(|other| other.group != *group);
+            if is_local && !wait_caught_up(&data.group).await {
+                return Err(no_leader_error(*group));
             }
         }
         let mut others = Vec::new();
@@ -500,9 +548,9 @@ async fn catch_up(node: &Node, remote: &mut [Remote]) -> io::Result<u64> {
             others.push(other.catch_up(node));
         }
         try_join_all(others).await?;
-        if node.world.clock.wall_ms() <= since_ms + CATCH_UP_MS_MAX {
+        if node.world.clock.wall_ms() <= started_ms + CATCH_UP_MS_MAX {
             break;
         }
     }
-    Ok(since_ms)
+    Ok(started_ms)
 }

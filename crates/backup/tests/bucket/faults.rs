@@ -1,52 +1,55 @@
 //! Faults of a bucket: transient ones are retried, and permanent ones produce an error with advice.
 
-use crate::proxy::Fault::{self, Cut, Lose, Refuse};
+use crate::proxy::Fault::{self, LoseResponse, Refuse, TruncateResponse};
 use crate::server::SERVER;
-use crate::{COMPLIANCE, LARGE_BYTES, bucket, holds, lines, noise, open, open_uploads, read, write};
-use backup::{BucketStore, Store as _};
+use crate::{
+    COMPLIANCE, LARGE_BYTES, create_bucket, credentials_text, has_content, open_store, pending_uploads, random_bytes,
+    read, write,
+};
+use backup::{BackupStore as _, BucketStore};
 use std::io::{self, ErrorKind};
 
-const PASSING: [Fault; 4] =
-    [Refuse(429, "TooManyRequests"), Refuse(400, "RequestTimeout"), Refuse(409, "OperationAborted"), Lose];
+const TRANSIENT_FAULTS: [Fault; 4] =
+    [Refuse(429, "TooManyRequests"), Refuse(400, "RequestTimeout"), Refuse(409, "OperationAborted"), LoseResponse];
 
 #[track_caller]
-fn says(error: &io::Error, kind: ErrorKind, words: &str) {
-    let said = error.to_string();
-    assert!(error.kind() == kind && said.starts_with("s3://") && said.contains(words), "{error:?}");
-    assert!(!said.contains("Signature=") && !said.contains(&SERVER.key.secret_key), "{said}");
+fn assert_error(error: &io::Error, kind: ErrorKind, expected_text: &str) {
+    let message = error.to_string();
+    assert!(error.kind() == kind && message.starts_with("s3://") && message.contains(expected_text), "{error:?}");
+    assert!(!message.contains("Signature=") && !message.contains(&SERVER.key.secret_key), "{message}");
 }
 
 /// Returns the errors of all kinds of requests.
-fn errors(store: &BucketStore) -> [io::Error; 6] {
+fn request_errors(store: &BucketStore) -> [io::Error; 6] {
     [
         write(store, "c/eu/1", b"x").unwrap_err(),
         write(store, "c/eu/1", &vec![0; LARGE_BYTES]).unwrap_err(),
         read(store, "c/eu/1").unwrap_err(),
         store.list("c/eu", "").unwrap_err(),
         store.remove(&["c/eu/1".into()]).unwrap_err(),
-        store.lock().unwrap_err(),
+        store.default_lock().unwrap_err(),
     ]
 }
 
 #[test]
-fn a_wrong_key_and_a_missing_bucket_are_named() {
-    let (_, proxy) = bucket("wrong", None);
-    let key = lines(&SERVER.key);
+fn errors_name_wrong_key_and_missing_bucket() {
+    let (_, proxy) = create_bucket("wrong", None);
+    let key = credentials_text(&SERVER.key);
     let keys = [&SERVER.key.secret_key, &SERVER.key.key_id].map(|part| key.replace(part, "wrong"));
     for wrong in keys.into_iter().chain([format!("{key}aws_session_token = wrong")]) {
-        for error in errors(&open(&proxy, "wrong", &wrong, None).unwrap()) {
-            says(&error, ErrorKind::PermissionDenied, "the credentials are wrong");
+        for error in request_errors(&open_store(&proxy, "wrong", &wrong, None).unwrap()) {
+            assert_error(&error, ErrorKind::PermissionDenied, "the credentials are wrong");
         }
     }
-    for error in errors(&open(&proxy, "missing", &key, None).unwrap()) {
-        says(&error, ErrorKind::InvalidInput, "there is no such bucket");
+    for error in request_errors(&open_store(&proxy, "missing", &key, None).unwrap()) {
+        assert_error(&error, ErrorKind::InvalidInput, "there is no such bucket");
     }
 }
 
 #[test]
-fn a_refusal_that_lasts_says_what_to_do() {
-    let (store, proxy) = bucket("refusing", None);
-    for (fault, kind, words) in [
+fn permanent_errors_include_advice() {
+    let (store, proxy) = create_bucket("refusing", None);
+    for (fault, kind, expected_text) in [
         (Refuse(507, "XMinioStorageFull"), ErrorKind::StorageFull, "the bucket is full: make room"),
         (Refuse(403, "QuotaExceeded"), ErrorKind::StorageFull, "the bucket is full: make room"),
         (Refuse(403, "AccessDenied"), ErrorKind::PermissionDenied, "the credentials do not permit this"),
@@ -54,90 +57,97 @@ fn a_refusal_that_lasts_says_what_to_do() {
         (Refuse(301, "PermanentRedirect"), ErrorKind::InvalidInput, "another region"),
         (Refuse(400, "AuthorizationHeaderMalformed"), ErrorKind::InvalidInput, "another region"),
     ] {
-        says(&proxy.always(("PUT", ""), fault, || write(&store, "small", b"x")).unwrap_err(), kind, words);
+        assert_error(
+            &proxy.with_permanent_fault(("PUT", ""), fault, || write(&store, "small", b"x")).unwrap_err(),
+            kind,
+            expected_text,
+        );
     }
-    let large = || write(&store, "large", &noise(LARGE_BYTES));
-    let error = proxy.always(("POST", "uploadId"), Refuse(200, "QuotaExceeded"), large).unwrap_err();
-    says(&error, ErrorKind::StorageFull, "the bucket is full: make room");
-    assert_eq!((open_uploads("refusing"), read(&store, "large").unwrap_err().kind()), (0, ErrorKind::NotFound));
+    let large = || write(&store, "large", &random_bytes(LARGE_BYTES));
+    let error = proxy.with_permanent_fault(("POST", "uploadId"), Refuse(200, "QuotaExceeded"), large).unwrap_err();
+    assert_error(&error, ErrorKind::StorageFull, "the bucket is full: make room");
+    assert_eq!((pending_uploads("refusing"), read(&store, "large").unwrap_err().kind()), (0, ErrorKind::NotFound));
 }
 
 #[test]
-fn a_server_that_never_answers_is_not_taken_for_damage() {
-    let (store, proxy) = bucket("silent", None);
-    let error = proxy.always(("GET", ""), Lose, || read(&store, "file")).unwrap_err();
-    says(&error, ErrorKind::TimedOut, "the bucket does not answer");
+fn silent_server_is_timeout_not_damage() {
+    let (store, proxy) = create_bucket("silent", None);
+    let error = proxy.with_permanent_fault(("GET", ""), LoseResponse, || read(&store, "file")).unwrap_err();
+    assert_error(&error, ErrorKind::TimedOut, "the bucket does not answer");
 }
 
 #[test]
-fn a_small_file_survives_each_passing_fault_and_is_stored_once() {
-    let (store, proxy) = bucket("passing-small", COMPLIANCE);
-    for (number, fault) in PASSING.into_iter().enumerate() {
+fn small_upload_survives_transient_faults_without_duplicates() {
+    let (store, proxy) = create_bucket("passing-small", COMPLIANCE);
+    for (number, fault) in TRANSIENT_FAULTS.into_iter().enumerate() {
         let name = format!("c/eu/{number}");
-        proxy.with(&[(("PUT", ""), fault)], || write(&store, &name, b"x")).unwrap();
-        assert!(proxy.with(&[(("GET", ""), fault)], || holds(&store, &name, b"x")), "{fault:?}");
+        proxy.with_faults(&[(("PUT", ""), fault)], || write(&store, &name, b"x")).unwrap();
+        assert!(proxy.with_faults(&[(("GET", ""), fault)], || has_content(&store, &name, b"x")), "{fault:?}");
         assert!(store.versions(&name).is_empty(), "{fault:?}");
     }
 }
 
 #[test]
-fn a_server_that_knows_no_checksums_gets_none_from_then_on() {
-    let (store, proxy) = bucket("plain", None);
+fn checksums_are_dropped_if_server_rejects_them() {
+    let (store, proxy) = create_bucket("plain", None);
     let unknown = Refuse(400, "Unsupported header x-amz-sdk-checksum-algorithm");
-    proxy.with(&[(("PUT", ""), unknown)], || write(&store, "1", b"x").and_then(|()| write(&store, "2", b"x"))).unwrap();
-    let checked: Vec<bool> =
-        proxy.seen(("PUT", "")).iter().map(|put| put.header("x-amz-checksum-sha256").is_some()).collect();
-    assert_eq!(checked, [true, false, false]);
+    proxy
+        .with_faults(&[(("PUT", ""), unknown)], || write(&store, "1", b"x").and_then(|()| write(&store, "2", b"x")))
+        .unwrap();
+    let has_checksum: Vec<bool> =
+        proxy.requests(("PUT", "")).iter().map(|put| put.header("x-amz-checksum-sha256").is_some()).collect();
+    assert_eq!(has_checksum, [true, false, false]);
 }
 
 #[test]
-fn a_file_that_appears_during_an_upload_is_not_overwritten() {
-    let (store, proxy) = bucket("raced", None);
+fn concurrently_created_file_is_not_overwritten() {
+    let (store, proxy) = create_bucket("raced", None);
     write(&store, "file", b"first").unwrap();
-    let second = proxy.with(&[(("HEAD", ""), Refuse(404, "NoSuchKey"))], || write(&store, "file", b"second"));
-    says(&second.unwrap_err(), ErrorKind::AlreadyExists, "file already exists");
-    assert!(holds(&store, "file", b"first"));
+    let second = proxy.with_faults(&[(("HEAD", ""), Refuse(404, "NoSuchKey"))], || write(&store, "file", b"second"));
+    assert_error(&second.unwrap_err(), ErrorKind::AlreadyExists, "file already exists");
+    assert!(has_content(&store, "file", b"first"));
 }
 
 #[test]
-fn a_large_file_survives_passing_faults_at_each_step() {
-    let (store, proxy) = bucket("passing-large", COMPLIANCE);
-    let large = noise(LARGE_BYTES);
-    let begin = ("POST", "?uploads");
+fn multipart_upload_survives_transient_faults() {
+    let (store, proxy) = create_bucket("passing-large", COMPLIANCE);
+    let large = random_bytes(LARGE_BYTES);
+    let start = ("POST", "?uploads");
     let part = ("PUT", "partNumber=2");
     let end = ("POST", "uploadId");
-    let mut faults = vec![(begin, PASSING[0]), (end, Refuse(200, "InternalError")), (end, PASSING[2])];
-    faults.extend(PASSING.map(|fault| (part, fault)));
-    proxy.with(&faults, || write(&store, "1", &large)).unwrap();
+    let mut faults =
+        vec![(start, TRANSIENT_FAULTS[0]), (end, Refuse(200, "InternalError")), (end, TRANSIENT_FAULTS[2])];
+    faults.extend(TRANSIENT_FAULTS.map(|fault| (part, fault)));
+    proxy.with_faults(&faults, || write(&store, "1", &large)).unwrap();
     // Some servers forget an upload as soon as it is complete.
     let forgotten = (end, Refuse(404, "NoSuchUpload"));
-    proxy.with(&[(end, Lose), forgotten], || write(&store, "2", &large)).unwrap();
-    assert!(holds(&store, "1", &large) && holds(&store, "2", &large));
-    assert!(proxy.with(&[forgotten], || write(&store, "3", &large)).is_err(), "it was never completed");
-    assert_eq!(open_uploads("passing-large"), 0);
+    proxy.with_faults(&[(end, LoseResponse), forgotten], || write(&store, "2", &large)).unwrap();
+    assert!(has_content(&store, "1", &large) && has_content(&store, "2", &large));
+    assert!(proxy.with_faults(&[forgotten], || write(&store, "3", &large)).is_err(), "it was never completed");
+    assert_eq!(pending_uploads("passing-large"), 0);
 }
 
 #[test]
-fn listings_locks_and_removals_survive_passing_faults() {
-    let (store, proxy) = bucket("passing-other", COMPLIANCE);
+fn listings_locks_and_removals_survive_transient_faults() {
+    let (store, proxy) = create_bucket("passing-other", COMPLIANCE);
     write(&store, "c/eu/1", b"x").unwrap();
-    for fault in [PASSING[0], Lose, Cut] {
-        assert_eq!(proxy.with(&[(("GET", ""), fault)], || store.list("c/eu", "")).unwrap().names, ["c/eu/1"]);
-        assert!(proxy.with(&[(("GET", ""), fault)], || store.lock()).unwrap().is_some());
+    for fault in [TRANSIENT_FAULTS[0], LoseResponse, TruncateResponse] {
+        assert_eq!(proxy.with_faults(&[(("GET", ""), fault)], || store.list("c/eu", "")).unwrap().names, ["c/eu/1"]);
+        assert!(proxy.with_faults(&[(("GET", ""), fault)], || store.default_lock()).unwrap().is_some());
     }
-    let faults = [Refuse(200, "InternalError"), PASSING[2]].map(|fault| (("POST", "?delete"), fault));
-    proxy.with(&faults, || store.remove(&["c/eu/1".into()])).unwrap();
-    assert_eq!(proxy.with(&[(("GET", ""), Refuse(503, "SlowDown"))], || store.versions("c/eu/1")).len(), 1);
+    let faults = [Refuse(200, "InternalError"), TRANSIENT_FAULTS[2]].map(|fault| (("POST", "?delete"), fault));
+    proxy.with_faults(&faults, || store.remove(&["c/eu/1".into()])).unwrap();
+    assert_eq!(proxy.with_faults(&[(("GET", ""), Refuse(503, "SlowDown"))], || store.versions("c/eu/1")).len(), 1);
 }
 
 #[test]
-fn a_cut_download_goes_on_where_it_was_as_long_as_it_advances() {
-    let (store, proxy) = bucket("cut", None);
-    let content = noise(1 << 20);
+fn interrupted_download_resumes_while_it_progresses() {
+    let (store, proxy) = create_bucket("cut", None);
+    let content = random_bytes(1 << 20);
     write(&store, "file", &content).unwrap();
     // More interruptions than `object_store` retries by itself.
-    let cuts = [(("GET", ""), Cut); 6];
-    assert!(proxy.with(&cuts, || holds(&store, "file", &content)));
-    let ranges: Vec<bool> = proxy.seen(("GET", "")).iter().map(|get| get.header("range").is_some()).collect();
+    let cuts = [(("GET", ""), TruncateResponse); 6];
+    assert!(proxy.with_faults(&cuts, || has_content(&store, "file", &content)));
+    let ranges: Vec<bool> = proxy.requests(("GET", "")).iter().map(|get| get.header("range").is_some()).collect();
     assert_eq!(ranges, [false, true, true, true, true, true, true]);
 }

@@ -9,7 +9,7 @@ mod server;
 mod versions;
 mod wire;
 
-use backup::{Access, BucketStore, Credentials, Store};
+use backup::{BackupStore, BucketAccess, BucketStore, Credentials};
 use object_store::aws::AwsCredential;
 use proxy::Proxy;
 use server::{REGION, SERVER};
@@ -21,14 +21,14 @@ const COMPLIANCE: Option<&str> = Some("<Mode>COMPLIANCE</Mode><Days>30</Days>");
 const LARGE_BYTES: usize = (8 << 20) + 1_000;
 
 /// Creates a bucket, and returns a store below the prefix `of/main` with its proxy.
-fn bucket(name: &str, retention: Option<&str>) -> (BucketStore, Proxy) {
-    SERVER.create(name, retention);
+fn create_bucket(name: &str, retention: Option<&str>) -> (BucketStore, Proxy) {
+    SERVER.create_bucket(name, retention);
     let proxy = Proxy::start();
-    (open(&proxy, name, &lines(&SERVER.key), None).unwrap(), proxy)
+    (open_store(&proxy, name, &credentials_text(&SERVER.key), None).unwrap(), proxy)
 }
 
-fn open(proxy: &Proxy, bucket: &str, credentials: &str, profile: Option<&str>) -> io::Result<BucketStore> {
-    let access = Access {
+fn open_store(proxy: &Proxy, bucket: &str, credentials: &str, profile: Option<&str>) -> io::Result<BucketStore> {
+    let access = BucketAccess {
         endpoint: format!("http://{}", proxy.address),
         is_virtual_host: false,
         region: REGION.into(),
@@ -39,36 +39,36 @@ fn open(proxy: &Proxy, bucket: &str, credentials: &str, profile: Option<&str>) -
 }
 
 /// Formats a key as in `~/.aws/credentials`.
-fn lines(key: &AwsCredential) -> String {
+fn credentials_text(key: &AwsCredential) -> String {
     let token = key.token.as_ref().map(|token| format!("aws_session_token = {token}\n")).unwrap_or_default();
     format!("aws_access_key_id = {}\naws_secret_access_key = {}\n{token}", key.key_id, key.secret_key)
 }
 
 /// Returns bytes that neither repeat nor can be compressed.
-fn noise(size_bytes: usize) -> Vec<u8> {
+fn random_bytes(size_bytes: usize) -> Vec<u8> {
     let mut bytes = vec![0; size_bytes];
     blake3::Hasher::new().finalize_xof().fill(&mut bytes);
     bytes
 }
 
-fn write(store: &dyn Store, name: &str, content: &[u8]) -> io::Result<()> {
+fn write(store: &dyn BackupStore, name: &str, content: &[u8]) -> io::Result<()> {
     let mut upload = store.create(name)?;
     upload.write_all(content)?;
     upload.commit()
 }
 
-fn read(store: &dyn Store, name: &str) -> io::Result<Vec<u8>> {
+fn read(store: &dyn BackupStore, name: &str) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     store.open(name, None)?.read_to_end(&mut content)?;
     Ok(content)
 }
 
 /// Returns whether a file has this content. A failed comparison would print megabytes.
-fn holds(store: &dyn Store, name: &str, content: &[u8]) -> bool {
+fn has_content(store: &dyn BackupStore, name: &str, content: &[u8]) -> bool {
     read(store, name).unwrap() == content
 }
 
 /// Returns the number of uploads in parts that were neither completed nor aborted.
-fn open_uploads(bucket: &str) -> usize {
-    SERVER.s3(&format!("GET /{bucket}?uploads"), b"").all("UploadId").len()
+fn pending_uploads(bucket: &str) -> usize {
+    SERVER.s3_request(&format!("GET /{bucket}?uploads"), b"").xml_values("UploadId").len()
 }

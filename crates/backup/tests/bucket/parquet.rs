@@ -12,21 +12,21 @@ use serde_json::json;
 use std::sync::Arc;
 
 #[tokio::test]
-async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
-    SERVER.create("lake", COMPLIANCE);
+async fn sink_uploads_to_locked_bucket_with_session_token() {
+    SERVER.create_bucket("lake", COMPLIANCE);
     let proxy = Proxy::start();
     let key = SERVER.temporary_key("lake");
     let folder = tempfile::tempdir().unwrap();
-    let file = |name: &str, text: &str| {
+    let write_file = |name: &str, text: &str| {
         std::fs::write(folder.path().join(name), format!("{text}\n")).unwrap();
         folder.path().join(name)
     };
     let sink = |token: &str| {
         let config = json!({"bucket": {
             "url": format!("http://{}/lake/events", proxy.address),
-            "key_id": file("id", &key.key_id),
-            "key_secret": file("secret", &key.secret_key),
-            "session_token": file("token", token),
+            "key_id": write_file("id", &key.key_id),
+            "key_secret": write_file("secret", &key.secret_key),
+            "session_token": write_file("token", token),
         }});
         ParquetSink::open("lake", &serde_json::from_value(config).unwrap()).unwrap()
     };
@@ -37,9 +37,9 @@ async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
     let rows = Arc::new(vec![ExportRow { entry, line: None }]);
 
     let refused = sink("another token").put(&[], Arc::clone(&rows)).await;
-    assert!(matches!(&refused, Err(SinkError::Temporary(why)) if why.contains("InvalidToken")), "{refused:?}");
+    assert!(matches!(&refused, Err(SinkError::Temporary(reason)) if reason.contains("InvalidToken")), "{refused:?}");
     sink(key.token.as_ref().unwrap()).put(&[], Arc::clone(&rows)).await.unwrap();
     let expected = export::encode_files(&rows, false).unwrap().remove(0);
-    let stored = SERVER.s3(&format!("GET /lake/events/{}", expected.path.replace('=', "%3D")), b"");
+    let stored = SERVER.s3_request(&format!("GET /lake/events/{}", expected.path.replace('=', "%3D")), b"");
     assert_eq!((stored.header("x-amz-object-lock-mode"), &stored.body[..]), (Some("COMPLIANCE"), &expected.bytes[..]));
 }

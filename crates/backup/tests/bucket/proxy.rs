@@ -1,7 +1,7 @@
 //! A proxy in front of the server. It makes the checks of Amazon that moto lacks, injects faults and records requests.
 
 use crate::server::SERVER;
-use crate::wire::Message;
+use crate::wire::HttpMessage;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use parking_lot::Mutex;
@@ -15,24 +15,24 @@ pub enum Fault {
     /// Responds with this status and code. The server sees nothing.
     Refuse(u16, &'static str),
     /// The server does the work, and its response is lost.
-    Lose,
+    LoseResponse,
     /// The connection breaks in the middle of the response's body.
-    Cut,
+    TruncateResponse,
 }
 
 /// A method, and a text in the path or query.
-pub type Pattern = (&'static str, &'static str);
+pub type RequestPattern = (&'static str, &'static str);
 
 pub struct Proxy {
     pub address: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<ProxyState>>,
 }
 
 #[derive(Default)]
-struct State {
-    faults: Vec<(Pattern, Fault)>,
+struct ProxyState {
+    faults: Vec<(RequestPattern, Fault)>,
     /// The requests so far, without their bodies.
-    seen: Vec<Message>,
+    requests: Vec<HttpMessage>,
 }
 
 impl Proxy {
@@ -51,16 +51,16 @@ impl Proxy {
     }
 
     /// Runs `work`, and injects each fault into one matching request. Panics if a fault is not used.
-    pub fn with<T>(&self, faults: &[(Pattern, Fault)], work: impl FnOnce() -> T) -> T {
+    pub fn with_faults<T>(&self, faults: &[(RequestPattern, Fault)], work: impl FnOnce() -> T) -> T {
         self.state.lock().faults = faults.to_vec();
         let result = work();
-        let left = std::mem::take(&mut self.state.lock().faults);
-        assert!(left.is_empty(), "of {faults:?}, no request met {left:?}");
+        let unused = std::mem::take(&mut self.state.lock().faults);
+        assert!(unused.is_empty(), "of {faults:?}, no request met {unused:?}");
         result
     }
 
     /// Runs `work`, and injects the fault into all matching requests.
-    pub fn always<T>(&self, pattern: Pattern, fault: Fault, work: impl FnOnce() -> T) -> T {
+    pub fn with_permanent_fault<T>(&self, pattern: RequestPattern, fault: Fault, work: impl FnOnce() -> T) -> T {
         self.state.lock().faults = vec![(pattern, fault); 100];
         let result = work();
         self.state.lock().faults.clear();
@@ -68,28 +68,32 @@ impl Proxy {
     }
 
     /// Returns the matching requests so far.
-    pub fn seen(&self, pattern: Pattern) -> Vec<Message> {
-        self.state.lock().seen.iter().filter(|request| fits(request, pattern)).cloned().collect()
+    pub fn requests(&self, pattern: RequestPattern) -> Vec<HttpMessage> {
+        self.state.lock().requests.iter().filter(|request| matches_pattern(request, pattern)).cloned().collect()
     }
 }
 
-fn fits(request: &Message, (method, text): Pattern) -> bool {
-    request.line.starts_with(method) && request.line.contains(text)
+fn matches_pattern(request: &HttpMessage, (method, text): RequestPattern) -> bool {
+    request.start_line.starts_with(method) && request.start_line.contains(text)
 }
 
-fn serve(client: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
-    let request = Message::read_request(client)?;
+fn serve(client: &TcpStream, state: &Mutex<ProxyState>) -> io::Result<()> {
+    let request = HttpMessage::read_request(client)?;
     let fault = {
         let mut state = state.lock();
-        state.seen.push(Message { line: request.line.clone(), headers: request.headers.clone(), body: Vec::new() });
-        let place = state.faults.iter().position(|(pattern, _)| fits(&request, *pattern));
-        place.map(|place| state.faults.remove(place).1)
+        state.requests.push(HttpMessage {
+            start_line: request.start_line.clone(),
+            headers: request.headers.clone(),
+            body: Vec::new(),
+        });
+        let index = state.faults.iter().position(|(pattern, _)| matches_pattern(&request, *pattern));
+        index.map(|index| state.faults.remove(index).1)
     };
-    match refusal(&request).or(fault) {
+    match validate_like_amazon(&request).or(fault) {
         None => request.send(SERVER.address)?.write(client),
-        Some(Fault::Refuse(status, code)) => Message::error(status, code).write(client),
-        Some(Fault::Lose) => request.send(SERVER.address).map(drop),
-        Some(Fault::Cut) => {
+        Some(Fault::Refuse(status, code)) => HttpMessage::error(status, code).write(client),
+        Some(Fault::LoseResponse) => request.send(SERVER.address).map(drop),
+        Some(Fault::TruncateResponse) => {
             let mut response = request.send(SERVER.address)?;
             response.body.truncate(response.body.len() / 2);
             response.write(client)
@@ -98,8 +102,9 @@ fn serve(client: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
 }
 
 /// Refuses headers that the signature leaves out, and digests that are not those of the body.
-fn refusal(request: &Message) -> Option<Fault> {
-    let signed = request.header("authorization").and_then(|all| all.split_once("SignedHeaders=")?.1.split(',').next());
+fn validate_like_amazon(request: &HttpMessage) -> Option<Fault> {
+    let signed =
+        request.header("authorization").and_then(|value| value.split_once("SignedHeaders=")?.1.split(',').next());
     let is_signed = |name: &str| signed.unwrap_or_default().split(';').any(|signed| signed == name);
     let needs_signature = |name: &str| name == "content-md5" || name.starts_with("x-amz-");
     if signed.is_none() || request.headers.iter().any(|(name, _)| needs_signature(name) && !is_signed(name)) {
@@ -110,26 +115,27 @@ fn refusal(request: &Message) -> Option<Fault> {
     if checksum.is_none() && request.header("x-amz-sdk-checksum-algorithm").is_some() {
         return Some(Fault::Refuse(400, "InvalidRequest"));
     }
-    let is_right = request.header("x-amz-content-sha256") == Some(&hex::encode(digest))
+    let is_valid = request.header("x-amz-content-sha256") == Some(&hex::encode(digest))
         && checksum.is_none_or(|checksum| checksum == BASE64.encode(digest));
-    (!is_right).then_some(Fault::Refuse(400, "BadDigest"))
+    (!is_valid).then_some(Fault::Refuse(400, "BadDigest"))
 }
 
 #[test]
-fn the_proxy_refuses_what_amazon_refuses_and_the_server_alone_takes() {
+fn proxy_enforces_amazon_checks_that_moto_skips() {
     let proxy = Proxy::start();
-    SERVER.create("planted", None);
-    let put = |headers: &[(&str, &str)]| SERVER.signed("s3", "PUT /planted/file", headers, b"x");
-    let statuses = |request: &Message| [proxy.address, SERVER.address].map(|to| request.send(to).unwrap().status());
+    SERVER.create_bucket("planted", None);
+    let put = |headers: &[(&str, &str)]| SERVER.sign("s3", "PUT /planted/file", headers, b"x");
+    let statuses =
+        |request: &HttpMessage| [proxy.address, SERVER.address].map(|address| request.send(address).unwrap().status());
     for (name, value) in [("content-md5", "ndTkYSaMgDT1yFZOFVxnpg=="), ("x-amz-meta-by", "tests")] {
         assert_eq!(statuses(&put(&[(name, value)])), [200, 200], "{name}, signed");
         let mut unsigned = put(&[]);
         unsigned.headers.push((name.into(), value.into()));
         assert_eq!(statuses(&unsigned), [403, 200], "{name}, not signed");
     }
-    assert_eq!(statuses(&Message { body: b"y".to_vec(), ..put(&[]) }), [400, 200], "another body");
+    assert_eq!(statuses(&HttpMessage { body: b"y".to_vec(), ..put(&[]) }), [400, 200], "another body");
     assert_eq!(
-        statuses(&Message { line: "PUT /planted/other HTTP/1.1".into(), ..put(&[]) }),
+        statuses(&HttpMessage { start_line: "PUT /planted/other HTTP/1.1".into(), ..put(&[]) }),
         [403, 403],
         "another name"
     );

@@ -5,36 +5,36 @@ use std::net::{SocketAddr, TcpStream};
 
 /// A request or a response.
 #[derive(Clone, Debug, Default)]
-pub struct Message {
+pub struct HttpMessage {
     /// The first line.
-    pub line: String,
+    pub start_line: String,
     /// The headers, with names in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Message {
+impl HttpMessage {
     /// Returns an error as S3 writes it.
     pub fn error(status: u16, code: &str) -> Self {
         let body = format!("<Error><Code>{code}</Code><Message>said by the proxy</Message></Error>").into_bytes();
         Self {
-            line: format!("HTTP/1.1 {status} x"),
+            start_line: format!("HTTP/1.1 {status} x"),
             headers: vec![("content-length".into(), body.len().to_string())],
             body,
         }
     }
 
-    pub fn read_request(from: &TcpStream) -> io::Result<Self> {
-        let mut from = BufReader::new(from);
-        let mut request = Self::read_head(&mut from)?;
+    pub fn read_request(reader: &TcpStream) -> io::Result<Self> {
+        let mut reader = BufReader::new(reader);
+        let mut request = Self::read_head(&mut reader)?;
         request.body = vec![0; request.header("content-length").map_or(0, |length| length.parse().unwrap())];
-        from.read_exact(&mut request.body)?;
+        reader.read_exact(&mut request.body)?;
         Ok(request)
     }
 
-    fn read_head(from: &mut impl BufRead) -> io::Result<Self> {
-        let mut lines = from.lines();
-        let mut message = Self { line: lines.next().ok_or(io::ErrorKind::UnexpectedEof)??, ..Self::default() };
+    fn read_head(reader: &mut impl BufRead) -> io::Result<Self> {
+        let mut lines = reader.lines();
+        let mut message = Self { start_line: lines.next().ok_or(io::ErrorKind::UnexpectedEof)??, ..Self::default() };
         while let Some((name, value)) = lines.next().transpose()?.as_ref().and_then(|line| line.split_once(':')) {
             message.headers.push((name.to_lowercase(), value.trim().to_owned()));
         }
@@ -42,19 +42,19 @@ impl Message {
         Ok(message)
     }
 
-    pub fn write(&self, mut to: &TcpStream) -> io::Result<()> {
+    pub fn write(&self, mut stream: &TcpStream) -> io::Result<()> {
         let headers: Vec<String> = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-        let head = format!("{}\r\n{}connection: close\r\n\r\n", self.line, headers.concat());
-        to.write_all(&[head.as_bytes(), &self.body].concat())
+        let head = format!("{}\r\n{}connection: close\r\n\r\n", self.start_line, headers.concat());
+        stream.write_all(&[head.as_bytes(), &self.body].concat())
     }
 
     /// Sends a request, and returns the response.
-    pub fn send(&self, to: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect(to)?;
+    pub fn send(&self, address: SocketAddr) -> io::Result<Self> {
+        let stream = TcpStream::connect(address)?;
         self.write(&stream)?;
-        let mut from = BufReader::new(stream);
-        let mut response = Self::read_head(&mut from)?;
-        from.read_to_end(&mut response.body)?;
+        let mut reader = BufReader::new(stream);
+        let mut response = Self::read_head(&mut reader)?;
+        reader.read_to_end(&mut response.body)?;
         Ok(response)
     }
 
@@ -63,11 +63,11 @@ impl Message {
     }
 
     pub fn status(&self) -> u16 {
-        self.line.split(' ').nth(1).unwrap().parse().unwrap()
+        self.start_line.split(' ').nth(1).unwrap().parse().unwrap()
     }
 
     /// Returns the texts of the XML elements of this name.
-    pub fn all(&self, name: &str) -> Vec<String> {
+    pub fn xml_values(&self, name: &str) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.body);
         let tag = format!("<{name}>");
         text.split(&tag).skip(1).map(|rest| rest.split('<').next().unwrap().to_owned()).collect()

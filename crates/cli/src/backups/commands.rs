@@ -206,7 +206,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
                 // A backup that continues its predecessor names that one's digest.
                 let before = manifests.last().filter(|before| one.continues && before.number + 1 == number);
                 let is_gap = before.is_some_and(|before| one.previous != Some(before.digest()));
-                faults.extend(is_gap.then(|| ManifestError::Gap(catalog.name(number))));
+                faults.extend(is_gap.then(|| ManifestError::Gap(catalog.manifest_name(number))));
                 manifests.push(one);
             }
             Err(error) if error.is_damage() => faults.push(error),
@@ -214,7 +214,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
         }
     }
     let view = |one: &Manifest| {
-        json!({"number": one.number, "full": one.is_full(), "moment_ms": one.moment_ms, "bytes": one.size_bytes(),
+        json!({"number": one.number, "full": one.is_full(), "moment_ms": one.timestamp_ms, "bytes": one.size_bytes(),
             "node": one.node, "blake3": one.digest(), "continues": one.continues})
     };
     let row = |one: &Manifest| {
@@ -223,7 +223,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
             (true, true) => "full",
             (true, false) => "full, after a gap",
         };
-        cells![one.number, backup::time(one.moment_ms), kind, one.size_bytes(), one.node]
+        cells![one.number, backup::format_time(one.timestamp_ms), kind, one.size_bytes(), one.node]
     };
     match as_json {
         true => println!("{}", serde_json::to_string_pretty(&manifests.iter().map(view).collect::<Vec<_>>())?),
@@ -246,7 +246,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
 
 fn describe(backups: &Backups, opening: &Opening) -> Result<()> {
     opening.check_place(backups)?;
-    print!("{}", scratch::description(&opening.source(backups)?, opening.scratch())?.to_toml());
+    print!("{}", scratch::cluster_description(&opening.source(backups)?, opening.scratch())?.to_toml());
     Ok(())
 }
 
@@ -262,9 +262,9 @@ fn verify(backups: &Backups, opening: &Opening) -> Result<()> {
     let progress = |size_bytes| advance(&bar, size_bytes);
     let result = match &source {
         Some(source) => {
-            scratch::rehearse(source, &chain, None, opening.scratch(), &progress).map(|done| Some(done.blobs))
+            scratch::test_restore(source, &chain, None, opening.scratch(), &progress).map(|done| Some(done.blobs))
         }
-        None => backup::restore::check(&catalog, &chain, &progress).map(|()| None),
+        None => backup::restore::verify_chain(&catalog, &chain, &progress).map(|()| None),
     };
     bar.finish_and_clear();
     let outcome = match result? {

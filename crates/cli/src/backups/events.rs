@@ -6,7 +6,7 @@
 use crate::connection::Client;
 use crate::terminal::show::{self, cells, plain};
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backup::restore::Source;
+use backup::restore::RestoreSource;
 use holdfast_client::Method;
 use recordings::types::{LostEventFile, LostEventFiles, RestoreProgress, RestoreState};
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ pub(crate) fn table(files: &[LostEventFile]) -> String {
     show::table(["file", "tenant", "hour", "events"], files.iter().map(row))
 }
 
-pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
+pub(super) async fn restore(client: &Client, source: &RestoreSource) -> Result<()> {
     let mut lost: LostEventFiles = client.read(PATH).await?;
     let region = lost.region.clone();
     ensure!(
@@ -32,7 +32,7 @@ pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
         "these are the backups of {0}, and the node is in {region}: give the --api of a node in {0}",
         source.catalog.region
     );
-    let read = block_in_place(|| source.event_files())?;
+    let read = block_in_place(|| source.event_file_reader())?;
     let mut tried = BTreeSet::new();
     let mut restored = Vec::new();
     let mut failed = 0;

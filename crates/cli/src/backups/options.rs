@@ -6,9 +6,9 @@
 
 use crate::terminal::show::{self, parse_time};
 use anyhow::{Context as _, Result, bail, ensure};
-use backup::restore::Source;
+use backup::restore::RestoreSource;
 use backup::schedule::destination::BucketConfig;
-use backup::{Catalog, Identities, Store};
+use backup::{BackupStore, Catalog, Identities};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use keyring::{SigningKey, VerifyingKey};
@@ -96,7 +96,11 @@ pub fn advance(bar: &ProgressBar, size_bytes: u64) {
 
 /// Formats the age of a backup. It is the only sign that later backups were removed from the location.
 pub fn age(of: &backup::Manifest) -> String {
-    format!("it is of {}, {} ago", backup::time(of.moment_ms), show::span(show::now_ms().saturating_sub(of.moment_ms)))
+    format!(
+        "it is of {}, {} ago",
+        backup::format_time(of.timestamp_ms),
+        show::span(show::now_ms().saturating_sub(of.timestamp_ms))
+    )
 }
 
 impl Opening {
@@ -120,7 +124,7 @@ impl Opening {
         // Without the keys of a handover, since that may have been made for the private key itself.
         let cipher = self.identities()?;
         let catalog = backups.catalog()?;
-        let alone = Source { catalog, cipher, at_ms: None, defect: model::PlantedDefect::NONE };
+        let alone = RestoreSource { catalog, cipher, at_ms: None, defect: model::PlantedDefect::NONE };
         match alone.is_strict(&cluster) {
             Ok(true) => bail!("{STRICT_MODE}"),
             Ok(false) => Ok(true),
@@ -130,12 +134,12 @@ impl Opening {
     }
 
     /// Opens the backups with the private key, or with the keys of a handover. `PlantedDefect::NONE`: no test bug is planted.
-    pub fn source(&self, backups: &Backups) -> Result<Source> {
+    pub fn source(&self, backups: &Backups) -> Result<RestoreSource> {
         let identities = self.identities()?;
         let catalog = backups.catalog()?;
         let mut at_ms = backups.at;
         if let Some(path) = &self.handover {
-            let taken = std::fs::read(path).and_then(|handover| identities.take_over(handover));
+            let taken = std::fs::read(path).and_then(|handover| identities.import_handover(handover));
             let subject: Handover = serde_json::from_str(&taken.with_context(|| path.display().to_string())?)?;
             let Handover { cluster, region, .. } = &subject;
             ensure!(
@@ -145,7 +149,7 @@ impl Opening {
             );
             at_ms = subject.at_ms;
         }
-        Ok(Source { catalog, cipher: identities, at_ms, defect: model::PlantedDefect::NONE })
+        Ok(RestoreSource { catalog, cipher: identities, at_ms, defect: model::PlantedDefect::NONE })
     }
 }
 
@@ -170,12 +174,12 @@ pub(super) fn read_identities(path: &Path) -> Result<Arc<Identities>> {
 impl Backups {
     /// Rejects `--at` if a later backup is dated in the future, or if it lies in a gap without `--accept-gap`. The time
     /// of a handover was checked when the handover was made.
-    pub(super) fn check_time(&self, source: &Source) -> Result<()> {
+    pub(super) fn check_time(&self, source: &RestoreSource) -> Result<()> {
         if self.at.is_none() {
             return Ok(());
         }
-        source.refuse_future(show::now_ms())?;
-        if self.accept_gap { Ok(()) } else { source.refuse_gap() }
+        source.ensure_not_future_dated(show::now_ms())?;
+        if self.accept_gap { Ok(()) } else { source.ensure_no_gap() }
     }
 
     /// Returns the configuration that was given, with the cluster's description.
@@ -188,7 +192,7 @@ impl Backups {
         Ok(self.config.as_deref().map(Config::load).transpose()?)
     }
 
-    fn store(&self, from: &str) -> Result<Arc<dyn Store>> {
+    fn store(&self, from: &str) -> Result<Arc<dyn BackupStore>> {
         let bucket = self.endpoint.clone().filter(|_| from.starts_with("s3://")).map(|endpoint| BucketConfig {
             endpoint,
             region: self.bucket_region.clone(),
@@ -198,7 +202,7 @@ impl Backups {
             role: self.bucket_role,
             authority: self.authority.clone(),
         });
-        let access = bucket.as_ref().map(BucketConfig::access).transpose()?;
+        let access = bucket.as_ref().map(BucketConfig::load_access).transpose()?;
         Ok(backup::open(from, access.as_ref())?)
     }
 
@@ -213,7 +217,7 @@ impl Backups {
                     (None, own) => own
                         .as_ref()
                         .context("node.toml has no [backup], nor has the node's disk stored settings: give --location")?
-                        .store()?,
+                        .open_store()?,
                 };
                 let path = section.and_then(|section| section.signing_key).unwrap_or(config.keys.audit);
                 let signer = match &self.signer {
@@ -233,7 +237,7 @@ impl Backups {
             }
         };
         let catalog = Catalog { store, cluster, region, signer };
-        if let Some(next) = catalog.forwarded_to() {
+        if let Some(next) = catalog.forwarding_address() {
             let moved = format!("the backups at {} end where the region went on at {next}", catalog.store.location());
             anyhow::ensure!(self.from.is_some(), "{moved}: choose with --location");
             eprintln!("holdfast: {moved}");
@@ -244,7 +248,7 @@ impl Backups {
 
 /// Warns if the store lacks files of recordings that a full backup and its increments name. Returns whether it does.
 pub(super) fn warn_of_absent(catalog: &backup::Catalog, numbers: std::ops::RangeInclusive<u64>) -> Result<bool> {
-    let count = backup::blob::inventory::count_absent(catalog, numbers.clone())?;
+    let count = backup::blob::inventory::count_missing(catalog, numbers.clone())?;
     if count > 0 {
         eprintln!(
             "warning: files of recordings that backups {} to {} name, and that are missing: {count}; they are not \

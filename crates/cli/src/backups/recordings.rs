@@ -6,8 +6,8 @@
 use crate::connection::Client;
 use crate::terminal::show::{now_ms, plain};
 use anyhow::{Context as _, Result};
-use backup::restore::Source;
-use backup::restore::scratch::Scratch;
+use backup::restore::RestoreSource;
+use backup::restore::scratch::RestoredTenant;
 use futures::{StreamExt as _, stream};
 use holdfast_client::Method;
 use model::Table;
@@ -44,8 +44,8 @@ pub struct Selection {
 
 pub(super) struct Job<'a> {
     pub(super) client: &'a Client,
-    pub(super) source: &'a Source,
-    pub(super) scratch: &'a Scratch,
+    pub(super) source: &'a RestoreSource,
+    pub(super) scratch: &'a RestoredTenant,
     pub(super) bucket: &'a Table,
     pub(super) selection: &'a Selection,
 }
@@ -65,7 +65,7 @@ impl Job<'_> {
                 && version.name.starts_with(prefix)
                 && (name.is_empty() || name.contains(&version.name))
             {
-                self.scratch.tighten(self.bucket, &mut version);
+                self.scratch.apply_later_lock(self.bucket, &mut version);
                 versions.push(version);
             }
         }
@@ -106,7 +106,7 @@ impl Job<'_> {
         if self.client.find::<serde_json::Value>(&format!("{path}/{}", self.target())).await?.is_some() {
             return Ok(true);
         }
-        let (settings, limits) = self.scratch.settings(self.bucket).context("the table is not a bucket")?;
+        let (settings, limits) = self.scratch.bucket_settings(self.bucket).context("the table is not a bucket")?;
         let longest_lock_days = limits.longest_lock_days;
         // The API takes days, so years get their leap days.
         let days = |one: DefaultRetention| {
@@ -164,7 +164,7 @@ impl Job<'_> {
         let buffers = Semaphore::new(BUFFERS_MIB as usize);
         let has_rules = self.create().await?;
         // Another bucket has a period of its own.
-        let period_ms = self.scratch.last_retention_ms(self.bucket).filter(|_| self.target() == self.bucket.name);
+        let period_ms = self.scratch.latest_retention_ms(self.bucket).filter(|_| self.target() == self.bucket.name);
         let is_expired = |version: &Version| period_ms.is_some_and(|ms| version.uploaded_ms() + ms < now_ms());
         let mut expired = 0;
         let mut counts = BTreeMap::<RestoreState, u64>::new();

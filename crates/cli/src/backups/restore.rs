@@ -9,9 +9,9 @@ use crate::connection::{Client, Remote};
 use crate::data::name::TableName;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result};
-use backup::restore::scratch::Scratch;
-use backup::restore::{Source, scratch};
-use backup::{Recipients, time};
+use backup::restore::scratch::RestoredTenant;
+use backup::restore::{RestoreSource, scratch};
+use backup::{Recipients, format_time};
 use clap::Subcommand;
 use iam::types::StrictView;
 use node::host::restore::Job;
@@ -191,7 +191,7 @@ async fn read(
     tenant: &str,
     backups: &Backups,
     opening: &Opening,
-) -> Result<(Source, Scratch)> {
+) -> Result<(RestoreSource, RestoredTenant)> {
     let has_private_key = block_in_place(|| opening.check_place(backups))?;
     let source = block_in_place(|| opening.source(backups))?;
     block_in_place(|| backups.check_time(&source))?;
@@ -200,7 +200,7 @@ async fn read(
         tables::require_roles(client, tenant).await?;
     }
     let scratch = block_in_place(|| tables::read(&source, tenant, opening.scratch()))?;
-    eprintln!("The backups have {tenant} as it was at {}.", time(scratch.moment_ms));
+    eprintln!("The backups have {tenant} as it was at {}.", format_time(scratch.point_in_time_ms));
     scratch.locks.note().iter().for_each(|note| eprintln!("{note}"));
     Ok((source, scratch))
 }
@@ -240,7 +240,7 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial:
     bar.finish_and_clear();
     let restored = restored?;
     let region = format!("{}/{}", cluster.name, source.catalog.region);
-    let point = time(restored.moment_ms);
+    let point = format_time(restored.point_in_time_ms);
     let first = chain.links[0].number;
     match dry_run {
         true => println!("{region} would be as it was at {point}, from backups {first} to {}.", restored.number),
@@ -283,7 +283,7 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     let identities = opening.identities()?;
     anyhow::ensure!(!out.exists(), "{}: the file exists already", out.display());
     opening.check_place(backups)?;
-    let source = Source {
+    let source = RestoreSource {
         catalog: backups.catalog()?,
         cipher: identities.clone(),
         at_ms: backups.at,
@@ -293,14 +293,15 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     let chain = source.region_chain()?;
     let bar = bar("testing", chain.size_bytes())?;
     // The test restore also collects the key of each file that it opens; `identities.hand_over` exports those.
-    let restored = scratch::rehearse(&source, &chain, None, opening.scratch(), &|size_bytes| advance(&bar, size_bytes));
+    let restored =
+        scratch::test_restore(&source, &chain, None, opening.scratch(), &|size_bytes| advance(&bar, size_bytes));
     bar.finish_and_clear();
     let restored = restored?;
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));
-    let point = time(restored.moment_ms);
+    let point = format_time(restored.point_in_time_ms);
     let catalog = source.catalog;
     let subject = Handover { cluster: catalog.cluster, region: catalog.region, at_ms: source.at_ms };
-    let handover = identities.hand_over(&serde_json::to_string(&subject)?, &recipients)?;
+    let handover = identities.export_handover(&serde_json::to_string(&subject)?, &recipients)?;
     std::fs::File::create_new(out)
         .and_then(|mut file| file.write_all(&handover))
         .with_context(|| out.display().to_string())?;

@@ -11,8 +11,8 @@ use crate::connection::Client;
 use crate::connection::kind;
 use crate::terminal::show::now_ms;
 use anyhow::{Context as _, Result, bail};
-use backup::restore::Source;
-use backup::restore::scratch::Scratch;
+use backup::restore::RestoreSource;
+use backup::restore::scratch::RestoredTenant;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_client::Kind;
 use model::limit::FIELDS_MAX;
@@ -34,9 +34,9 @@ const BUCKET: &str = "it is a bucket, which `holdfast restore recordings` restor
 type Erased = BTreeMap<String, u64>;
 
 /// Restores a tenant from the backups into a temporary store inside `folder`.
-pub(super) fn read(source: &Source, tenant: &str, folder: &Path) -> Result<Scratch> {
+pub(super) fn read(source: &RestoreSource, tenant: &str, folder: &Path) -> Result<RestoredTenant> {
     let bar = bar("reading", 0)?;
-    let scratch = Scratch::restore(source, tenant, folder, &|size_bytes| {
+    let scratch = RestoredTenant::restore(source, tenant, folder, &|size_bytes| {
         bar.inc_length(size_bytes);
         bar.inc(size_bytes);
     });
@@ -64,7 +64,7 @@ pub(super) async fn require_roles(client: &Client, tenant: &str) -> Result<()> {
 /// Restores the tables with these names, or all. Only a dry run may lack a client.
 pub(super) async fn restore(
     client: Option<&Client>,
-    scratch: &Scratch,
+    scratch: &RestoredTenant,
     names: &[String],
     suffix: &str,
     dry_run: bool,
@@ -96,7 +96,7 @@ pub(super) async fn restore(
     Ok(())
 }
 
-fn select_tables<'a>(scratch: &'a Scratch, names: &[String]) -> Result<Vec<&'a Table>> {
+fn select_tables<'a>(scratch: &'a RestoredTenant, names: &[String]) -> Result<Vec<&'a Table>> {
     let tenant = &scratch.tenant;
     let tables = || tenant.tables.iter().filter(|table| !table.is_bucket());
     if names.is_empty() {
@@ -133,7 +133,7 @@ async fn erased(client: &Client, table: &Table) -> Result<Erased> {
 }
 
 pub(super) struct Job<'a> {
-    scratch: &'a Scratch,
+    scratch: &'a RestoredTenant,
     table: &'a Table,
     /// The name of the new table.
     pub(super) name: String,
@@ -149,7 +149,7 @@ pub(super) struct Job<'a> {
 impl<'a> Job<'a> {
     pub(super) async fn new(
         client: Option<&Client>,
-        scratch: &'a Scratch,
+        scratch: &'a RestoredTenant,
         table: &'a Table,
         suffix: &str,
     ) -> Result<Self> {
@@ -161,7 +161,7 @@ impl<'a> Job<'a> {
         Ok(job)
     }
 
-    pub(super) const fn named(scratch: &'a Scratch, table: &'a Table, name: String) -> Self {
+    pub(super) const fn named(scratch: &'a RestoredTenant, table: &'a Table, name: String) -> Self {
         Self { scratch, table, name, erased: Erased::new(), exists: false, keeps_expired: false, renews: false }
     }
 
@@ -170,7 +170,7 @@ impl<'a> Job<'a> {
     }
 
     pub(super) fn source(&self) -> TableSource {
-        TableSource { table: self.table.id.get(), moment_ms: self.scratch.moment_ms }
+        TableSource { table: self.table.id.get(), moment_ms: self.scratch.point_in_time_ms }
     }
 
     /// Returns whether an earlier attempt has created the new table. Any other table of that name is an error.
@@ -180,7 +180,10 @@ impl<'a> Job<'a> {
         };
         let name = format!("{}/{}", self.scratch.tenant.name, self.name);
         let source = found.restored_from;
-        match source.filter(|source| source.table == self.table.id.get()).map(|source| backup::time(source.moment_ms)) {
+        match source
+            .filter(|source| source.table == self.table.id.get())
+            .map(|source| backup::format_time(source.moment_ms))
+        {
             _ if source == Some(self.source()) => Ok(true),
             Some(at) => {
                 bail!("{name} is from another time: choose another --suffix, drop it, or complete it with --at {at}")
@@ -192,9 +195,9 @@ impl<'a> Job<'a> {
     /// Returns whether a record must stay erased: the erasure came after the backup, or the record has values from
     /// before the erasure, as it may in a region that the erasure had not reached yet.
     fn is_erased(&self, key: &str, record: &Record) -> bool {
-        self.scratch.is_forgotten(self.table, key, record)
+        self.scratch.is_erased(self.table, key, record)
             || self.erased.get(key).is_some_and(|at_ms| {
-                *at_ms >= self.scratch.moment_ms
+                *at_ms >= self.scratch.point_in_time_ms
                     || record.visible_fields().any(|(_, state)| state.stamp().hlc.wall_ms() < *at_ms)
             })
     }
@@ -236,7 +239,7 @@ impl<'a> Job<'a> {
         let mut count = 0;
         let mut left_out = 0;
         let path = self.path("transactions");
-        let period_ms = self.scratch.last_retention_ms(self.table).filter(|_| !self.renews);
+        let period_ms = self.scratch.latest_retention_ms(self.table).filter(|_| !self.renews);
         let mut expired = 0;
         let is_expired = |record: &Record| period_ms.is_some_and(|ms| record.written_at().wall_ms() + ms < now_ms());
         loop {
@@ -380,7 +383,7 @@ impl<'a> Job<'a> {
         let error = error.downcast::<holdfast_client::Error>().map_or_else(|other| other, anyhow::Error::new);
         // Without --at, the repeated command would restore a later backup than the approved one.
         let name = &self.name;
-        let at = backup::time(self.scratch.moment_ms);
+        let at = backup::format_time(self.scratch.point_in_time_ms);
         error.context(format!(
             "{name} {state}. After the approval, repeat it with --at {at} or a handover for that time"
         ))

@@ -7,8 +7,8 @@
 use super::{recordings, tables};
 use crate::connection::Client;
 use anyhow::{Result, ensure};
-use backup::restore::Source;
-use backup::restore::scratch::Scratch;
+use backup::restore::RestoreSource;
+use backup::restore::scratch::RestoredTenant;
 use node::types::{MissingData, NewRecovery};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -16,11 +16,17 @@ use store::types::TableView;
 
 const REPLACED: &str = "-replaced-";
 
-pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch, suffix: Option<String>) -> Result<()> {
+pub(super) async fn restore(
+    client: &Client,
+    source: &RestoreSource,
+    scratch: &RestoredTenant,
+    suffix: Option<String>,
+) -> Result<()> {
     // The suffix comes from the point in time: a rerun gets the same one, and a restore to another time a different
     // one.
-    let suffix =
-        &suffix.unwrap_or_else(|| REPLACED.to_owned() + &backup::time(scratch.moment_ms)[11..19].replace(':', ""));
+    let suffix = &suffix.unwrap_or_else(|| {
+        REPLACED.to_owned() + &backup::format_time(scratch.point_in_time_ms)[11..19].replace(':', "")
+    });
     let tenant = &scratch.tenant;
     let mut jobs = Vec::new();
     let mut kept = Vec::new();
@@ -83,7 +89,7 @@ pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch,
     let report = async |tables: Vec<String>| match tables.is_empty() {
         true => client.read::<MissingData>(&path("missing")).await,
         false => {
-            let recovery = NewRecovery { tables, files: Vec::new(), restored_ms: Some(scratch.moment_ms) };
+            let recovery = NewRecovery { tables, files: Vec::new(), restored_ms: Some(scratch.point_in_time_ms) };
             client.post(&path("missing"), &recovery).await?.read()
         }
     };

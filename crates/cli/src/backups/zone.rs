@@ -6,9 +6,9 @@
 use super::options::{Backups, Opening, age, read_identities, warn_of_absent};
 use crate::terminal::show;
 use anyhow::{Context as _, Result, bail, ensure};
-use backup::rehearsal::{Outcome, Place, machine};
-use backup::restore::Source;
+use backup::restore::RestoreSource;
 use backup::schedule::destination::BucketConfig;
+use backup::test_restore::{TestRestoreOutcome, ZoneLocation, machine_id};
 use backup::{Catalog, Identities};
 use keyring::{SigningKey, VerifyingKey};
 use node::config::RootKeyLocation;
@@ -27,7 +27,7 @@ const RETRY_AFTER_MS: u64 = 3_600_000;
 const FIRST_BACKUP_SECONDS_MAX: u32 = 600;
 
 /// Opens the backups of all regions. It is called in each round, so that changed credentials take effect.
-type Sources<'a> = &'a dyn Fn() -> Result<Vec<Source>>;
+type Sources<'a> = &'a dyn Fn() -> Result<Vec<RestoreSource>>;
 
 /// The configuration of a node in the backup zone.
 #[derive(Deserialize)]
@@ -54,7 +54,7 @@ impl Zone {
         ensure!(zone.zone == "backup", "zone: only \"backup\" is known; nodes of a region have no such key");
         ensure!(!zone.regions.is_empty(), "regions: at least one, like \"main/eu\" = \"KEY\"");
         let folder = path.parent().unwrap_or(Path::new(""));
-        zone.bucket.iter_mut().for_each(|bucket| bucket.resolve(folder));
+        zone.bucket.iter_mut().for_each(|bucket| bucket.resolve_paths(folder));
         zone.data = folder.join(&zone.data);
         if let RootKeyLocation::File(path) = &mut zone.identity {
             *path = folder.join(&*path);
@@ -76,8 +76,8 @@ impl Zone {
         }
     }
 
-    fn sources(&self) -> Result<Vec<Source>> {
-        let access = self.bucket.as_ref().map(BucketConfig::access).transpose()?;
+    fn sources(&self) -> Result<Vec<RestoreSource>> {
+        let access = self.bucket.as_ref().map(BucketConfig::load_access).transpose()?;
         let source = |(name, signer): (&String, &String)| {
             let (cluster, region) =
                 name.split_once('/').with_context(|| format!("regions.{name}: like \"main/eu\""))?;
@@ -86,7 +86,7 @@ impl Zone {
             let cluster = cluster.into();
             let region = region.into();
             let catalog = Catalog { store, cluster, region, signer };
-            Ok(Source { catalog, cipher: self.identities()?, at_ms: None, defect: model::PlantedDefect::NONE })
+            Ok(RestoreSource { catalog, cipher: self.identities()?, at_ms: None, defect: model::PlantedDefect::NONE })
         };
         self.regions.iter().map(source).collect()
     }
@@ -116,7 +116,7 @@ pub async fn serve(path: &Path) -> Result<()> {
     std::fs::create_dir_all(&scratch).with_context(|| scratch.display().to_string())?;
     // A zone that starts with its cluster would report the lack of a first backup as a failure.
     for _ in 0..FIRST_BACKUP_SECONDS_MAX {
-        let is_empty = |source: &Source| matches!(source.catalog.numbers(0), Ok(None));
+        let is_empty = |source: &RestoreSource| matches!(source.catalog.numbers(0), Ok(None));
         if !block_in_place(|| zone.sources().map(|all| all.iter().any(is_empty)))? {
             break;
         }
@@ -167,11 +167,11 @@ async fn rounds(
     }
 }
 
-fn test_restore(source: &Source, scratch: &Path, key: &SigningKey, site: Option<&str>) -> Result<()> {
-    let place = Place { site: site.map(str::to_owned), machine: machine() };
+fn test_restore(source: &RestoreSource, scratch: &Path, key: &SigningKey, site: Option<&str>) -> Result<()> {
+    let place = ZoneLocation { site: site.map(str::to_owned), machine: machine_id() };
     let region = &source.catalog.region;
-    match backup::restore::zone::rehearse(source, scratch, key, place, &SystemClock::new())?.outcome {
-        Outcome::Restored { number, files, restore_ms, .. } => {
+    match backup::restore::zone::run_test_restore(source, scratch, key, place, &SystemClock::new())?.outcome {
+        TestRestoreOutcome::Restored { number, files, restore_ms, .. } => {
             let seconds = restore_ms as f64 / 1_000.0;
             let last = source.catalog.manifest(number)?;
             if last.recipients.is_some() {
@@ -181,6 +181,8 @@ fn test_restore(source: &Source, scratch: &Path, key: &SigningKey, site: Option<
             println!("{region}: {files} files were checked, and backup {number} was restored in {seconds:.1} s; {age}");
             Ok(())
         }
-        Outcome::Failed(why) => bail!("the test restore failed, which is reported to {region}: {}", show::plain(&why)),
+        TestRestoreOutcome::Failed(why) => {
+            bail!("the test restore failed, which is reported to {region}: {}", show::plain(&why))
+        }
     }
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 
 /// The analysis that is built into the binary.
-const SHIPPED: &str = backup::schedule::destination::CONTINUITY;
+const SHIPPED: &str = backup::schedule::destination::BUILT_IN_BIA;
 const LIMITS: &str = "A tenant that enforces its recovery point now has the strictest of its class and its assets.";
 
 #[derive(Subcommand)]

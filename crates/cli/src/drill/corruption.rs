@@ -10,8 +10,8 @@ use super::outcome::{Measured, Outcome, clients};
 use super::stage::{Intact, Stage, put, within};
 use crate::backups::options::{Backups, Opening};
 use anyhow::{Context as _, Result, ensure};
-use backup::restore::Source;
-use backup::restore::scratch::Scratch;
+use backup::restore::RestoreSource;
+use backup::restore::scratch::RestoredTenant;
 use bia::recovery::measure::{MeasurementWindow, Recovery};
 use clap::Parser;
 use serde_json::Value;
@@ -75,8 +75,8 @@ async fn write(stage: &Stage<'_>, records: Vec<(String, Value)>) -> Result<()> {
 }
 
 /// Restores the tenant into a temporary store, and returns the values of the keys that begin with `prefix`.
-fn read(stage: &Stage<'_>, source: &Source, folder: &Path, prefix: &str) -> Result<Vec<(String, Value)>> {
-    let scratch = Scratch::restore(source, &stage.access.tenant, folder, &|_| {})?;
+fn read(stage: &Stage<'_>, source: &RestoreSource, folder: &Path, prefix: &str) -> Result<Vec<(String, Value)>> {
+    let scratch = RestoredTenant::restore(source, &stage.access.tenant, folder, &|_| {})?;
     let table = scratch.tenant.table(&stage.access.table).context("the backups lack the table of the drills")?;
     let mut found = Vec::new();
     let mut after = Some(prefix.to_owned());

@@ -110,7 +110,7 @@ fn is_template(text: &str) -> bool {
     fn lines(text: &str) -> impl Iterator<Item = &str> {
         text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
     }
-    lines(text).eq(lines(backup::schedule::destination::CONTINUITY))
+    lines(text).eq(lines(backup::schedule::destination::BUILT_IN_BIA))
 }
 
 /// Passes with `detail` if the analysis and the cluster do not differ in these subjects.

@@ -5,7 +5,7 @@ use crate::condition::established_nodes;
 use crate::types::DrillReport;
 use api::ApiResult;
 use api::problem::Problem;
-use backup::schedule::objectives::Objectives;
+use backup::schedule::objectives::RecoveryObjectives;
 use bia::{Bia, BiaError, ContinuityClass, Disruption, Listener};
 use machine::command::WriteCondition;
 use machine::control::platform::CONTINUITY;
@@ -44,7 +44,7 @@ pub(super) struct NodeReport {
     /// Whether its configuration names that analysis; `None` from an earlier release, which follows no applied one.
     #[serde(default)]
     pub is_named: Option<bool>,
-    /// See [`backup::rehearsal::machine`].
+    /// See [`backup::test_restore::machine_id`].
     #[serde(default)]
     pub machine: Option<String>,
     pub at_ms: u64,
@@ -101,7 +101,7 @@ fn check_backups(node: &Node, agreement: &EntryContent) -> ApiResult<()> {
     let control = node.control();
     let list = |name: &str| split_list(agreement.fields.get(name).map_or("", String::as_str));
     for region in list("regions") {
-        let Some(id) = backup::schedule::recipient::of_region(node, region) else { continue };
+        let Some(id) = backup::schedule::recipient::observed_recipient(node, region) else { continue };
         let purpose = control.recipient(TenantId::PLATFORM, &id).map_or("", |found| found.purpose());
         if list("recipients").all(|one| one != id) || list("purposes").all(|one| one != purpose) {
             let why = format!("the backups of {region} go to '{id}' for the purpose '{purpose}': name both");
@@ -131,15 +131,15 @@ pub fn is_wanted(node: &Node) -> bool {
 }
 
 /// Stores this node's listeners and the analysis of its configuration, unless the same were stored a short time ago.
-pub async fn publish(node: &Node, listeners: Vec<Listener>, objectives: &Objectives) -> ApiResult<()> {
+pub async fn publish(node: &Node, listeners: Vec<Listener>, objectives: &RecoveryObjectives) -> ApiResult<()> {
     let bia = objectives.configured();
-    let is_named = Some(objectives.is_named());
+    let is_named = Some(objectives.has_configured_file());
     let name = &node.local.name;
     let at_ms = node.world.clock.wall_ms();
     let sha256 = bia.sha256().to_owned();
     let recovery_points = bia.recovery_points();
     let report =
-        NodeReport { listeners, sha256, recovery_points, is_named, machine: backup::rehearsal::machine(), at_ms };
+        NodeReport { listeners, sha256, recovery_points, is_named, machine: backup::test_restore::machine_id(), at_ms };
     let recent = report_of(node, name)?.filter(|known| at_ms.abs_diff(known.at_ms) < REFRESH_INTERVAL_MS);
     if recent.is_some_and(|known| NodeReport { at_ms, ..known } == report) {
         return Ok(());

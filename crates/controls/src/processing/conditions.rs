@@ -188,7 +188,7 @@ fn applications_declared(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 
 fn agreed_backups(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     for region in tenant.allowed_regions.iter().map(|region| facts.node.region_name(*region)) {
-        let Some(recipient) = backup::schedule::recipient::of_region(facts.node, &region) else {
+        let Some(recipient) = backup::schedule::recipient::observed_recipient(facts.node, &region) else {
             return Finding::missing(format!("the backups of {region} have no valid recipient"));
         };
         if let Err(reason) = facts.control.check_delivery(tenant.id, &recipient, &[], facts.now_ms) {

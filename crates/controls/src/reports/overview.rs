@@ -58,7 +58,7 @@ impl Overview {
             let mut sites: Vec<Option<&RegisterEntry>> = sites.map(|site| Some(&**site)).collect();
             sites.resize(sites.len().max(1), None);
             locations.extend(sites.into_iter().map(|site| Location::new(format!("Region {region}"), site)));
-            let keeper = backup::schedule::recipient::of_region(node, region);
+            let keeper = backup::schedule::recipient::observed_recipient(node, region);
             let keeper = keeper.and_then(|id| control.recipient(TenantId::PLATFORM, &id));
             backups.push(Location::new(format!("Backups of {region}"), keeper.map(|keeper| keeper.entry)));
         }

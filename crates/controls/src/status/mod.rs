@@ -21,7 +21,7 @@ pub mod task;
 mod tests;
 mod topology;
 
-use backup::schedule::Scheduler;
+use backup::schedule::BackupScheduler;
 pub(crate) use gaps::NOT_ASSESSED;
 #[cfg(test)]
 pub(crate) use plan::name as check_name;
@@ -35,13 +35,18 @@ use std::sync::Arc;
 /// The handlers and the task of the measures' state.
 pub struct Assessor {
     node: Arc<Node>,
-    backups: Arc<Scheduler>,
+    backups: Arc<BackupScheduler>,
     detection: Arc<Detection>,
     incidents: Arc<Incidents>,
 }
 
 impl Assessor {
-    pub fn new(node: Arc<Node>, backups: Arc<Scheduler>, detection: Arc<Detection>, incidents: Arc<Incidents>) -> Self {
+    pub fn new(
+        node: Arc<Node>,
+        backups: Arc<BackupScheduler>,
+        detection: Arc<Detection>,
+        incidents: Arc<Incidents>,
+    ) -> Self {
         Self { node, backups, detection, incidents }
     }
 }

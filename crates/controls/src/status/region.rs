@@ -8,9 +8,9 @@ use super::groups::{self, GroupHealth};
 use super::outcome::day;
 use api::ApiResult;
 use backup::Catalog;
-use backup::rehearsal::{Outcome, Rehearsal};
 use backup::schedule::destination::Destination;
-use backup::schedule::status::Status;
+use backup::schedule::status::BackupStatus;
+use backup::test_restore::{TestRestoreOutcome, TestRestoreReport};
 use model::GroupId;
 use model::duration::{DAY_MS, HOUR_MS, MINUTE_MS};
 use replica::Node;
@@ -28,7 +28,7 @@ type Found = Result<String, String>;
 struct DestinationFindings {
     encryption: Found,
     /// The backup zone's last report, or the reason why there is none.
-    zone_report: Result<Rehearsal, String>,
+    zone_report: Result<TestRestoreReport, String>,
 }
 
 /// The age of a change that another region lacks, or that detection has not read, from which either is behind.
@@ -50,8 +50,8 @@ impl Assessor {
         let configured = self.backups.destination();
         let node = &*self.node;
         let to = configured.as_ref();
-        let status =
-            Status::of(node).map_err(|error| internal_problem("the state of backups cannot be read", &error))?;
+        let status = BackupStatus::load(node)
+            .map_err(|error| internal_problem("the state of backups cannot be read", &error))?;
         let now_ms = node.world.clock.wall_ms();
         let configured = to.ok_or_else(|| NO_BACKUPS.to_owned());
         let overdue = self.incidents.overdue_reports(now_ms).await?;
@@ -134,19 +134,19 @@ fn deadlines(overdue: usize) -> Found {
     }
 }
 
-fn schedule(status: &Status, now_ms: u64) -> Found {
-    let age_ms = now_ms.saturating_sub(status.moment_ms);
+fn schedule(status: &BackupStatus, now_ms: u64) -> Found {
+    let age_ms = now_ms.saturating_sub(status.timestamp_ms);
     if status.number == 0 {
         Err("no backup has been made".into())
-    } else if age_ms > BACKUP_AGE_MS_MAX || (status.failed.is_some() && age_ms > FAILING_MS_MAX) {
-        Err(format!("backups have stopped; the last one is of {}", day(status.moment_ms)))
+    } else if age_ms > BACKUP_AGE_MS_MAX || (status.last_failure.is_some() && age_ms > FAILING_MS_MAX) {
+        Err(format!("backups have stopped; the last one is of {}", day(status.timestamp_ms)))
     } else {
         Ok(format!("backups follow their schedule; the last full one is of {}", day(status.full_ms)))
     }
 }
 
 fn destination(node: &Node, to: &Destination) -> Found {
-    let concerns = to.present_concerns(node);
+    let concerns = to.current_concerns(node);
     match concerns.is_empty() {
         true => Ok("the destination is not on the data's disk or at its site, and no connection lacks TLS".into()),
         false => Err(concerns.join("; ")),
@@ -154,12 +154,14 @@ fn destination(node: &Node, to: &Destination) -> Found {
 }
 
 fn lock(node: &Node, to: &Destination) -> Found {
-    let lock = backup::schedule::upkeep::lock(node).and_then(Result::ok).ok_or("the object lock has not been read")?;
-    backup::schedule::upkeep::lock_concern(node, &to.config, lock)
+    let lock = backup::schedule::maintenance::load_lock(node)
+        .and_then(Result::ok)
+        .ok_or("the object lock has not been read")?;
+    backup::schedule::maintenance::lock_concern(node, &to.config, lock)
         .map_or_else(|| Ok("nobody can delete a backup while it is needed".into()), Err)
 }
 
-fn zone_site(to: &Destination, report: Rehearsal) -> Found {
+fn zone_site(to: &Destination, report: TestRestoreReport) -> Found {
     let site = report.zone.site.ok_or("the backup zone does not state its site")?;
     match to.config.site.as_ref().or(to.config.recipient.as_ref()) == Some(&site) {
         true => Ok(format!("the backup zone has signed that it restored them at {site}")),
@@ -167,9 +169,9 @@ fn zone_site(to: &Destination, report: Rehearsal) -> Found {
     }
 }
 
-fn zone_machine(node: &Node, report: Rehearsal) -> Found {
+fn zone_machine(node: &Node, report: TestRestoreReport) -> Found {
     let machine = report.zone.machine.ok_or("the backup zone does not state its machine")?;
-    match backup::rehearsal::machine().as_ref() == Some(&machine) || crate::continuity::has_node(node, &machine) {
+    match backup::test_restore::machine_id().as_ref() == Some(&machine) || crate::continuity::has_node(node, &machine) {
         true => Err("the backup zone runs on the machine of a node".into()),
         false => Ok("the backup zone has a machine of its own".into()),
     }
@@ -177,19 +179,21 @@ fn zone_machine(node: &Node, report: Rehearsal) -> Found {
 
 /// Checks the encryption of a backup and reads the zone's last report. Fails if the destination cannot be read.
 async fn read_destination(node: &Node, to: &Arc<Destination>, number: u64) -> Result<DestinationFindings, String> {
-    let zone = to.zone;
+    let zone = to.zone_key;
     let read = move |all: Catalog| -> io::Result<_> {
-        let restore = match (zone, Rehearsal::names(&*all.store, &all.cluster, &all.region)?.pop()) {
+        let restore = match (zone, TestRestoreReport::list_names(&*all.store, &all.cluster, &all.region)?.pop()) {
             (None, _) => Err("backup.zone names no backup zone".to_owned()),
             (Some(_), None) => Err("the backup zone has reported no test restore".to_owned()),
-            (Some(zone), Some(name)) => Rehearsal::read(&*all.store, &name, &zone)?
+            (Some(zone), Some(name)) => TestRestoreReport::read(&*all.store, &name, &zone)?
                 .ok_or("the latest report is damaged, or not signed by the backup zone".to_owned()),
         };
         Ok(DestinationFindings { encryption: encryption(&all, number)?, zone_report: restore })
     };
     // Tries twice, so that one failed request does not break a measure.
     for _ in 0..2 {
-        match tokio::time::timeout(DESTINATION_WAIT, to.with(node, read)).await.unwrap_or_else(|late| Err(late.into()))
+        match tokio::time::timeout(DESTINATION_WAIT, to.with_catalog(node, read))
+            .await
+            .unwrap_or_else(|late| Err(late.into()))
         {
             Ok(findings) => return Ok(findings),
             Err(error) => tracing::warn!(%error, "the backups cannot be read at their destination"),
@@ -217,13 +221,13 @@ fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
     Ok(Ok("each file of the last backup is encrypted with age, for a public key".into()))
 }
 
-fn test_restore(report: Rehearsal, now_ms: u64) -> Found {
+fn test_restore(report: TestRestoreReport, now_ms: u64) -> Found {
     let day = day(report.at_ms);
     let is_old = now_ms > report.at_ms.saturating_add(RESTORE_AGE_MS_MAX);
     match report.outcome {
-        Outcome::Failed(_) => Err(format!("the test restore of {day} has failed")),
-        Outcome::Restored { .. } if is_old => Err(format!("the last test restore is of {day}")),
-        Outcome::Restored { number, files, restore_ms, .. } => {
+        TestRestoreOutcome::Failed(_) => Err(format!("the test restore of {day} has failed")),
+        TestRestoreOutcome::Restored { .. } if is_old => Err(format!("the last test restore is of {day}")),
+        TestRestoreOutcome::Restored { number, files, restore_ms, .. } => {
             Ok(format!("on {day} the zone checked {files} files, and restored backup {number} in {restore_ms} ms"))
         }
     }
@@ -235,28 +239,29 @@ mod tests {
 
     #[test]
     fn backups_that_never_began_fail_or_have_stopped_do_not_pass() {
-        let made = Status { number: 1, moment_ms: DAY_MS, ..Status::default() };
-        let failing = Status { failed: Some((DAY_MS, "full".into())), ..made.clone() };
-        assert!(schedule(&Status::default(), 0).is_err());
+        let made = BackupStatus { number: 1, timestamp_ms: DAY_MS, ..BackupStatus::default() };
+        let failing = BackupStatus { last_failure: Some((DAY_MS, "full".into())), ..made.clone() };
+        assert!(schedule(&BackupStatus::default(), 0).is_err());
         assert!(schedule(&made, DAY_MS + HOUR_MS).is_ok() && schedule(&made, 2 * DAY_MS).is_err());
         assert!(schedule(&failing, DAY_MS + MINUTE_MS).is_ok() && schedule(&failing, DAY_MS + HOUR_MS).is_err());
     }
 
     #[test]
     fn only_a_recent_signed_success_is_a_test_restore() {
-        let report = |outcome| Rehearsal {
+        let report = |outcome| TestRestoreReport {
             cluster: "main".into(),
             region: "eu".into(),
             at_ms: 0,
             outcome,
             zone: Default::default(),
         };
-        let restored = Outcome::Restored { number: 4, manifest_blake3: String::new(), files: 9, restore_ms: 70 };
+        let restored =
+            TestRestoreOutcome::Restored { number: 4, manifest_blake3: String::new(), files: 9, restore_ms: 70 };
         assert_eq!(
             test_restore(report(restored.clone()), DAY_MS).unwrap(),
             "on 1970-01-01 the zone checked 9 files, and restored backup 4 in 70 ms"
         );
         assert!(test_restore(report(restored), 9 * DAY_MS).is_err());
-        assert!(test_restore(report(Outcome::Failed("damaged".into())), 0).is_err());
+        assert!(test_restore(report(TestRestoreOutcome::Failed("damaged".into())), 0).is_err());
     }
 }

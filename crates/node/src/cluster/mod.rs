@@ -17,7 +17,7 @@ mod stoppable;
 pub(crate) mod usage;
 
 use crate::types::SlowRequest;
-use backup::schedule::Scheduler;
+use backup::schedule::BackupScheduler;
 use history::History;
 use model::GroupId;
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ pub struct Overview {
     pub(crate) links: Arc<ReplicationLinks>,
     pub(crate) ingestion: Arc<Ingestion>,
     pub(crate) recordings: Arc<::recordings::Recordings>,
-    pub(crate) backups: Arc<Scheduler>,
+    pub(crate) backups: Arc<BackupScheduler>,
     /// The main metrics of all nodes over the last hours. Simulated nodes take no samples.
     pub(crate) history: Mutex<History>,
     /// This node's last slow requests, newest first.

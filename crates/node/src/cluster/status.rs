@@ -11,7 +11,7 @@ use crate::types::{
 };
 use api::ApiResult;
 use api::types::Requester;
-use backup::schedule::status::Status;
+use backup::schedule::status::BackupStatus;
 use consensus::RaftRole;
 use futures::future::join_all;
 use identity::Action;
@@ -355,11 +355,13 @@ impl Overview {
                 |id: &NodeId| matches!(peers.get(id), Some(Probe::Reported(report)) if report.not_ready.is_none());
             // Another region is queried through its first ready node. Only a status with a failure is reported.
             let status = match region.id == self.node.region.id {
-                true => Status::of(&self.node).ok().filter(|_| self.backups.destination().is_some())?,
-                false => Status::ask(&self.node, region.nodes.iter().map(|node| node.id).find(is_ready)?).await?,
+                true => BackupStatus::load(&self.node).ok().filter(|_| self.backups.destination().is_some())?,
+                false => {
+                    BackupStatus::fetch(&self.node, region.nodes.iter().map(|node| node.id).find(is_ready)?).await?
+                }
             };
-            let since_ms = (status.number > 0).then_some(status.moment_ms);
-            Some(Stuck { what: format!("backups of region {}", region.name), why: status.failed?.1, since_ms })
+            let since_ms = (status.number > 0).then_some(status.timestamp_ms);
+            Some(Stuck { what: format!("backups of region {}", region.name), why: status.last_failure?.1, since_ms })
         };
         let cluster = self.node.cluster();
         join_all(cluster.regions.iter().map(&stuck)).await.into_iter().flatten().collect()

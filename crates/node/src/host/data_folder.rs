@@ -16,7 +16,7 @@ use super::stored_topology::{self, StoredTopology};
 use crate::bootstrap;
 use crate::config::Config;
 use anyhow::{Context, bail};
-use backup::restore::region::Restored;
+use backup::restore::region::RestoreReport;
 use model::Topology;
 use model::cluster::Cluster;
 use replica::Node;
@@ -50,7 +50,7 @@ pub(crate) enum StartMode {
     /// The data that the node acknowledged.
     Kept(Found),
     /// The data of a restore, with which the region rejoins a cluster.
-    Restored(Restored),
+    Restored(RestoreReport),
     /// No data, because the cluster is new or this node joins it. A start that was interrupted may have left some.
     New,
     /// No data, because the disk was lost.

@@ -30,7 +30,7 @@ pub(crate) fn find(config: &Config, sockets: Sockets, topology: &Topology) -> Ve
         let remedy = "write https://…, and name otlp_authorization or a certificate in otlp_tls";
         found.push(format!("telemetry.otlp: traces are sent without TLS or without credentials: {remedy}"));
     }
-    if config.backup.as_ref().is_some_and(|backup| backup.is_exposed()) {
+    if config.backup.as_ref().is_some_and(|backup| backup.is_remote_without_tls()) {
         found.push("backup.bucket.endpoint: backups are sent without TLS: write https://…".into());
     }
     let detection = &config.detection;

@@ -75,7 +75,7 @@ pub(crate) async fn run(
     node: Arc<Node>,
     sockets: Sockets,
     topologies: watch::Receiver<Topology>,
-    backups: Arc<backup::schedule::Scheduler>,
+    backups: Arc<backup::schedule::BackupScheduler>,
 ) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

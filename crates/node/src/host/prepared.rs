@@ -135,7 +135,7 @@ impl Prepared {
         let destination = |backup| Destination::new(backup, &region.name, cluster.environment, &config.data);
         let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
         concerns.extend(backup.iter().flat_map(|backup| backup.concerns.clone()));
-        config.object_storage.iter().try_for_each(|storage| storage.check(config.backup.as_ref()))?;
+        config.object_storage.iter().try_for_each(|storage| storage.validate(config.backup.as_ref()))?;
         let api = ApiCertificate::read(&config)?;
         concerns.extend(certificates::name_concern(&config, &stored.topology, &api, &member.api.host));
         // A pipeline in its own file never prevents a start, but one that is built from the keys of `[detection]` does.
@@ -186,9 +186,9 @@ impl Prepared {
             inspected.map_err(|error| open_error(&self.config.data, error))?;
         }
         can_be_written(&self.config.data.join(folders::RECORDINGS))?;
-        let unusable = self.backup.as_ref().and_then(|backup| backup.store().err());
+        let unusable = self.backup.as_ref().and_then(|backup| backup.open_store().err());
         self.concerns.extend(unusable.map(|error| format!("backup.to: {error}")));
-        let unusable = self.config.object_storage.as_ref().and_then(|storage| storage.bucket.access().err());
+        let unusable = self.config.object_storage.as_ref().and_then(|storage| storage.bucket.load_access().err());
         self.concerns.extend(unusable.map(|error| format!("object_storage: {error}")));
         let is_unexplained = self.folder_state.mode == StartMode::Unexplained;
         if is_unexplained {

@@ -12,12 +12,12 @@ use anyhow::{Context as _, bail, ensure};
 use archive::LocalArchive;
 use backup::Chain;
 use backup::TierConfig;
-use backup::restore::buckets::Buckets;
-use backup::restore::offload::Offload;
-use backup::restore::region::{self, Restored, Target};
-use backup::restore::{Progress, Source, scratch};
-use backup::schedule::audit_log::record;
-use backup::schedule::part::CONTROL;
+use backup::restore::buckets::RestoredBuckets;
+use backup::restore::offload::Offloader;
+use backup::restore::region::{self, RestoreReport, RestoreTarget};
+use backup::restore::{ProgressFn, RestoreSource, scratch};
+use backup::schedule::audit_log::write_audit_entry;
+use backup::schedule::part::CONTROL_PART;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::cluster::Cluster;
@@ -35,7 +35,7 @@ use storage::rocks::{RocksOptions, store_directory};
 /// Marks a folder during a restore. Its content identifies the backups and the point in time, while the restore can
 /// resume.
 pub(crate) const UNFINISHED: &str = "restoring";
-/// The file with the [`Restored`] that the node records at its first start.
+/// The file with the [`RestoreReport`] that the node records at its first start.
 const DONE: &str = "restored.json";
 /// Marks a restored folder whose node has started, and has not audited the restore yet.
 pub(crate) const STARTED: &str = "started";
@@ -44,17 +44,20 @@ const NO_ROOT_KEY: &str = "the backups have recordings, which only a node with a
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the report of a folder's restore, until it has been audited.
-pub(crate) fn restored(data: &Path) -> Option<Restored> {
+pub(crate) fn restored(data: &Path) -> Option<RestoreReport> {
     serde_json::from_slice(&fs::read(data.join(DONE)).ok()?).ok()
 }
 
 /// Records at the first start after a restore that the region was restored.
 pub(crate) async fn record_restore(node: Arc<Node>, data: PathBuf) {
-    let Some(Restored { number, moment_ms, notes, had_private_key, .. }) = restored(&data) else { return };
+    let Some(RestoreReport { number, point_in_time_ms: moment_ms, notes, had_private_key, .. }) = restored(&data)
+    else {
+        return;
+    };
     let incarnation = node.region.incarnation;
     let new = serde_json::json!({"number": number, "moment_ms": moment_ms, "incarnation": incarnation, "notes": notes,
         "private_key_on_node": had_private_key});
-    while record(&node, audit::Action::BackupRestore, Some(new.to_string()), None).await.is_err() {
+    while write_audit_entry(&node, audit::Action::BackupRestore, Some(new.to_string()), None).await.is_err() {
         tokio::time::sleep(RETRY_AFTER).await;
     }
     let bypass = AuditDraft {
@@ -74,12 +77,14 @@ pub(crate) async fn record_restore(node: Arc<Node>, data: PathBuf) {
 
 /// Removes the control plane and the log of a restored node, which gets them from the cluster that it rejoins.
 pub(crate) fn remove_control(data: &Path) -> anyhow::Result<()> {
-    [data.join("FORMAT"), data.join("log"), store_directory(data, CONTROL)].iter().try_for_each(|path| remove(path))
+    [data.join("FORMAT"), data.join("log"), store_directory(data, CONTROL_PART)]
+        .iter()
+        .try_for_each(|path| remove(path))
 }
 
 /// The restore of a node's region.
 pub struct Job<'a> {
-    pub source: &'a Source,
+    pub source: &'a RestoreSource,
     /// The backups that lead to the restore point.
     pub chain: &'a Chain,
     pub config: &'a Config,
@@ -92,9 +97,9 @@ pub struct Job<'a> {
 
 impl Job<'_> {
     /// Does all that [`Self::run`] does, but in a temporary folder below `scratch`.
-    pub fn rehearse(&self, scratch: &Path, progress: Progress<'_>) -> anyhow::Result<Restored> {
+    pub fn rehearse(&self, scratch: &Path, progress: ProgressFn<'_>) -> anyhow::Result<RestoreReport> {
         self.check()?;
-        scratch::rehearse(self.source, self.chain, Some(self.cluster), scratch, progress)
+        scratch::test_restore(self.source, self.chain, Some(self.cluster), scratch, progress)
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -127,7 +132,7 @@ impl Job<'_> {
     ///
     /// # Errors
     /// The data folder has data, or the backups cannot be used. The folder then cannot be started.
-    pub fn run(&self, progress: Progress<'_>) -> anyhow::Result<Restored> {
+    pub fn run(&self, progress: ProgressFn<'_>) -> anyhow::Result<RestoreReport> {
         let Self { source, chain, config, cluster, has_private_key, is_trial } = *self;
         self.check()?;
         let data = &config.data;
@@ -142,25 +147,31 @@ impl Job<'_> {
             .then(|| LocalArchive::open_with(&data.join(siem::search::archiver::FOLDER), &files));
         let archive = archive.transpose()?.map(Arc::new);
         let now_ms = SystemClock::new().wall_ms();
-        let target =
-            Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms, is_trial };
+        let target = RestoreTarget {
+            engine: &engine,
+            archive,
+            cluster: Some(cluster),
+            entropy: &SystemEntropy,
+            now_ms,
+            is_trial,
+        };
         let restored = region::rebuild(source, chain, &target, progress)?;
-        let mut restored = Restored { had_private_key: has_private_key, ..restored };
-        if let Some(buckets) = Buckets::find(source, chain, &engine)? {
+        let mut restored = RestoreReport { had_private_key: has_private_key, ..restored };
+        if let Some(buckets) = RestoredBuckets::find(source, chain, &engine)? {
             ensure!(files.key().is_some() || !buckets.has_recordings(), NO_ROOT_KEY);
             let disk = open_blobs(config)?;
             // A trial must not touch the objects of its original.
             let storage = config.object_storage.as_ref().filter(|_| !is_trial);
             let open = |to: &TierConfig| to.open_store(&cluster.name, &source.catalog.region);
             let store = storage.map(open).transpose().context("object_storage")?;
-            let offload = storage.zip(store.as_ref()).map(|(to, store)| Offload::new(store, to.policy(), now_ms));
-            restored.add_blobs(buckets.with(offload).restore(Some(&*disk), progress)?);
+            let offload = storage.zip(store.as_ref()).map(|(to, store)| Offloader::new(store, to.policy(), now_ms));
+            restored.add_blobs(buckets.with_offload(offload).restore(Some(&*disk), progress)?);
         }
         // Empties the marker: the progress marks are removed next, so from here on an attempt cannot resume.
         fs::File::create(&marker)?.sync_all()?;
         let (_, member) = cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
         // `true`: the node also becomes the only member of the control group.
-        region::lead(&engine, restored.groups, member.id, true)?;
+        region::make_sole_member(&engine, restored.groups, member.id, true)?;
         drop(engine);
         fs::write(data.join(DONE), serde_json::to_vec(&restored)?)
             .and_then(|()| fs::File::open(data.join(DONE))?.sync_all())?;
@@ -183,7 +194,7 @@ fn clear(data: &Path, subject: &str) -> anyhow::Result<()> {
     let marker = data.join(UNFINISHED);
     if fs::read(&marker).is_ok_and(|before| before == subject.as_bytes()) {
         // The control plane is restored again: it is small, and is changed after it was compared with its backup.
-        return remove(&store_directory(data, CONTROL));
+        return remove(&store_directory(data, CONTROL_PART));
     }
     fs::File::create(&marker).and_then(|emptied| emptied.sync_all()).with_context(|| marker.display().to_string())?;
     super::files::contents(data)?.iter().filter(|path| **path != marker).try_for_each(|path| remove(path))?;

@@ -471,7 +471,7 @@ fn open_engine(prepared: &Prepared, files: &FileCipher) -> anyhow::Result<Arc<Ro
         (&prepared.folder_state.mode, prepared.cluster.node_by_name(&prepared.config.node))
     {
         // Makes this node the only member of the restored data groups, but not (`false`) of the control group.
-        region::lead(&engine, restored.groups.max(prepared.cluster.groups), member.id, false)?;
+        region::make_sole_member(&engine, restored.groups.max(prepared.cluster.groups), member.id, false)?;
     }
     Ok(Arc::new(engine))
 }

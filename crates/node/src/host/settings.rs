@@ -180,14 +180,15 @@ impl Follower {
             let to = new.config.to.clone();
             let key = old.signing_key(node);
             let noted =
-                tokio::time::timeout(RETRY_INTERVAL, old.with(node, move |all| all.forward_to(&to, &key))).await;
+                tokio::time::timeout(RETRY_INTERVAL, old.with_catalog(node, move |all| all.forward_to(&to, &key)))
+                    .await;
             if !matches!(noted, Ok(Ok(()))) {
                 tracing::warn!(?noted, "cannot store the new location in the former destination of backups");
             }
         }
         // Another destination ends a backup that is being written.
-        if !destination.as_ref().zip(backups.destination()).is_some_and(|(new, old)| new.is_same(&old)) {
-            *self.topics.retention.backup_retention_ms.lock() = destination.as_ref().map(|to| to.kept_ms());
+        if !destination.as_ref().zip(backups.destination()).is_some_and(|(new, old)| new.has_same_settings(&old)) {
+            *self.topics.retention.backup_retention_ms.lock() = destination.as_ref().map(|to| to.retention_ms());
             self.effective.send_modify(|effective| effective.backup = destination.as_ref().map(|to| to.config.clone()));
             backups.configure(destination.clone());
         }

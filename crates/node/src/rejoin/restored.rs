@@ -5,7 +5,7 @@
 
 use super::region::NewIncarnation;
 use super::{Rejoin, Response, Step, ask, propose_until_applied};
-use backup::restore::region::Restored;
+use backup::restore::region::RestoreReport;
 use futures::future::join_all;
 use machine::control::ControlCommand;
 use machine::control::erasure::ErasureChange;
@@ -34,7 +34,7 @@ impl Rejoin {
     pub async fn restored(
         &self,
         control: &ControlGroup,
-        restored: &Restored,
+        restored: &RestoreReport,
         defect: model::PlantedDefect,
     ) -> Result<u16, String> {
         if let Some(first) = self.region_peers().first().filter(|first| **first < self.member.id) {
@@ -47,7 +47,7 @@ impl Rejoin {
             .await
             .map_err(|_| "all nodes were started with --rejoin: empty one node's data folder, restore it again, and start it without that")?;
         // Fails if the backups belong to another history of the cluster, or to another restore point than its own.
-        restored.misfit(&control.machine.control()).map_or(Ok(()), Err)?;
+        restored.mismatch_reason(&control.machine.control()).map_or(Ok(()), Err)?;
         let NewIncarnation::Yes(incarnation) = self.region(control, restored.tables.as_ref()).await else {
             return Err(format!(
                 "other nodes of region {} have its data: empty this data folder to get it",

@@ -141,7 +141,7 @@ impl Installed {
 
     pub fn object_storage(&self) -> Result<Option<TierConfig>> {
         let Section { backup, object_storage, .. } = toml::from_str(&self.section(Area::Backup)?)?;
-        object_storage.map(|config| config.check(backup.as_ref()).map(|()| config)).transpose()
+        object_storage.map(|config| config.validate(backup.as_ref()).map(|()| config)).transpose()
     }
 
     fn reach_object_storage(&self) -> Result<()> {
@@ -239,7 +239,7 @@ impl Installed {
 
 /// Fails if the folder or the credentials of a destination are missing.
 pub(crate) fn reach(to: Option<&Destination>) -> Result<()> {
-    to.map(Destination::store).transpose().map(drop).context("backup.to")
+    to.map(Destination::open_store).transpose().map(drop).context("backup.to")
 }
 
 /// Deletes the versions that a killed node has left.

@@ -1,7 +1,7 @@
 //! Refuses a change of `[object_storage]` that would cut this node off from the recordings that it has moved. Blocks.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use backup::{Store, TierConfig};
+use backup::{BackupStore, TierConfig};
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -41,7 +41,7 @@ pub(super) fn check_change(
     Ok(())
 }
 
-fn has_any(store: &dyn Store, names: &[String]) -> Result<bool> {
+fn has_any(store: &dyn BackupStore, names: &[String]) -> Result<bool> {
     for name in names {
         match store.open(name, None) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}

@@ -157,7 +157,7 @@ impl StoredSettings {
         for region in self.node.cluster().regions.iter().filter(|_| is_bound) {
             let recipient = |of: &Document| Some(of.keys_of(&region.name, "").get("backup")?.get("recipient").cloned());
             if let Some(next) = recipient(new).filter(|next| old.and_then(recipient).as_ref() != Some(next))
-                && let Some(why) = backup::schedule::recipient::objection(
+                && let Some(why) = backup::schedule::recipient::agreement_violation(
                     &self.node,
                     region.id,
                     next.as_ref().and_then(toml::Value::as_str),

@@ -21,7 +21,7 @@ pub(super) async fn compare(topics: Arc<Topics>, folder: Option<PathBuf>) {
     while !settings.is_simulated && node.control().settings_version() > 0 && settings.applied.lock().is_none() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    if let Some(divergence) = topics.backups.foreign_backup().await.map(Divergence::Backup) {
+    if let Some(divergence) = topics.backups.find_forked_backup().await.map(Divergence::Backup) {
         // The text names the backup, so an acceptance does not cover a later rollback.
         let accepted = folder.and_then(|folder| std::fs::read_to_string(folder.join(ACCEPTED)).ok());
         if accepted.is_some_and(|text| text.trim() == divergence.to_string()) {

@@ -6,7 +6,7 @@
 use crate::rejoin::region::NewIncarnation;
 use crate::rejoin::{NothingKept, Rejoin, restored};
 use crate::topics::Settings;
-use backup::restore::region::Restored;
+use backup::restore::region::RestoreReport;
 use consensus::{StartError, Timing};
 use identity::{Account, SessionKey};
 use keyring::SigningKey;
@@ -27,7 +27,7 @@ pub enum Disk {
     /// Empty, because the data was lost, or with only the data groups of a restore. Each group must remove the node and
     /// add it again. If the node stops before [`crate::start::Running::finish_rejoin`] has returned, its next start is
     /// `Lost` again, or [`Disk::Begun`] once the [`Keep`] was called.
-    Lost(Keep, Option<Box<Restored>>),
+    Lost(Keep, Option<Box<RestoreReport>>),
     /// Incomplete data of a region that starts over after losing its disks.
     Begun,
     /// The data of a restore, with which the cluster starts over.

@@ -138,7 +138,7 @@ impl Examiner {
         if let Some((to, number)) =
             self.overview.backups.destination().zip(backups.last.as_ref().map(|last| last.number))
         {
-            let read = to.with(&self.node, move |all| all.manifest(number).map_err(std::io::Error::other));
+            let read = to.with_catalog(&self.node, move |all| all.manifest(number).map_err(std::io::Error::other));
             match tokio::time::timeout(DESTINATION_TIMEOUT, read).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => add(Critical, &format!("the last backup cannot be read: {error}"), next),

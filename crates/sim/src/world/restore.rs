@@ -8,10 +8,10 @@ use crate::clock::EPOCH_MS;
 use crate::plant::Plant;
 use crate::random::{Random, SeededEntropy};
 use crate::setup;
-use backup::restore::Source;
-use backup::restore::buckets::Buckets;
-use backup::restore::offload::Offload;
-use backup::restore::region::{self, Restored, Target};
+use backup::restore::RestoreSource;
+use backup::restore::buckets::RestoredBuckets;
+use backup::restore::offload::Offloader;
+use backup::restore::region::{self, RestoreReport, RestoreTarget};
 use backup::{Catalog, ManifestError};
 use machine::keys::KEYSPACES;
 use model::cluster::Region;
@@ -20,11 +20,11 @@ use std::sync::Arc;
 use storage::{Batch, Engine as _, Keyspace, MemoryEngine};
 
 impl World {
-    fn source(&self, region: &Region, at_ms: Option<u64>) -> Source {
+    fn source(&self, region: &Region, at_ms: Option<u64>) -> RestoreSource {
         let store = Arc::new(self.vault.clone());
         let signer = audit_key(self.seed).verifying_key();
         let catalog = Catalog { store, cluster: self.cluster.name.clone(), region: region.name.clone(), signer };
-        Source {
+        RestoreSource {
             catalog,
             cipher: Arc::new(self.vault.clone()),
             at_ms,
@@ -40,7 +40,7 @@ impl World {
 
     /// Returns whether the backups of all regions claim to cover a point in time.
     pub fn is_covered(&self, at_ms: Option<u64>) -> bool {
-        !self.objections(at_ms).any(|cause| matches!(cause, ManifestError::Nothing(_) | ManifestError::Misdated(..)))
+        !self.objections(at_ms).any(|cause| matches!(cause, ManifestError::Unusable(_) | ManifestError::Misdated(..)))
     }
 
     /// Returns whether the backups of a region refuse a point in time because of a wrong clock.
@@ -59,17 +59,21 @@ impl World {
     ///
     /// # Errors
     /// The violation, if one cannot be restored.
-    pub fn rebuild(&self, at_ms: Option<u64>) -> Result<Vec<(MemoryEngine, Restored)>, String> {
+    pub fn rebuild(&self, at_ms: Option<u64>) -> Result<Vec<(MemoryEngine, RestoreReport)>, String> {
         self.rebuild_some(&self.cluster.regions, at_ms)
     }
 
-    fn rebuild_some(&self, regions: &[Region], at_ms: Option<u64>) -> Result<Vec<(MemoryEngine, Restored)>, String> {
+    fn rebuild_some(
+        &self,
+        regions: &[Region],
+        at_ms: Option<u64>,
+    ) -> Result<Vec<(MemoryEngine, RestoreReport)>, String> {
         let entropy = SeededEntropy::new(Random::new(self.seed, self.trace.now_us()));
         let rebuild = |of: &Region| {
             let source = self.source(of, at_ms);
             let engine = MemoryEngine::auto_sync();
             let now_ms = EPOCH_MS + self.trace.now_us() / 1_000;
-            let target = Target {
+            let target = RestoreTarget {
                 engine: &engine,
                 archive: None,
                 cluster: Some(&self.cluster),
@@ -95,13 +99,14 @@ impl World {
     ) -> Result<(), String> {
         let source = self.source(region, at_ms);
         let chain = source.chain().map_err(|error| format!("{error:#}"))?;
-        let buckets = Buckets::find(&source, &chain, engine).map_err(|error| format!("{error:#}"))?;
+        let buckets = RestoredBuckets::find(&source, &chain, engine).map_err(|error| format!("{error:#}"))?;
         let Some(buckets) = buckets else { return Ok(()) };
         let files: &dyn blobs::files::Files = &*self.machines[&to].blobs;
         let now_ms = EPOCH_MS + self.trace.now_us() / 1_000;
         let offload =
-            self.objects.get(&region.id).map(|store| Offload::new(&store.vault, super::files::policy(), now_ms));
-        let counts = buckets.with(offload).restore(Some(files), &|_| {}).map_err(|error| format!("{error:#}"))?;
+            self.objects.get(&region.id).map(|store| Offloader::new(&store.vault, super::files::policy(), now_ms));
+        let counts =
+            buckets.with_offload(offload).restore(Some(files), &|_| {}).map_err(|error| format!("{error:#}"))?;
         if counts.damaged.count == 0 { Ok(()) } else { Err(counts.notes().join(" ")) }
     }
 
@@ -122,7 +127,7 @@ impl World {
         let regions = self.rebuild(at_ms)?;
         let mut random = Random::new(self.seed, self.trace.now_us());
         // One region starts the control group: a random one whose backups are not behind those of any other.
-        let may_start = |one: &Restored| {
+        let may_start = |one: &RestoreReport| {
             regions.iter().all(|(_, other)| !other.restore.knowledge.is_ahead_of(&one.restore.knowledge))
         };
         let first =
@@ -168,14 +173,14 @@ impl World {
     fn mount(
         &mut self,
         of: &Region,
-        (engine, restored): (MemoryEngine, Restored),
+        (engine, restored): (MemoryEngine, RestoreReport),
         at_ms: Option<u64>,
         starts: bool,
     ) -> Result<Vec<(model::NodeId, Disk)>, String> {
         let nodes = self.of_region(setup::position(of.id));
         let lost = |restored| Disk::Lost(Box::new(|_| Ok(())), restored);
         self.restore_blobs(of, at_ms, &engine, nodes[0]).map_err(|error| format!("backups: {error:#}"))?;
-        let led = region::lead(&engine, restored.groups, nodes[0], starts);
+        let led = region::make_sole_member(&engine, restored.groups, nodes[0], starts);
         led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
             .map_err(|error| format!("backups: {error}"))?;
         engine.set_auto_sync(false);

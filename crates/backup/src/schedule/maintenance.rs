@@ -5,15 +5,15 @@
 //! has lost and the operator has not released.
 
 use super::destination::{BackupConfig, Destination};
-use super::history::Past;
-use super::inspection::inspect_earlier;
-use super::locks::Extended;
+use super::history::RegionHistory;
+use super::inspection::inspect_earlier_chains;
+use super::locks::LockExtension;
 use super::plan;
-use super::status::Status;
-use crate::blob::file::{Folder, Tag};
+use super::status::BackupStatus;
+use crate::blob::file::{BlobFolder, RecipientsTag};
 use crate::blob::inventory;
-use crate::store::Lock;
-use crate::{Catalog, Manifest, ManifestError, time};
+use crate::store::ObjectLock;
+use crate::{Catalog, Manifest, ManifestError, format_time};
 use async_trait::async_trait;
 use model::codec::{decode, encode};
 use model::duration::DAY_MS;
@@ -28,43 +28,43 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 const TASK: &str = "backup/upkeep";
-/// The row with the [`Checked`].
-const ROW: &[u8] = b"l";
-/// The row with the [`Extended`].
-const EXTENDED_ROW: &[u8] = b"e";
+/// The row with the [`StoredLock`].
+const LOCK_ROW: &[u8] = b"l";
+/// The row with the [`LockExtension`].
+const EXTENSION_ROW: &[u8] = b"e";
 /// The row with the warning of [`lost`].
 const LOST_ROW: &[u8] = b"k";
 /// The interval at which the task looks for a new full backup.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval at which the lock is read for the measures.
-const LOCK_EVERY_MS: u64 = 120_000;
-const ROUND_EVERY_MS: u64 = 6 * 3_600_000;
+const LOCK_CHECK_INTERVAL_MS: u64 = 120_000;
+const ROUND_INTERVAL_MS: u64 = 6 * 3_600_000;
 
 /// The days of the lock and whether it binds administrators, or the reason why that is not known.
-type Checked = Result<Option<(u32, bool)>, String>;
+type StoredLock = Result<Option<(u32, bool)>, String>;
 
 /// Returns the destination's object lock, or why it cannot be read; `None` before the first check.
-pub fn lock(node: &Node) -> Option<Result<Option<Lock>, String>> {
-    let checked: Checked = decode(&node.home_group().machine.task_rows(TASK, ROW).ok()?.first()?.1).ok()?;
-    Some(checked.map(|lock| lock.map(|(days, is_compliance)| Lock { days, is_compliance })))
+pub fn load_lock(node: &Node) -> Option<Result<Option<ObjectLock>, String>> {
+    let stored_lock: StoredLock = decode(&node.home_group().machine.task_rows(TASK, LOCK_ROW).ok()?.first()?.1).ok()?;
+    Some(stored_lock.map(|lock| lock.map(|(days, is_compliance)| ObjectLock { days, is_compliance })))
 }
 
 /// Returns why somebody could delete a backup that is needed, from a destination with this default lock.
-pub fn lock_concern(node: &Node, config: &BackupConfig, lock: Option<Lock>) -> Option<String> {
+pub fn lock_concern(node: &Node, config: &BackupConfig, lock: Option<ObjectLock>) -> Option<String> {
     config
         .lock_concern(lock)
-        .or_else(|| stored::<Extended>(node, EXTENDED_ROW).concern(config, node.world.clock.wall_ms()))
+        .or_else(|| load_row::<LockExtension>(node, EXTENSION_ROW).concern(config, node.world.clock.wall_ms()))
 }
 
 /// Returns a warning if backups have the only copy of an audit log.
-pub(super) fn lost(node: &Node) -> Option<String> {
-    stored(node, LOST_ROW)
+pub(super) fn lost_chains_warning(node: &Node) -> Option<String> {
+    load_row(node, LOST_ROW)
 }
 
-pub(super) struct Upkeep(pub(super) Arc<Destination>);
+pub(super) struct MaintenanceTask(pub(super) Arc<Destination>);
 
 #[async_trait]
-impl LeasedTask for Upkeep {
+impl LeasedTask for MaintenanceTask {
     fn name(&self) -> String {
         TASK.into()
     }
@@ -80,61 +80,74 @@ impl LeasedTask for Upkeep {
     async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
         let mut last_round = (0, 0);
-        let mut cleared = 0;
+        let mut cleared_before = 0;
         let mut inspected = (0, 0);
-        let mut reported = 0;
-        let mut checked_ms = 0;
+        let mut last_reported = 0;
+        let mut lock_checked_ms = 0;
         loop {
             tokio::time::sleep(node.world.until_next_tick(POLL_INTERVAL)).await;
-            let status = Status::of(&node).unwrap_or_default();
+            let status = BackupStatus::load(&node).unwrap_or_default();
             let now_ms = node.world.clock.wall_ms();
             // A round runs after each new full backup, and otherwise once in each interval.
-            let round = (status.full_ms, now_ms / ROUND_EVERY_MS);
-            if status.number == 0 || status.failed.is_some() {
+            let round = (status.full_ms, now_ms / ROUND_INTERVAL_MS);
+            if status.number == 0 || status.last_failure.is_some() {
                 continue;
             }
-            let is_new = std::mem::replace(&mut last_round, round) != round;
-            if is_new || node.has_probes() && now_ms.abs_diff(checked_ms) >= LOCK_EVERY_MS {
-                checked_ms = now_ms;
-                let found = self.0.with(&node, |all| all.store.lock()).await.map_err(|error| error.to_string());
-                let is_known = lock(&node).as_ref() == Some(&found);
-                let checked: Checked = found.map(|lock| lock.map(|lock| (lock.days, lock.is_compliance)));
-                if !is_known
-                    && lease.checkpoint(vec![(ROW.to_vec(), Some(encode(&checked)))], Vec::new()).await.is_err()
+            let is_new_round = std::mem::replace(&mut last_round, round) != round;
+            if is_new_round || node.has_probes() && now_ms.abs_diff(lock_checked_ms) >= LOCK_CHECK_INTERVAL_MS {
+                lock_checked_ms = now_ms;
+                let current_lock = self
+                    .0
+                    .with_catalog(&node, |catalog| catalog.store.default_lock())
+                    .await
+                    .map_err(|error| error.to_string());
+                let is_unchanged = load_lock(&node).as_ref() == Some(&current_lock);
+                let stored_lock: StoredLock = current_lock.map(|lock| lock.map(|lock| (lock.days, lock.is_compliance)));
+                if !is_unchanged
+                    && lease
+                        .checkpoint(vec![(LOCK_ROW.to_vec(), Some(encode(&stored_lock)))], Vec::new())
+                        .await
+                        .is_err()
                 {
                     return LeaseLost;
                 }
             }
-            if !is_new {
+            if !is_new_round {
                 continue;
             }
-            let keep_ms = plan::keep_ms(status.moment_ms, now_ms, self.0.config.keep_days);
+            let retention_start_ms = plan::retention_start_ms(status.timestamp_ms, now_ms, self.0.config.keep_days);
             // Inspecting reads every manifest, so all chains are inspected only once a day. A chain that has just ended
             // is inspected at once, or the new full backup would hide its damage.
             let (day, full_ms) = std::mem::replace(&mut inspected, (now_ms / DAY_MS, status.full_ms));
             if (day, full_ms) != inspected {
-                let since_ms = if day == inspected.0 { full_ms.max(keep_ms) } else { keep_ms };
-                inspect_earlier(&node, &self.0, since_ms, &mut reported).await;
+                let since_ms = if day == inspected.0 { full_ms.max(retention_start_ms) } else { retention_start_ms };
+                inspect_earlier_chains(&node, &self.0, since_ms, &mut last_reported).await;
             }
-            let past = Past::of(&node);
-            let released = self.0.config.release_through;
-            let lost = match self.0.with(&node, move |all| past.lost(&all, released).map_err(io::Error::other)).await {
+            let history = RegionHistory::new(&node);
+            let released_through = self.0.config.release_through;
+            let lost = match self
+                .0
+                .with_catalog(&node, move |catalog| {
+                    history.lost_chains(&catalog, released_through).map_err(io::Error::other)
+                })
+                .await
+            {
                 Ok(lost) => lost,
                 Err(error) => {
                     tracing::warn!(%error, "expired backups were not removed");
                     continue;
                 }
             };
-            if store(&mut lease, LOST_ROW, describe_lost(&lost)).await.is_err() {
+            if store_row(&mut lease, LOST_ROW, describe_lost_chains(&lost)).await.is_err() {
                 return LeaseLost;
             }
             if has_last_copy(&node) {
                 tracing::warn!("no backup expires while the data of a tenant is missing");
-            } else if let Err(error) = self.expire(&node, lost.last(), now_ms, &mut cleared).await {
+            } else if let Err(error) = self.expire(&node, lost.last(), now_ms, &mut cleared_before).await {
                 tracing::warn!(%error, "expired backups were not removed");
             }
-            if let Some(extended) = self.extend(&node, lost, now_ms).await
-                && store(&mut lease, EXTENDED_ROW, extended).await.is_err()
+            if let Some(extension) = self.extend_locks(&node, lost, now_ms).await
+                && store_row(&mut lease, EXTENSION_ROW, extension).await.is_err()
             {
                 return LeaseLost;
             }
@@ -142,35 +155,50 @@ impl LeasedTask for Upkeep {
     }
 }
 
-impl Upkeep {
+impl MaintenanceTask {
     /// Extends the locks of files, unless the bucket's own is absent or was chosen shorter than they are needed.
-    async fn extend(&self, node: &Node, lost: Vec<Manifest>, now_ms: u64) -> Option<Extended> {
+    async fn extend_locks(&self, node: &Node, lost: Vec<Manifest>, now_ms: u64) -> Option<LockExtension> {
         let config = self.0.config.clone();
-        let lock = lock(node)?.ok()?.filter(|lock| lock.days >= config.needed_days())?;
-        let mut known = stored::<Extended>(node, EXTENDED_ROW);
+        let lock = load_lock(node)?.ok()?.filter(|lock| lock.days >= config.needed_days())?;
+        let mut extension = load_row::<LockExtension>(node, EXTENSION_ROW);
         let is_last_copy = has_last_copy(node);
         let is_held = move |last: &Manifest| is_last_copy || lost.contains(last);
-        let before = known.clone();
-        let extend =
-            move |all: Catalog| before.extend(&all, (&config, lock), is_held, now_ms).map_err(io::Error::other);
-        Some(self.0.with(node, extend).await.unwrap_or_else(|error| {
+        let previous = extension.clone();
+        let extend = move |catalog: Catalog| {
+            previous.extend(&catalog, (&config, lock), is_held, now_ms).map_err(io::Error::other)
+        };
+        Some(self.0.with_catalog(node, extend).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "the object locks of files were not extended");
-            known.failure = Some(error.to_string());
-            known
+            extension.failure = Some(error.to_string());
+            extension
         }))
     }
 
     /// Removes the expired backups before the chain that is `held`, and the recordings of all expired ones.
-    async fn expire(&self, node: &Node, held: Option<&Manifest>, now_ms: u64, cleared: &mut u64) -> io::Result<()> {
+    async fn expire(
+        &self,
+        node: &Node,
+        held: Option<&Manifest>,
+        now_ms: u64,
+        cleared_before: &mut u64,
+    ) -> io::Result<()> {
         let keep_days = self.0.config.keep_days;
-        let first = self.0.with(node, move |all| all.first_kept(now_ms, keep_days).map_err(io::Error::other)).await?;
+        let first = self
+            .0
+            .with_catalog(node, move |catalog| catalog.first_retained(now_ms, keep_days).map_err(io::Error::other))
+            .await?;
         let end = held.map_or(first, |held| held.full.min(first));
-        let removed = self.0.with(node, move |all| all.expire(end).map_err(io::Error::other)).await;
+        let removed =
+            self.0.with_catalog(node, move |catalog| catalog.remove_before(end).map_err(io::Error::other)).await;
         // Continue even if that failed: the credentials may permit only the removal of recordings.
-        let tag = Tag::of(&self.0.config.recipients);
-        let before = *cleared;
-        match self.0.with(node, move |all| remove_blobs(&all, first, before, tag).map_err(io::Error::other)).await {
-            Ok(first) => *cleared = first,
+        let tag = RecipientsTag::new(&self.0.config.recipients);
+        let previous = *cleared_before;
+        match self
+            .0
+            .with_catalog(node, move |catalog| remove_blobs(&catalog, first, previous, tag).map_err(io::Error::other))
+            .await
+        {
+            Ok(first) => *cleared_before = first,
             Err(error) => tracing::warn!(%error, "the recordings of expired backups were not removed"),
         }
         if let files @ 1.. = removed? {
@@ -180,28 +208,28 @@ impl Upkeep {
     }
 }
 
-fn stored<T: DeserializeOwned + Default>(node: &Node, row: &[u8]) -> T {
+fn load_row<T: DeserializeOwned + Default>(node: &Node, row: &[u8]) -> T {
     let rows = node.home_group().machine.task_rows(TASK, row).unwrap_or_default();
     rows.first().and_then(|(_, value)| decode(value).ok()).unwrap_or_default()
 }
 
 /// Stores a row if it has changed.
-async fn store<T>(lease: &mut LeaseHandle, row: &[u8], value: T) -> Result<(), LeaseLost>
+async fn store_row<T>(lease: &mut LeaseHandle, row: &[u8], value: T) -> Result<(), LeaseLost>
 where
     T: Serialize + DeserializeOwned + Default + PartialEq,
 {
-    if stored::<T>(&lease.node, row) == value {
+    if load_row::<T>(&lease.node, row) == value {
         return Ok(());
     }
     lease.checkpoint(vec![(row.to_vec(), Some(encode(&value)))], Vec::new()).await.map(drop).map_err(|_| LeaseLost)
 }
 
 /// Names all lost chains, of which the newest is the first, and the time that brings back the most.
-fn describe_lost(ends: &[Manifest]) -> Option<String> {
+fn describe_lost_chains(ends: &[Manifest]) -> Option<String> {
     let newest = ends.first()?;
     let full = ends.last()?.full;
     let number = newest.number;
-    let at = time(newest.moment_ms);
+    let at = format_time(newest.timestamp_ms);
     Some(format!(
         "backups {full} to {number} have an audit log and events that the region has lost, so they and later ones do \
          not expire: `holdfast restore region --at {at}` goes back to them, unless they were made after a rollback; or \
@@ -221,12 +249,12 @@ fn has_last_copy(node: &Node) -> bool {
 
 /// Removes the blobs that only backups before `first` reference, and returns the new `cleared_before`. Reading all
 /// lists takes long, so nothing is done until `first` changes.
-fn remove_blobs(catalog: &Catalog, first: u64, cleared: u64, tag: Tag) -> Result<u64, ManifestError> {
-    if Folder(catalog).is_empty()? {
-        return Ok(cleared);
+fn remove_blobs(catalog: &Catalog, first: u64, cleared_before: u64, tag: RecipientsTag) -> Result<u64, ManifestError> {
+    if BlobFolder(catalog).is_empty()? {
+        return Ok(cleared_before);
     }
-    if first != cleared
-        && let files @ 1.. = inventory::remove_unneeded(catalog, first, tag)?
+    if first != cleared_before
+        && let files @ 1.. = inventory::remove_unreferenced(catalog, first, tag)?
     {
         tracing::info!(files, "the recordings of expired backups were removed");
     }

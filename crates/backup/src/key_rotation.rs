@@ -4,15 +4,15 @@
 //! Invariant: the former key is valid only up to the backup `through`, so a thief of that key cannot add backups.
 
 use crate::Catalog;
-use crate::signed::{self, Refused};
+use crate::signed::{self, SignedFileError};
 use keyring::{SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use std::io;
 
-const PURPOSE: &[u8] = b"holdfast backup signers 1\n";
+const SIGNATURE_CONTEXT: &[u8] = b"holdfast backup signers 1\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Succession {
+pub(crate) struct KeyRotation {
     pub(crate) signer: VerifyingKey,
     pub(crate) former: VerifyingKey,
     /// The number of the last backup for which the former key counts.
@@ -20,30 +20,30 @@ pub(crate) struct Succession {
 }
 
 impl Catalog {
-    fn succession_name(&self, signer: &VerifyingKey) -> String {
+    fn key_rotation_name(&self, signer: &VerifyingKey) -> String {
         format!("{}.signers/{}", self.folder(), hex::encode(signer.as_bytes()))
     }
 
     /// Returns the rotation to a key, if that key has replaced another.
-    pub(crate) fn succession(&self, signer: &VerifyingKey) -> io::Result<Option<Succession>> {
+    pub(crate) fn read_key_rotation(&self, signer: &VerifyingKey) -> io::Result<Option<KeyRotation>> {
         let parse = |json: &str| serde_json::from_str(json).ok();
-        match signed::read(&*self.store, &self.succession_name(signer), (PURPOSE, signer), parse) {
-            Err(Refused::Io(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        match signed::read(&*self.store, &self.key_rotation_name(signer), (SIGNATURE_CONTEXT, signer), parse) {
+            Err(SignedFileError::Io(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
             read => Ok(read.ok()),
         }
     }
 
     /// Signs and stores a rotation. It is no error if another node was first.
-    pub(crate) fn succeed(&self, note: &Succession, key: &SigningKey) -> io::Result<()> {
+    pub(crate) fn store_key_rotation(&self, rotation: &KeyRotation, key: &SigningKey) -> io::Result<()> {
         match signed::write(
             &*self.store,
-            &self.succession_name(&note.signer),
-            PURPOSE,
-            &serde_json::to_string(note)?,
+            &self.key_rotation_name(&rotation.signer),
+            SIGNATURE_CONTEXT,
+            &serde_json::to_string(rotation)?,
             key,
         ) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            written => written,
+            result => result,
         }
     }
 }
@@ -52,19 +52,24 @@ impl Catalog {
 mod tests {
     use super::*;
     use crate::Manifest;
-    use crate::catalog::tests::{key, written};
+    use crate::catalog::tests::{catalog_with_backups, signing_key};
 
     // Invariant (backups): A replaced key counts only for the backups from before its replacement.
     #[test]
-    fn each_key_counts_up_to_its_replacement() {
+    fn key_is_valid_only_until_rotation() {
         let folder = tempfile::tempdir().unwrap();
-        let first = written(folder.path(), 2, &[1]);
-        let public = |byte| key(byte).verifying_key();
+        let first = catalog_with_backups(folder.path(), 2, &[1]);
+        let public = |byte| signing_key(byte).verifying_key();
         for (byte, through) in [(2, 2), (3, 4)] {
-            first.succeed(&Succession { signer: public(byte), former: public(byte - 1), through }, &key(byte)).unwrap();
+            first
+                .store_key_rotation(
+                    &KeyRotation { signer: public(byte), former: public(byte - 1), through },
+                    &signing_key(byte),
+                )
+                .unwrap();
         }
         for (number, byte) in [(3, 2), (4, 1), (5, 2), (6, 3)] {
-            Manifest { number, ..first.manifest(1).unwrap() }.store(&*first.store, &key(byte)).unwrap();
+            Manifest { number, ..first.manifest(1).unwrap() }.store(&*first.store, &signing_key(byte)).unwrap();
         }
         let catalog = Catalog { signer: public(3), ..first };
         assert_eq!(Vec::from_iter((1..=6).filter(|number| catalog.manifest(*number).is_ok())), [1, 2, 3, 6]);
