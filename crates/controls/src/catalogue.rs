@@ -27,13 +27,13 @@ const FILES: [&str; 14] = files![
 ];
 
 /// The sections, in the order of the specification.
-pub static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
+pub static SECTIONS: LazyLock<Vec<CatalogueSection>> = LazyLock::new(|| {
     FILES.iter().map(|text| toml::from_str(text).unwrap_or_else(|error| panic!("invalid catalogue: {error}"))).collect()
 });
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Section {
+pub struct CatalogueSection {
     pub title: String,
     #[serde(rename = "measure")]
     pub measures: Vec<Measure>,
@@ -57,25 +57,25 @@ pub struct Measure {
     /// The office that is responsible for it.
     pub owner: String,
     /// The maximum age of a probe's result, an observation or evidence, in milliseconds.
-    #[serde(rename = "freshness", deserialize_with = "duration")]
+    #[serde(rename = "freshness", deserialize_with = "deserialize_duration")]
     pub freshness_ms: u64,
     /// Controls of ISO/IEC 27001:2022 Annex A, such as `A.5.18`.
     pub iso: Vec<String>,
     /// Articles of the GDPR, such as `32(1)(b)`.
     pub gdpr: Vec<String>,
     /// The checks, all of which must pass.
-    pub checks: Vec<Check>,
+    pub checks: Vec<MeasureCheck>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
-pub enum Check {
+pub enum MeasureCheck {
     /// A probe of `cluster/controls/probes/` has tried the violation in every region, and was refused.
     Probe { probe: String },
     /// An observation (`replica::observation`) has passed for each subject.
     Observed {
         observed: String,
-        per: Subject,
+        per: ObservationScope,
         /// The claim that is true if the check passes.
         holds: String,
         /// The remedy if it does not pass.
@@ -103,28 +103,28 @@ pub enum Check {
 /// The unit for which an observation is required. The observation's subject is the unit's name, or `cluster`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Subject {
+pub enum ObservationScope {
     Node,
     Region,
     Cluster,
 }
 
 /// Returns all measures, each with its section.
-pub fn measures() -> impl Iterator<Item = (&'static Section, &'static Measure)> {
+pub fn all_measures() -> impl Iterator<Item = (&'static CatalogueSection, &'static Measure)> {
     SECTIONS.iter().flat_map(|section| section.measures.iter().map(move |measure| (section, measure)))
 }
 
 /// Returns the measure with an id. The prefix `tom-` is optional, and case is ignored.
-pub fn measure(id: &str) -> Option<&'static Measure> {
+pub fn find_measure(id: &str) -> Option<&'static Measure> {
     let id = id.trim().to_lowercase();
     let number = id.strip_prefix("tom-").unwrap_or(&id);
-    measures().map(|(_, measure)| measure).find(|measure| measure.id.strip_prefix("tom-") == Some(number))
+    all_measures().map(|(_, measure)| measure).find(|measure| measure.id.strip_prefix("tom-") == Some(number))
 }
 
 /// Reads a duration such as `7d` into milliseconds.
-pub(crate) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+pub(crate) fn deserialize_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     model::duration::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
 
 /// The observations whose findings would help an intruder. Tenants get only their results.
-pub(crate) const CONFIDENTIAL: [&str; 2] = ["kernel", "machine-ports"];
+pub(crate) const CONFIDENTIAL_OBSERVATIONS: [&str; 2] = ["kernel", "machine-ports"];

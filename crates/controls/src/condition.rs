@@ -17,35 +17,35 @@ pub struct Condition {
     /// The name in the catalogue.
     pub name: &'static str,
     /// The claim that is true if the condition passes.
-    pub holds: &'static str,
+    pub claim: &'static str,
     /// The advice to the operator if it does not pass.
-    pub next: &'static str,
-    pub test: Test,
+    pub remedy: &'static str,
+    pub test: ConditionTest,
 }
 
-pub enum Test {
-    Cluster(fn(&Facts<'_>) -> Finding),
+pub enum ConditionTest {
+    Cluster(fn(&AssessmentContext<'_>) -> Finding),
     /// Like `Cluster`, with a finding that names the provider's entries. Tenants get only its result.
-    Provider(fn(&Facts<'_>) -> Finding),
+    Provider(fn(&AssessmentContext<'_>) -> Finding),
     /// Runs for each customer's tenant, so it must not scan the accounts or grants of all tenants.
-    Tenant(fn(&Facts<'_>, &Tenant) -> Finding),
+    Tenant(fn(&AssessmentContext<'_>, &Tenant) -> Finding),
     /// Like `Tenant`, and also runs for the platform's own tenant.
-    TenantAndPlatform(fn(&Facts<'_>, &Tenant) -> Finding),
+    TenantAndPlatform(fn(&AssessmentContext<'_>, &Tenant) -> Finding),
 }
 
 /// The state that one assessment reads.
-pub struct Facts<'a> {
+pub struct AssessmentContext<'a> {
     pub node: &'a Node,
     pub control: &'a ControlState,
     /// The time, in Unix milliseconds.
     pub now_ms: u64,
     /// The tenants whose tables differ from the business impact analysis, once a check has needed them.
-    pub unanalysed: std::cell::OnceCell<Option<std::collections::BTreeSet<String>>>,
+    pub tenants_with_bia_drift: std::cell::OnceCell<Option<std::collections::BTreeSet<String>>>,
 }
 
-impl Facts<'_> {
+impl AssessmentContext<'_> {
     /// Returns whether an account has a role that counts now.
-    pub(crate) fn is_working(&self, account: &Account) -> bool {
+    pub(crate) fn has_effective_role(&self, account: &Account) -> bool {
         self.control.roles(account, self.now_ms).iter().any(|role| role.withheld.is_none())
     }
 }
@@ -88,7 +88,7 @@ pub(crate) fn established_regions(topology: &Topology) -> Vec<&Region> {
 }
 
 /// Returns a tenant's enabled accounts, without service accounts.
-pub(crate) fn people(control: &ControlState, tenant: TenantId) -> impl Iterator<Item = &Account> {
+pub(crate) fn enabled_people(control: &ControlState, tenant: TenantId) -> impl Iterator<Item = &Account> {
     let is_service =
         move |id: UserId| control.profiles.get(&id).is_some_and(|profile| profile.service_account.is_some());
     let accounts = control.accounts_in(tenant).map(|account| &**account);

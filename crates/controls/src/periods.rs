@@ -10,43 +10,45 @@ use replica::Node;
 
 /// The actual and the allowed retention of one location, in milliseconds.
 #[derive(Default)]
-pub(crate) struct Period {
+pub(crate) struct RetentionPeriod {
     /// `None` if each table or node has its own, or there is none.
-    pub kept_ms: Option<u64>,
+    pub retained_ms: Option<u64>,
     pub allowed_ms: Option<u64>,
 }
 
-impl Period {
-    pub(crate) fn new(node: &Node, control: &ControlState, tenant: &Tenant, place: Place) -> Self {
+impl RetentionPeriod {
+    pub(crate) fn new(node: &Node, control: &ControlState, tenant: &Tenant, location: Place) -> Self {
         let agreed = |field: &str| parse_agreed_period(control.agreement(tenant.id)?.field(field));
-        let period = |kept| control.retention.period_ms(kept);
-        let like_records = |kept_ms| Self { kept_ms: Some(kept_ms), allowed_ms: agreed("retention") };
-        match place {
+        let configured_ms = |kind| control.retention.period_ms(kind);
+        let with_record_limit = |retained_ms| Self { retained_ms: Some(retained_ms), allowed_ms: agreed("retention") };
+        match location {
             Place::Versions => {
                 let bounded = tenant.tables.iter().filter(|table| {
                     agreed("retention").is_none() || control.agreed_retention_ms(tenant.id, table.id).is_some()
                 });
                 let days = bounded.filter_map(|table| Some(control.details(tenant.id, table.id)?.history_days)).max();
-                like_records(u64::from(days.unwrap_or(0)) * DAY_MS)
+                with_record_limit(u64::from(days.unwrap_or(0)) * DAY_MS)
             }
-            Place::Conflicts => like_records(period(RetentionKind::Conflicts)),
-            Place::Changes => like_records(period(RetentionKind::Changes).max(period(RetentionKind::MissingChanges))),
-            Place::Responses => like_records(IDEMPOTENCY_TTL_MS),
-            Place::Copies => like_records(period(RetentionKind::DroppedTables)),
+            Place::Conflicts => with_record_limit(configured_ms(RetentionKind::Conflicts)),
+            Place::Changes => with_record_limit(
+                configured_ms(RetentionKind::Changes).max(configured_ms(RetentionKind::MissingChanges)),
+            ),
+            Place::Responses => with_record_limit(IDEMPOTENCY_TTL_MS),
+            Place::Copies => with_record_limit(configured_ms(RetentionKind::DroppedTables)),
             Place::AuditValues => Self {
-                kept_ms: Some(control.audit_values_ms(tenant.id)),
+                retained_ms: Some(control.audit_values_ms(tenant.id)),
                 // The specification demands three years of logs, so only the agreement's own field goes below that.
                 allowed_ms: agreed("audit_values")
                     .or(agreed("retention").map(|ms| ms.max(RetentionKind::AuditLog.min_ms()))),
             },
-            Place::AuditEntries => Self { kept_ms: Some(period(RetentionKind::AuditLog)), allowed_ms: None },
+            Place::AuditEntries => Self { retained_ms: Some(configured_ms(RetentionKind::AuditLog)), allowed_ms: None },
             Place::Events | Place::DeadLetters => {
-                Self { kept_ms: control.event_retention_ms(tenant.id), allowed_ms: agreed("event_retention") }
+                Self { retained_ms: control.event_retention_ms(tenant.id), allowed_ms: agreed("event_retention") }
             }
             Place::Backups => {
                 let regions = tenant.allowed_regions.iter().map(|id| node.region_name(*id));
-                let kept_ms = regions.filter_map(|name| backup::schedule::recipient::period_ms(node, &name)).max();
-                Self { kept_ms, allowed_ms: agreed("backup_retention").or(agreed("retention")) }
+                let retained_ms = regions.filter_map(|name| backup::schedule::recipient::period_ms(node, &name)).max();
+                Self { retained_ms, allowed_ms: agreed("backup_retention").or(agreed("retention")) }
             }
             Place::Records
             | Place::Recordings
@@ -61,6 +63,6 @@ impl Period {
     }
 
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.kept_ms.zip(self.allowed_ms).is_some_and(|(kept_ms, allowed_ms)| kept_ms > allowed_ms)
+        self.retained_ms.zip(self.allowed_ms).is_some_and(|(retained_ms, allowed_ms)| retained_ms > allowed_ms)
     }
 }

@@ -7,10 +7,10 @@ use model::TenantId;
 use model::register::kind;
 use serde::{Deserialize, Serialize};
 
-const MARK: &str = "\nholdfast-signature: ";
+const SIGNATURE_PREFIX: &str = "\nholdfast-signature: ";
 
 #[derive(Serialize, Deserialize)]
-struct Line {
+struct SignatureLine {
     stage: String,
     program: String,
     key: VerifyingKey,
@@ -18,44 +18,49 @@ struct Line {
 }
 
 /// The id of a registered tester, and the SHA-256 of the binary that it has tested.
-pub(crate) struct Origin {
+pub(crate) struct ReportSigner {
     pub tester: String,
-    pub program: String,
+    pub binary_sha256: String,
 }
 
 /// Appends the signature to a report. `stage` is `qa`, `staging` or `drill`.
-pub fn sign(report: &str, stage: &str, program: &str, key: &SigningKey) -> String {
-    let report = text(report);
+pub fn sign(report: &str, stage: &str, binary_sha256: &str, key: &SigningKey) -> String {
+    let report = strip_signature(report);
     let stage = stage.to_owned();
-    let program = program.to_owned();
-    let signature = key.sign(&message(report, &stage, &program));
-    format!("{report}{MARK}{}\n", serde_json::json!(Line { stage, program, key: key.verifying_key(), signature }))
+    let binary_sha256 = binary_sha256.to_owned();
+    let signature = key.sign(&signed_message(report, &stage, &binary_sha256));
+    format!(
+        "{report}{SIGNATURE_PREFIX}{}\n",
+        serde_json::json!(SignatureLine { stage, program: binary_sha256, key: key.verifying_key(), signature })
+    )
 }
 
 /// Returns a report without its signature.
-pub fn text(report: &str) -> &str {
-    report.rsplit_once(MARK).map_or(report, |(text, _)| text)
+pub fn strip_signature(report: &str) -> &str {
+    report.rsplit_once(SIGNATURE_PREFIX).map_or(report, |(text, _)| text)
 }
 
 /// Returns the signer of a report, or `None` if it is not signed.
 pub(crate) fn verify(
     control: &ControlState,
     report: &str,
-    wanted: &str,
+    expected_stage: &str,
     now_ms: u64,
-) -> Result<Option<Origin>, String> {
-    let Some((text, line)) = report.rsplit_once(MARK) else { return Ok(None) };
-    let Line { stage, program, key, signature } = serde_json::from_str(line).map_err(|_| "its signature is damaged")?;
-    key.verify(&message(text, &stage, &program), &signature).map_err(|_| "it was changed after it was signed")?;
-    if stage != wanted {
-        return Err(format!("it is not signed for the stage {wanted}"));
+) -> Result<Option<ReportSigner>, String> {
+    let Some((text, line)) = report.rsplit_once(SIGNATURE_PREFIX) else { return Ok(None) };
+    let SignatureLine { stage, program: binary_sha256, key, signature } =
+        serde_json::from_str(line).map_err(|_| "its signature is damaged")?;
+    key.verify(&signed_message(text, &stage, &binary_sha256), &signature)
+        .map_err(|_| "it was changed after it was signed")?;
+    if stage != expected_stage {
+        return Err(format!("it is not signed for the stage {expected_stage}"));
     }
     let mut testers =
-        control.register(TenantId::PLATFORM).open_entries(kind::TESTER).filter(|one| one.is_valid(now_ms));
+        control.register(TenantId::PLATFORM).open_entries(kind::TESTER).filter(|entry| entry.is_valid(now_ms));
     let tester = testers
-        .find(|one| one.field("key") == key.to_base64())
+        .find(|entry| entry.field("key") == key.to_base64())
         .ok_or("no registered tester has signed it: see `holdfast registers list tester`")?;
-    Ok(Some(Origin { tester: tester.content.id.clone(), program }))
+    Ok(Some(ReportSigner { tester: tester.content.id.clone(), binary_sha256 }))
 }
 
 /// Returns whether a tester's signatures still count. They outlast the expiry of its entry, but not its closing.
@@ -64,7 +69,8 @@ pub fn is_trusted(control: &ControlState, tester: &str) -> bool {
 }
 
 /// Editors and checkouts change byte order marks and line endings, so those are not signed.
-fn message(text: &str, stage: &str, program: &str) -> Vec<u8> {
+fn signed_message(text: &str, stage: &str, binary_sha256: &str) -> Vec<u8> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    format!("holdfast report\n{stage}\n{program}\n{}", hex::encode(sha256(text.trim_end().as_bytes()))).into_bytes()
+    format!("holdfast report\n{stage}\n{binary_sha256}\n{}", hex::encode(sha256(text.trim_end().as_bytes())))
+        .into_bytes()
 }

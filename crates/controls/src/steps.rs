@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-const WAIT: &str = "Wait a minute for the first observations, and see that all nodes run.";
+const WAIT_ADVICE: &str = "Wait a minute for the first observations, and see that all nodes run.";
 
-static FILE: LazyLock<File> = LazyLock::new(|| {
+static STEPS_FILE: LazyLock<StepsFile> = LazyLock::new(|| {
     let text = include_str!("../../../cluster/controls/steps.toml");
     toml::from_str(text).unwrap_or_else(|error| panic!("invalid steps.toml: {error}"))
 });
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct StepsFile {
     step: Vec<SetUpStep>,
 }
 
@@ -36,7 +36,7 @@ struct SetUpStep {
 
 /// A step that is still to be taken.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
+pub struct NextStep {
     pub does: String,
     /// The people who take it, for a step of the set-up.
     pub by: Option<String>,
@@ -56,9 +56,9 @@ impl SetUpStep {
         self.checks.iter().any(|pattern| is_match(pattern, &check.name))
     }
 
-    fn needs(&self, other: &Self) -> bool {
-        let earlier = FILE.step.iter().filter(|step| self.after.contains(&step.name));
-        self.after.contains(&other.name) || earlier.into_iter().any(|step| step.needs(other))
+    fn depends_on(&self, other: &Self) -> bool {
+        let earlier = STEPS_FILE.step.iter().filter(|step| self.after.contains(&step.name));
+        self.after.contains(&other.name) || earlier.into_iter().any(|step| step.depends_on(other))
     }
 }
 
@@ -67,26 +67,28 @@ fn is_match(pattern: &str, name: &str) -> bool {
 }
 
 /// Returns the steps in an order that works. Of those that can be taken, the one for the most measures comes first.
-pub fn next(assessment: &Assessment) -> Vec<Step> {
+pub fn next_steps(assessment: &Assessment) -> Vec<NextStep> {
     // The set-up is the platform's. A tenant gets the advice of each check.
-    let known = if assessment.tenant.is_none() { &FILE.step[..] } else { &[] };
-    let mut open = BTreeMap::<(Option<usize>, &str), Step>::new();
+    let set_up_steps = if assessment.tenant.is_none() { &STEPS_FILE.step[..] } else { &[] };
+    let mut open = BTreeMap::<(Option<usize>, &str), NextStep>::new();
     let unsatisfied = assessment.measures.iter();
-    for measure in unsatisfied.filter(|one| matches!(one.state, MeasureState::Failed | MeasureState::NoEvidence)) {
+    for measure in
+        unsatisfied.filter(|measure| matches!(measure.state, MeasureState::Failed | MeasureState::NoEvidence))
+    {
         for check in measure.checks.iter().filter(|check| check.state != CheckState::Passed) {
-            let place = known.iter().position(|step| step.covers(check));
+            let index = set_up_steps.iter().position(|step| step.covers(check));
             // The advice for a failure would mislead while a node has not looked yet.
             let is_early = check.state == CheckState::Missing && check.detail.contains(NO_RESULT);
-            let advice = if is_early { Some(WAIT) } else { check.next.as_deref() };
-            let advice = advice.filter(|_| place.is_none()).unwrap_or_default();
-            let step = open.entry((place, advice)).or_insert_with(|| match place.map(|place| &known[place]) {
-                Some(SetUpStep { does, by, commands, .. }) => Step {
+            let advice = if is_early { Some(WAIT_ADVICE) } else { check.next.as_deref() };
+            let advice = advice.filter(|_| index.is_none()).unwrap_or_default();
+            let step = open.entry((index, advice)).or_insert_with(|| match index.map(|index| &set_up_steps[index]) {
+                Some(SetUpStep { does, by, commands, .. }) => NextStep {
                     does: format!("{does}."),
                     by: Some(by.clone()),
                     commands: commands.clone(),
-                    ..Step::default()
+                    ..NextStep::default()
                 },
-                None => Step { does: advice.to_owned(), ..Step::default() },
+                None => NextStep { does: advice.to_owned(), ..NextStep::default() },
             });
             step.measures.insert(measure.id.clone());
             step.findings.insert(check.name.clone(), check.detail.clone());
@@ -95,9 +97,11 @@ pub fn next(assessment: &Assessment) -> Vec<Step> {
     let mut ordered = Vec::new();
     loop {
         // Other findings often follow from a set-up that is not complete, so they come after it.
-        let waits = |place: Option<usize>, other: usize| place.is_none_or(|place| known[place].needs(&known[other]));
-        let is_ready = |place| open.keys().filter_map(|(other, _)| *other).all(|other| !waits(place, other));
-        let ready = open.iter().filter(|((place, _), _)| is_ready(*place));
+        let waits = |index: Option<usize>, other: usize| {
+            index.is_none_or(|index| set_up_steps[index].depends_on(&set_up_steps[other]))
+        };
+        let is_ready = |index| open.keys().filter_map(|(other, _)| *other).all(|other| !waits(index, other));
+        let ready = open.iter().filter(|((index, _), _)| is_ready(*index));
         let Some(best) = ready.rev().max_by_key(|(_, step)| step.measures.len()).map(|(key, _)| *key) else {
             return ordered;
         };
@@ -108,18 +112,18 @@ pub fn next(assessment: &Assessment) -> Vec<Step> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalogue::measures;
+    use crate::catalogue::all_measures;
     use serde_json::json;
 
     #[test]
-    fn steps_name_checks_that_exist_and_only_earlier_steps() {
-        let names = Vec::from_iter(measures().flat_map(|(_, one)| &one.checks).map(crate::status::check_name));
-        for (place, step) in FILE.step.iter().enumerate() {
+    fn steps_name_existing_checks_and_earlier_steps() {
+        let names = Vec::from_iter(all_measures().flat_map(|(_, item)| &item.checks).map(crate::status::check_name));
+        for (index, step) in STEPS_FILE.step.iter().enumerate() {
             for pattern in step.checks.iter().filter(|pattern| *pattern != "probe:*") {
                 assert!(names.iter().any(|name| is_match(pattern, name)), "{pattern}");
             }
             assert!(
-                step.after.iter().all(|name| FILE.step[..place].iter().any(|one| one.name == *name)),
+                step.after.iter().all(|name| STEPS_FILE.step[..index].iter().any(|item| item.name == *name)),
                 "{}",
                 step.name
             );
@@ -127,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_follows_those_that_it_needs_and_else_the_larger_gain_leads() {
+    fn steps_sort_by_dependency_then_gain() {
         let measure = |(id, name): (usize, &str)| {
             let check = json!({"name": name, "kind": "observation", "holds": "", "state": "missing", "detail": "",
                 "next": "Mend it.", "sample": false});
@@ -137,7 +141,7 @@ mod tests {
         let names = ["kernel", "kernel", "kernel", "kernel", "erased-keys", "release", "release", "drills", "strict"];
         let measures = Vec::from_iter(names.into_iter().enumerate().map(measure));
         let assessment = json!({"cluster": "c", "at_ms": 0, "sample": false, "measures": measures});
-        let steps = next(&serde_json::from_value(assessment).unwrap());
+        let steps = next_steps(&serde_json::from_value(assessment).unwrap());
         let checks = Vec::from_iter(steps.iter().flat_map(|step| step.findings.keys()));
         assert_eq!(checks, ["strict", "drills", "release", "erased-keys", "kernel"]);
     }

@@ -41,7 +41,7 @@ impl Router {
             calls.register(&router, |router, peer, request| async move {
                 // A region that is still catching up may not know yet what it has signed.
                 let topics = router.upgrade()?.with_data()?;
-                witness::answer(&topics.node, peer.region, request).await
+                witness::handle_request(&topics.node, peer.region, request).await
             });
             Self { gates, zones, topics: OnceLock::new(), calls }
         })

@@ -129,8 +129,8 @@ impl Topics {
         crate::proof::register(&mut calls, &self.recordings);
         self.backups.register(&mut calls);
         crate::relay::register(&mut calls, &self.node, &self.relays);
-        controls::status::register(&mut calls, &self.node);
-        controls::subjects::register(&mut calls, &self.node);
+        controls::status::register_calls(&mut calls, &self.node);
+        controls::subjects::register_calls(&mut calls, &self.node);
         let backups = Arc::clone(&self.backups);
         let ingestion = Arc::clone(&self.ingestion);
         let incidents = Arc::clone(&self.incidents);
@@ -279,9 +279,9 @@ impl Topics {
             (Some(Area::Rules), siem::blocks::task::tasks(&self.blocks)),
             (Some(Area::Backup), backup::schedule::task::leased_tasks(&self.backups)),
             (None, siem::search::writer::tasks(&self.search)),
-            (None, controls::probes::tasks(&self.prober)),
-            (None, controls::status::task::tasks(&self.assessor)),
-            (None, controls::sites::task::tasks(&self.sites)),
+            (None, controls::probes::leased_tasks(&self.prober)),
+            (None, controls::status::task::leased_tasks(&self.assessor)),
+            (None, controls::sites::task::leased_tasks(&self.sites)),
         ];
         if let Some(applied) = &mut *self.settings.applied.lock() {
             applied.tasks =

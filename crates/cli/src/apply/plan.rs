@@ -9,8 +9,8 @@ use crate::access::policy::{self, without_null};
 use crate::host::init::generate_password;
 use crate::terminal::show;
 use anyhow::{Context as _, Result, bail, ensure};
-use controls::registers::kinds::Kind;
-use controls::registers::values::spelled;
+use controls::registers::kinds::RegisterKind;
+use controls::registers::values::normalise_offline;
 use holdfast_client::encode;
 use iam::types::PlanStep;
 use replica::world::SystemEntropy;
@@ -458,7 +458,7 @@ fn beyond<'a, T>(known: &'a BTreeMap<String, T>, wanted: &'a Section<T>) -> impl
 }
 
 /// Returns the normalised request body for an entry. A field with a reserved name, such as `title`, is under `fields`.
-fn entry_body(kind: &Kind, entry: &toml::Table) -> Result<Value> {
+fn entry_body(kind: &RegisterKind, entry: &toml::Table) -> Result<Value> {
     fn text(value: &toml::Value) -> String {
         match value {
             toml::Value::String(text) => Vec::from_iter(text.split_whitespace()).join(" "),
@@ -480,7 +480,7 @@ fn entry_body(kind: &Kind, entry: &toml::Table) -> Result<Value> {
             ("fields", Some(inner), _) => {
                 inner.iter().for_each(|(name, value)| body["fields"][name] = text(value).into())
             }
-            (_, _, Some(form)) => body["fields"][name] = spelled(form, &text(value)).into(),
+            (_, _, Some(form)) => body["fields"][name] = normalise_offline(form, &text(value)).into(),
             (_, _, None) if kind.name != "categories" => bail!(
                 "there is no field {name}: see `holdfast registers kinds`; evidence is given with `holdfast registers attest`"
             ),

@@ -33,7 +33,7 @@ pub(super) struct Present {
     /// The sections that the caller may not read, each with somebody who may.
     pub unread: Vec<(&'static str, &'static str)>,
     pub users: Vec<UserView>,
-    pub kinds: Vec<&'static kinds::Kind>,
+    pub kinds: Vec<&'static kinds::RegisterKind>,
     pub policy_version: u64,
     pub escalation_tag: Option<String>,
 }
@@ -176,7 +176,7 @@ impl Present {
     }
 
     async fn registers(&mut self, client: &Client, wanted: Option<&Description>) -> Result<()> {
-        self.kinds = kinds::all().iter().collect();
+        self.kinds = kinds::all_kinds().iter().collect();
         // A file may ask for an exception. An export has none, because each is a decision about one cluster.
         let is_described = |name: &str| !RECORDS.contains(&name) || name == "exception" && wanted.is_some();
         self.kinds.retain(|kind| is_described(&kind.name) && (self.is_operator || !kind.is_platform_only));

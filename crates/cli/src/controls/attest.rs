@@ -91,7 +91,7 @@ fn read(path: &Path) -> Result<Vec<Statement>> {
     let names: Vec<String> = sheet.column_names().iter().map(|name| name.trim().to_lowercase()).collect();
     let is_known = |name: &&String| name.is_empty() || name.starts_with('#') || COLUMNS.contains(&name.as_str());
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
-        bail!("the column {} is not one of {}", values::quoted(name), COLUMNS.join(", "));
+        bail!("the column {} is not one of {}", values::quote_excerpt(name), COLUMNS.join(", "));
     }
     let mut statements = Vec::new();
     let mut faults = Vec::new();
@@ -119,12 +119,12 @@ fn statements_of(path: &Path, names: &[String], row: &sheets::CsvRow) -> Result<
     let sha256 = match (cell("file"), cell("sha256")) {
         (Some(_), Some(_)) => bail!("give `file` or `sha256`, and not both"),
         (Some(file), None) => Some(sha256(&path.with_file_name(".").join(file))?),
-        (None, hash) => hash.map(values::sha256).transpose().map_err(anyhow::Error::msg)?,
+        (None, hash) => hash.map(values::parse_sha256).transpose().map_err(anyhow::Error::msg)?,
     };
     let evidence = RegisterEvidenceInput {
         topic: String::new(),
         text: cell("text").or(cell("file")).unwrap_or_default().to_owned(),
-        passed: Some(values::flag(required("passed")?).map_err(anyhow::Error::msg)?),
+        passed: Some(values::parse_flag(required("passed")?).map_err(anyhow::Error::msg)?),
         dated_ms: Some(parse_date(required("dated")?)?),
         sha256,
     };

@@ -7,7 +7,7 @@ use crate::terminal::prompt::{Cancelled, Confirmation};
 use crate::terminal::show;
 use anyhow::{Result, ensure};
 use clap::Args;
-use controls::types::{Inbox, InboxAct, InboxItem, InboxSignature};
+use controls::types::{Inbox, InboxAction, InboxItem, InboxSignature};
 use iam::types::AccessDecision;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -69,13 +69,13 @@ async fn sign(
     asked: &Confirmation,
 ) -> Result<Response> {
     match act {
-        InboxAct::AcknowledgePolicy => registers::acknowledge_policy(client, id, asked).await,
-        InboxAct::ApproveRequest => access::sign(client, id.parse()?, AccessDecision::Approve, asked).await,
-        InboxAct::GrantRequest => access::sign(client, id.parse()?, AccessDecision::Grant, asked).await,
-        InboxAct::KeepGrant => access::sign(client, id.parse()?, AccessDecision::Keep, asked).await,
-        InboxAct::ApproveProposal => proposals::approve(client, id.parse()?, None, asked).await,
-        InboxAct::ReviewLog => logs::sign(client, id, region.as_deref(), asked).await,
-        InboxAct::ReviewSite => sites::sign(client, id, asked).await,
+        InboxAction::AcknowledgePolicy => registers::acknowledge_policy(client, id, asked).await,
+        InboxAction::ApproveRequest => access::sign(client, id.parse()?, AccessDecision::Approve, asked).await,
+        InboxAction::GrantRequest => access::sign(client, id.parse()?, AccessDecision::Grant, asked).await,
+        InboxAction::KeepGrant => access::sign(client, id.parse()?, AccessDecision::Keep, asked).await,
+        InboxAction::ApproveProposal => proposals::approve(client, id.parse()?, None, asked).await,
+        InboxAction::ReviewLog => logs::sign(client, id, region.as_deref(), asked).await,
+        InboxAction::ReviewSite => sites::sign(client, id, asked).await,
     }
 }
 

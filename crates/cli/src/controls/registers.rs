@@ -6,10 +6,10 @@ use crate::terminal::show::{self, cells, left, now_ms, pair, span, time, when, w
 use anyhow::{Context as _, Result, ensure};
 use api::limit::BODY_BYTES_MAX;
 use clap::{Args, Subcommand};
-use controls::registers::kinds::{self, Form};
+use controls::registers::kinds::{self, FieldType};
 use controls::types::{
     DateOrder, RegisterAcknowledgement, RegisterDueList, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
-    RegisterEvidenceInput, RegisterFieldView, RegisterImported, RegisterKindList, RegisterKindView,
+    RegisterEvidenceInput, RegisterFieldView, RegisterImportResult, RegisterKindList, RegisterKindView,
 };
 use holdfast_client::{Method, encode};
 use std::path::{Path, PathBuf};
@@ -194,7 +194,9 @@ pub fn sha256(path: &Path) -> Result<String> {
 
 /// Returns the hash that a value such as `file:nda.pdf` stands for, if its field takes a SHA-256.
 pub fn named_hash(kind: &str, (field, value): (&str, &str), folder: &Path) -> Result<Option<String>> {
-    let is_hash = kinds::find(kind).and_then(|kind| kind.field(field)).is_some_and(|one| one.form == Form::Sha256);
+    let is_hash = kinds::find_kind(kind)
+        .and_then(|kind| kind.field(field))
+        .is_some_and(|one| one.field_type == FieldType::Sha256);
     value.strip_prefix("file:").filter(|_| is_hash).map(|file| sha256(&folder.join(file))).transpose()
 }
 
@@ -255,8 +257,8 @@ async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> 
     ];
     let path = query(&register(&import.kind), parameters);
     let sent = client.send(Method::POST, &path, |request| request.body("application/octet-stream", bytes)).await;
-    remote.print(&sent.with_context(|| format!("importing {name}"))?, |done: RegisterImported| {
-        let RegisterImported {
+    remote.print(&sent.with_context(|| format!("importing {name}"))?, |done: RegisterImportResult| {
+        let RegisterImportResult {
             created,
             changed,
             unchanged,

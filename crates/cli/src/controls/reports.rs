@@ -90,7 +90,7 @@ pub fn verify(remote: &Remote, arguments: &Verify) -> Result<()> {
     let file = std::fs::read(&arguments.file).with_context(|| arguments.file.display().to_string())?;
     let verdict = audit::evidence::verify(&file, &keys);
     let faults: Vec<String> = verdict.errors.iter().map(ToString::to_string).collect();
-    let rendered = faults.is_empty().then(|| controls::reports::of_bundle(&file, &verdict));
+    let rendered = faults.is_empty().then(|| controls::reports::render_bundle(&file, &verdict));
     let counts =
         rendered.iter().flatten().map(|(_, all)| format!("\n{}", super::status::counts(all))).collect::<String>();
     if let Some((path, rendered)) = arguments.report.as_ref().zip(rendered) {

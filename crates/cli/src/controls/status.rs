@@ -67,7 +67,7 @@ pub async fn status(remote: &Remote, Status { tenant, state, check, whole }: Sta
 
 pub async fn next(remote: &Remote, Next { tenant }: Next) -> Result<()> {
     let all: Assessment = remote.connect().await?.read(&query("/v1/controls", [("tenant", tenant)])).await?;
-    let steps = controls::steps::next(&all);
+    let steps = controls::steps::next_steps(&all);
     let mut lines = Vec::new();
     for (number, step) in (1..).zip(&steps) {
         lines.push(format!("{number:>2}. {} Measures that wait for it: {}", step.does, step.measures.len()));

@@ -6,7 +6,9 @@ use crate::terminal::show::{self, cells, left, time};
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use controls::types::{MatchState, SubjectMatch, SubjectSearch};
-use controls::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectRight, SubjectStep};
+use controls::types::{
+    NewSubjectRequest, SubjectRequest, SubjectRequestList, SubjectRight, SubjectStep, SubjectStepInput,
+};
 use holdfast_client::{Kind, encode};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,7 +118,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             return remote.print(&opened, |request| list(&[request]));
         }
         Command::Find { id, values, dry_run } => {
-            (id, SubjectAct { values: values.into_iter().collect(), dry_run, ..plain(SubjectStep::Find) })
+            (id, SubjectStepInput { values: values.into_iter().collect(), dry_run, ..plain(SubjectStep::Find) })
         }
         Command::Add { id, records } => (id, about(SubjectStep::Add, records)),
         Command::Remove { id, records } => (id, about(SubjectStep::Remove, records)),
@@ -129,7 +131,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             (id, plain(SubjectStep::Erase))
         }
         Command::Close { id, answer, unerased } => {
-            (id, SubjectAct { text: Some(answer), unerased, ..plain(SubjectStep::Close) })
+            (id, SubjectStepInput { text: Some(answer), unerased, ..plain(SubjectStep::Close) })
         }
     };
     let (response, request) = match send(client, &id, &act).await {
@@ -171,12 +173,12 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     Ok(())
 }
 
-fn plain(step: SubjectStep) -> SubjectAct {
+fn plain(step: SubjectStep) -> SubjectStepInput {
     let (records, subjects, values, matches) = Default::default();
-    SubjectAct { step, records, subjects, values, matches, dry_run: false, unerased: false, text: None }
+    SubjectStepInput { step, records, subjects, values, matches, dry_run: false, unerased: false, text: None }
 }
 
-fn about(step: SubjectStep, names: Vec<String>) -> SubjectAct {
+fn about(step: SubjectStep, names: Vec<String>) -> SubjectStepInput {
     let mut act = plain(step);
     for name in names {
         match name.split_once('/') {
@@ -188,7 +190,7 @@ fn about(step: SubjectStep, names: Vec<String>) -> SubjectAct {
 }
 
 /// Sends a step until its search has ended.
-async fn send(client: &Client, id: &str, act: &SubjectAct) -> Result<(Response, SubjectRequest)> {
+async fn send(client: &Client, id: &str, act: &SubjectStepInput) -> Result<(Response, SubjectRequest)> {
     let mut is_first = true;
     loop {
         let response = client.post(&format!("{PATH}/{}", encode(id)), act).await?;

@@ -50,5 +50,7 @@ pub fn run(Template { folder }: &Template) -> Result<()> {
 /// Returns the text of one of the files.
 pub fn text(name: &str) -> String {
     let text = FILES.into_iter().find(|(known, _)| *known == name).map_or("", |(_, text)| text);
-    DATES.iter().fold(text.to_owned(), |text, (date, days)| text.replace(date, &dates::day(now_ms() + days * DAY_MS)))
+    DATES
+        .iter()
+        .fold(text.to_owned(), |text, (date, days)| text.replace(date, &dates::format_day(now_ms() + days * DAY_MS)))
 }

@@ -7,15 +7,15 @@
 mod comparison;
 pub(crate) mod conditions;
 mod drill;
+mod records;
 mod requests;
 pub mod routes;
-mod stored;
 mod tenant;
 
-pub(crate) use conditions::ends_ms;
+pub(crate) use conditions::expiry_times_ms;
 pub use drill::parse_drill_report;
-pub use stored::{analysis, check_entry, is_wanted, lint, publish};
-pub(crate) use stored::{has_node, limit_and_target_ms};
+pub use records::{applied_analysis, check_entry, lint, needs_node_reports, publish_node_report};
+pub(crate) use records::{limit_and_target_ms, machine_has_node};
 
 use replica::Node;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use crate::registers::dates;
 use crate::registers::due::{WARNING_MS, warning_ms};
-use crate::types::{InboxAct, InboxSignature, RegisterDueView};
+use crate::types::{InboxAction, InboxSignature, RegisterDueView};
 use identity::{Account, Action, Grant, Role};
 use machine::control::ControlState;
 use model::duration::DAY_MS;
@@ -25,21 +25,21 @@ pub(super) struct Deadline {
     /// The time before `due_ms` from which people are reminded.
     pub warning_ms: u64,
     /// The command line that does the work. Words in capitals stand for what a person must supply.
-    pub next: Option<String>,
+    pub command: Option<String>,
     /// The people who may run the command.
     pub actors: Vec<UserId>,
     /// The other accounts that are notified, whatever their roles and their tenant.
     pub concerned: Vec<UserId>,
     /// Whether missing it stops a service, or leaves a tenant without somebody whom it needs.
-    pub is_vital: bool,
-    pub report: Option<Report>,
+    pub is_critical: bool,
+    pub audit_event: Option<DeadlineAuditEvent>,
     /// The signature that meets it, if that is all that it takes.
     pub signature: Option<InboxSignature>,
 }
 
 /// The dedicated audit action that reports a deadline. Rules and reports rely on each.
 #[derive(Clone)]
-pub(super) enum Report {
+pub(super) enum DeadlineAuditEvent {
     /// `program.expiring`, about this resource.
     Secret(String),
     /// `program.orphaned`, about this resource.
@@ -52,40 +52,40 @@ pub(super) enum Report {
 
 impl Deadline {
     /// Derives the warning time from the item's lifetime, or from the interval at which it recurs.
-    pub(super) fn every(self, period_ms: u64) -> Self {
+    pub(super) fn with_period(self, period_ms: u64) -> Self {
         Self { warning_ms: warning_ms(period_ms), ..self }
     }
 
-    pub(super) fn by(self, actors: &[UserId], next: impl Into<String>) -> Self {
-        Self { actors: actors.to_vec(), next: Some(next.into()), ..self }
+    pub(super) fn with_command(self, actors: &[UserId], command: impl Into<String>) -> Self {
+        Self { actors: actors.to_vec(), command: Some(command.into()), ..self }
     }
 
-    pub(super) fn signed(self, act: InboxAct, id: &dyn Display, region: Option<&str>) -> Self {
+    pub(super) fn with_signature(self, act: InboxAction, id: &dyn Display, region: Option<&str>) -> Self {
         Self { signature: Some(InboxSignature { act, id: id.to_string(), region: region.map(str::to_owned) }), ..self }
     }
 
-    pub(super) fn asked_ms(&self) -> u64 {
+    pub(super) fn warning_start_ms(&self) -> u64 {
         self.due_ms.saturating_sub(self.warning_ms)
     }
 
     /// Returns whether something is about to break, has broken, or is overdue.
     pub(super) fn is_urgent(&self, now_ms: u64) -> bool {
-        let is_overdue = match &self.report {
-            Some(Report::Review { grace_ms, .. }) => self.due_ms.saturating_add(*grace_ms) <= now_ms,
-            Some(Report::Register(_)) => self.due_ms <= now_ms,
+        let is_overdue = match &self.audit_event {
+            Some(DeadlineAuditEvent::Review { grace_ms, .. }) => self.due_ms.saturating_add(*grace_ms) <= now_ms,
+            Some(DeadlineAuditEvent::Register(_)) => self.due_ms <= now_ms,
             _ => false,
         };
-        is_overdue || self.is_vital && self.due_ms <= now_ms.saturating_add(URGENT_MS.min(self.warning_ms / 2))
+        is_overdue || self.is_critical && self.due_ms <= now_ms.saturating_add(URGENT_MS.min(self.warning_ms / 2))
     }
 
     pub(super) fn text(&self, now_ms: u64) -> String {
         let when = if now_ms < self.due_ms { " by" } else { ", due since" };
-        format!("{}{when} {}", self.task, dates::day(self.due_ms))
+        format!("{}{when} {}", self.task, dates::format_day(self.due_ms))
     }
 }
 
 /// The deadlines of one tenant, while they are collected.
-pub(super) struct Survey<'a> {
+pub(super) struct DeadlineCollector<'a> {
     pub control: &'a ControlState,
     pub tenant: &'a Tenant,
     pub now_ms: u64,
@@ -94,87 +94,92 @@ pub(super) struct Survey<'a> {
     pub auditors: Vec<UserId>,
     /// Whether signatures that the measures need are due at once, although nothing depends on them yet.
     pub is_eager: bool,
-    pub found: Vec<Deadline>,
+    pub deadlines: Vec<Deadline>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> DeadlineCollector<'a> {
     pub fn new(control: &'a ControlState, tenant: &'a Tenant, now_ms: u64) -> Self {
         let is_auditor = |grant: &Grant| grant.role == Role::Auditor && !grant.omits(Action::AuditRead);
-        let auditors = people_with(control, tenant.id, now_ms, is_auditor);
-        let administrators = people_with(control, tenant.id, now_ms, manages);
-        Self { control, tenant, now_ms, administrators, auditors, is_eager: false, found: Vec::new() }
+        let auditors = people_with_role(control, tenant.id, now_ms, is_auditor);
+        let administrators = people_with_role(control, tenant.id, now_ms, can_manage_users);
+        Self { control, tenant, now_ms, administrators, auditors, is_eager: false, deadlines: Vec::new() }
     }
 
     /// Returns a deadline of this tenant that concerns nobody yet.
-    pub const fn deadline(&self, kind: &'static str, task: String, due_ms: u64) -> Deadline {
+    pub const fn new_deadline(&self, kind: &'static str, task: String, due_ms: u64) -> Deadline {
         Deadline {
             kind,
             tenant: self.tenant.id,
             task,
             due_ms,
             warning_ms: WARNING_MS,
-            next: None,
+            command: None,
             actors: Vec::new(),
             concerned: Vec::new(),
-            is_vital: false,
-            report: None,
+            is_critical: false,
+            audit_event: None,
             signature: None,
         }
     }
 
     /// Adds a task, which stays listed until it is done. One that recurs within [`WARNING_MS`] is thus always listed.
-    pub fn duty(&mut self, one: Deadline) {
-        if one.due_ms <= self.now_ms.saturating_add(WARNING_MS.max(one.warning_ms)) {
-            self.found.push(one);
+    pub fn add_task(&mut self, deadline: Deadline) {
+        if deadline.due_ms <= self.now_ms.saturating_add(WARNING_MS.max(deadline.warning_ms)) {
+            self.deadlines.push(deadline);
         }
     }
 
     /// Adds a task that was never done. An eager collector reminds of it at once.
-    pub fn first_duty(&mut self, one: Deadline) {
-        self.duty(if self.is_eager { Deadline { warning_ms: u64::MAX, ..one } } else { one });
+    pub fn add_first_task(&mut self, deadline: Deadline) {
+        self.add_task(if self.is_eager { Deadline { warning_ms: u64::MAX, ..deadline } } else { deadline });
     }
 
     /// Adds the expiry of something that people may also let lapse.
-    pub fn end(&mut self, one: Deadline) {
-        if self.now_ms < one.due_ms.saturating_add(LAPSED_MS.min(one.warning_ms)) {
-            self.duty(one);
+    pub fn add_expiry(&mut self, deadline: Deadline) {
+        if self.now_ms < deadline.due_ms.saturating_add(LAPSED_MS.min(deadline.warning_ms)) {
+            self.add_task(deadline);
         }
     }
 
-    pub fn administrators_but(&self, user: UserId) -> Vec<UserId> {
-        self.administrators.iter().copied().filter(|one| *one != user).collect()
+    pub fn administrators_except(&self, user: UserId) -> Vec<UserId> {
+        self.administrators.iter().copied().filter(|administrator| *administrator != user).collect()
     }
 
     pub fn platform_administrators(&self) -> Vec<UserId> {
-        people_with(self.control, TenantId::PLATFORM, self.now_ms, |grant| grant.role == Role::PlatformAdmin)
+        people_with_role(self.control, TenantId::PLATFORM, self.now_ms, |grant| grant.role == Role::PlatformAdmin)
     }
 }
 
-pub(super) fn manages(grant: &Grant) -> bool {
+pub(super) fn can_manage_users(grant: &Grant) -> bool {
     grant.role.is_administrator() && !grant.omits(Action::UserManage)
 }
 
-pub(super) fn is_person(control: &ControlState, account: &Account) -> bool {
+pub(super) fn is_enabled_person(control: &ControlState, account: &Account) -> bool {
     !account.disabled && control.profile(account.id).service_account.is_none()
 }
 
 /// Returns whether an account has a matching role at a time that is not withheld.
-pub(super) fn holds(control: &ControlState, account: &Account, at_ms: u64, is_such: impl Fn(&Grant) -> bool) -> bool {
-    control.roles(account, at_ms).iter().any(|role| role.withheld.is_none() && is_such(&role.grant))
+pub(super) fn has_role(
+    control: &ControlState,
+    account: &Account,
+    at_ms: u64,
+    predicate: impl Fn(&Grant) -> bool,
+) -> bool {
+    control.roles(account, at_ms).iter().any(|role| role.withheld.is_none() && predicate(&role.grant))
 }
 
-pub(super) fn people_with(
+pub(super) fn people_with_role(
     control: &ControlState,
     tenant: TenantId,
     at_ms: u64,
-    is_such: fn(&Grant) -> bool,
+    predicate: fn(&Grant) -> bool,
 ) -> Vec<UserId> {
-    let people = control.accounts_in(tenant).filter(|account| is_person(control, account));
-    people.filter(|account| holds(control, account, at_ms, is_such)).map(|account| account.id).collect()
+    let people = control.accounts_in(tenant).filter(|account| is_enabled_person(control, account));
+    people.filter(|account| has_role(control, account, at_ms, predicate)).map(|account| account.id).collect()
 }
 
 /// Returns a text as one word of a POSIX shell.
-pub(super) fn quoted(text: &str) -> String {
+pub(super) fn shell_quote(text: &str) -> String {
     let is_plain =
         !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:@".contains(&byte));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
@@ -183,8 +188,8 @@ pub(super) fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_purpose_cannot_add_a_command() {
-        assert_eq!(super::quoted("support"), "support");
-        assert_eq!(super::quoted("it's $(id); ok"), r"'it'\''s $(id); ok'");
+    fn shell_quote_prevents_injection() {
+        assert_eq!(super::shell_quote("support"), "support");
+        assert_eq!(super::shell_quote("it's $(id); ok"), r"'it'\''s $(id); ok'");
     }
 }

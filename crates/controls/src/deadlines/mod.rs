@@ -6,7 +6,7 @@
 
 mod access;
 mod deadline;
+mod documents;
 mod list;
-mod papers;
 pub mod reminders;
 pub mod view;

@@ -22,87 +22,118 @@ const COMMANDS_MAX: usize = 100;
 const ITEMS_MAX: usize = 500;
 
 /// One deadline, or the earliest of several of a kind.
-pub struct Line {
+pub struct DeadlineLine {
     pub kind: &'static str,
     pub text: String,
     pub due_ms: u64,
     /// Whether something is about to break, has broken, or is overdue.
     pub is_urgent: bool,
     /// The command that meets it, if the reader may run one and its time has come.
-    pub next: Option<String>,
+    pub command: Option<String>,
 }
 
 /// Returns whether a session sees all deadlines of its tenant, as administrators and auditors do.
-pub fn sees_tenant(node: &Node, who: &Requester) -> bool {
-    let capability = node.capability(&who.session);
+pub fn sees_all_deadlines(node: &Node, requester: &Requester) -> bool {
+    let capability = node.capability(&requester.session);
     [Action::UserManage, Action::AuditRead]
         .iter()
-        .any(|action| capability.check_tenant(*action, who.session.tenant()).is_ok())
+        .any(|action| capability.check_tenant(*action, requester.session.tenant()).is_ok())
 }
 
 /// Returns everything that waits for a session's user, and audits the read.
-pub async fn inbox(node: &Arc<Node>, who: &Requester) -> ApiResult<Inbox> {
-    require_complete_login(who)?;
-    let account = who.session.account().clone();
+pub async fn inbox(node: &Arc<Node>, requester: &Requester) -> ApiResult<Inbox> {
+    require_complete_login(requester)?;
+    let account = requester.session.account().clone();
     let now_ms = node.world.clock.wall_ms();
     let control = node.control();
-    let reader = Arc::clone(node);
-    let all = node.world.background.spawn_blocking(move || list::of_person(&reader, &control, &account, now_ms)).await;
-    let mut all = all.map_err(|error| internal_problem("the deadlines could not be listed", &error))??;
-    all.sort_by_key(|one| (one.signature.is_none(), one.signature.as_ref().map(|signature| signature.act), one.due_ms));
-    all.truncate(ITEMS_MAX);
-    let others: BTreeSet<TenantId> =
-        all.iter().map(|one| one.tenant).filter(|id| *id != who.session.tenant()).collect();
-    node.audit_view(who, "inbox").await?;
-    node.audit_tenant_views(who, "inbox", others.into_iter().filter_map(|id| node.tenant_name(id)).collect()).await?;
-    let item = |one: Deadline| InboxItem {
-        kind: one.kind.to_owned(),
-        text: one.text(now_ms),
-        due_ms: one.due_ms,
-        next: one.next,
-        signature: one.signature,
+    let task_node = Arc::clone(node);
+    let deadlines = node
+        .world
+        .background
+        .spawn_blocking(move || list::personal_deadlines(&task_node, &control, &account, now_ms))
+        .await;
+    let mut deadlines = deadlines.map_err(|error| internal_problem("the deadlines could not be listed", &error))??;
+    deadlines.sort_by_key(|deadline| {
+        (deadline.signature.is_none(), deadline.signature.as_ref().map(|signature| signature.act), deadline.due_ms)
+    });
+    deadlines.truncate(ITEMS_MAX);
+    let other_tenants: BTreeSet<TenantId> =
+        deadlines.iter().map(|deadline| deadline.tenant).filter(|id| *id != requester.session.tenant()).collect();
+    node.audit_view(requester, "inbox").await?;
+    node.audit_tenant_views(
+        requester,
+        "inbox",
+        other_tenants.into_iter().filter_map(|id| node.tenant_name(id)).collect(),
+    )
+    .await?;
+    let to_item = |deadline: Deadline| InboxItem {
+        kind: deadline.kind.to_owned(),
+        text: deadline.text(now_ms),
+        due_ms: deadline.due_ms,
+        next: deadline.command,
+        signature: deadline.signature,
     };
-    Ok(Inbox { items: all.into_iter().map(item).collect() })
+    Ok(Inbox { items: deadlines.into_iter().map(to_item).collect() })
 }
 
 /// Returns the lines of a session, and audits the read. Of other tenants, the platform's people see only the deadlines
 /// that name them.
-pub async fn lines(node: &Arc<Node>, who: &Requester) -> ApiResult<Vec<Line>> {
-    require_complete_login(who)?;
-    let user = who.session.user();
-    let own = who.session.tenant();
+pub async fn deadline_lines(node: &Arc<Node>, requester: &Requester) -> ApiResult<Vec<DeadlineLine>> {
+    require_complete_login(requester)?;
+    let user = requester.session.user();
+    let session_tenant = requester.session.tenant();
     let now_ms = node.world.clock.wall_ms();
-    let sees_all = sees_tenant(node, who);
+    let sees_all = sees_all_deadlines(node, requester);
     let control = node.control();
-    let reader = Arc::clone(node);
-    let only = (own != TenantId::PLATFORM || control.profile(user).service_account.is_some()).then_some(own);
-    let all = node.world.background.spawn_blocking(move || list::of(&reader, &control, only, now_ms)).await;
-    let mut all = all.map_err(|error| internal_problem("the deadlines could not be listed", &error))??;
-    all.retain(|one| sees_all && one.tenant == own || one.actors.contains(&user) || one.concerned.contains(&user));
-    let others: BTreeSet<TenantId> = all.iter().map(|one| one.tenant).filter(|tenant| *tenant != own).collect();
-    node.audit_view(who, "deadlines").await?;
-    node.audit_tenant_views(who, "deadlines", others.into_iter().filter_map(|id| node.tenant_name(id)).collect())
-        .await?;
+    let task_node = Arc::clone(node);
+    let only_tenant = (session_tenant != TenantId::PLATFORM || control.profile(user).service_account.is_some())
+        .then_some(session_tenant);
+    let deadlines = node
+        .world
+        .background
+        .spawn_blocking(move || list::all_deadlines(&task_node, &control, only_tenant, now_ms))
+        .await;
+    let mut deadlines = deadlines.map_err(|error| internal_problem("the deadlines could not be listed", &error))??;
+    deadlines.retain(|deadline| {
+        sees_all && deadline.tenant == session_tenant
+            || deadline.actors.contains(&user)
+            || deadline.concerned.contains(&user)
+    });
+    let other_tenants: BTreeSet<TenantId> =
+        deadlines.iter().map(|deadline| deadline.tenant).filter(|tenant| *tenant != session_tenant).collect();
+    node.audit_view(requester, "deadlines").await?;
+    node.audit_tenant_views(
+        requester,
+        "deadlines",
+        other_tenants.into_iter().filter_map(|id| node.tenant_name(id)).collect(),
+    )
+    .await?;
 
     let mut lines = Vec::new();
-    let mut rest = BTreeMap::<_, (Line, usize)>::new();
-    for one in all {
+    let mut summarised = BTreeMap::<_, (DeadlineLine, usize)>::new();
+    for deadline in deadlines {
         // A customer's missed deadline must not raise the cluster's status level, which monitors read.
-        let is_urgent = one.tenant == own && one.is_urgent(now_ms);
-        let line = Line { kind: one.kind, text: one.text(now_ms), due_ms: one.due_ms, is_urgent, next: None };
-        let Deadline { kind, actors, concerned, .. } = &one;
-        if actors.contains(&user) && one.asked_ms() <= now_ms && lines.len() < COMMANDS_MAX {
-            lines.push(Line { next: one.next, ..line });
+        let is_urgent = deadline.tenant == session_tenant && deadline.is_urgent(now_ms);
+        let line = DeadlineLine {
+            kind: deadline.kind,
+            text: deadline.text(now_ms),
+            due_ms: deadline.due_ms,
+            is_urgent,
+            command: None,
+        };
+        let Deadline { kind, actors, concerned, .. } = &deadline;
+        if actors.contains(&user) && deadline.warning_start_ms() <= now_ms && lines.len() < COMMANDS_MAX {
+            lines.push(DeadlineLine { command: deadline.command, ..line });
         } else {
             // The reader's own deadline must not hide behind that of somebody else.
             let is_own = actors.contains(&user) || concerned.contains(&user);
-            rest.entry((one.tenant, *kind, is_urgent, is_own)).or_insert((line, 0)).1 += 1;
+            summarised.entry((deadline.tenant, *kind, is_urgent, is_own)).or_insert((line, 0)).1 += 1;
         }
     }
-    lines.extend(rest.into_values().map(|(line, count)| match count {
+    lines.extend(summarised.into_values().map(|(line, count)| match count {
         1 => line,
-        _ => Line { text: format!("{}, and {} more of this kind", line.text, count - 1), ..line },
+        _ => DeadlineLine { text: format!("{}, and {} more of this kind", line.text, count - 1), ..line },
     }));
-    lines.sort_by_key(|line| (line.next.is_none(), line.due_ms));
+    lines.sort_by_key(|line| (line.command.is_none(), line.due_ms));
     Ok(lines)
 }

@@ -20,36 +20,36 @@ pub(super) fn content() -> String {
 }
 
 /// Fails on a node that cannot encrypt recordings. It refuses every upload, which alone would give no result.
-pub(super) fn require_root_key(topic: &Recordings) -> Result<(), Finding> {
-    if topic.copies.has_root_key() {
+pub(super) fn require_root_key(recordings: &Recordings) -> Result<(), Finding> {
+    if recordings.copies.has_root_key() {
         return Ok(());
     }
     Err(Finding::failed(format!(
         "{} has no root key, and so stores no recordings: name one in `keys.root`, and restart the node",
-        topic.node.local.name
+        recordings.node.local.name
     )))
 }
 
 /// Reads the file of an uploaded canary as it is on a disk: on this node, or else on the nearest that has it.
-pub(super) async fn require_sealed(topic: &Recordings, version: Option<String>) -> Result<(), Finding> {
-    let node = &*topic.node;
-    let control = topic.node.control();
-    let absent = || Finding::missing("the recording in the response is not in the bucket of the probes");
+pub(super) async fn require_encrypted(recordings: &Recordings, version: Option<String>) -> Result<(), Finding> {
+    let node = &*recordings.node;
+    let control = recordings.node.control();
+    let not_found = || Finding::missing("the recording in the response is not in the bucket of the probes");
     let unreadable = |error: recordings::Error| Finding::missing(format!("its file cannot be read: {error}"));
-    let tenant = control.probe_tenant.and_then(|id| control.tenants.get(&id)).ok_or_else(absent)?;
-    let rows = BucketRows::new(node, Arc::clone(tenant), tenant.bucket(BUCKET).ok_or_else(absent)?.id);
-    let id = version.as_deref().and_then(Id::parse).ok_or_else(absent)?;
-    let stored = rows.get(id).await.map_err(unreadable)?.ok_or_else(absent)?;
-    let (_, blob) = stored.row.blob().ok_or_else(absent)?;
-    let mut segments = topic.copies.read_sealed(rows.blob_name(id), blob);
+    let tenant = control.probe_tenant.and_then(|id| control.tenants.get(&id)).ok_or_else(not_found)?;
+    let rows = BucketRows::new(node, Arc::clone(tenant), tenant.bucket(BUCKET).ok_or_else(not_found)?.id);
+    let id = version.as_deref().and_then(Id::parse).ok_or_else(not_found)?;
+    let stored = rows.get(id).await.map_err(unreadable)?.ok_or_else(not_found)?;
+    let (_, blob) = stored.row.blob().ok_or_else(not_found)?;
+    let mut segments = recordings.copies.read_sealed(rows.blob_name(id), blob);
     let mut file = Vec::<u8>::new();
     while let Some(segment) = segments.try_next().await.map_err(unreadable)? {
         file.extend_from_slice(&segment);
     }
-    judge(&file)
+    check_encrypted(&file)
 }
 
-fn judge(file: &[u8]) -> Result<(), Finding> {
+fn check_encrypted(file: &[u8]) -> Result<(), Finding> {
     if file.windows(TEXT.len()).any(|window| window == TEXT.as_bytes()) {
         return Err(Finding::failed("its file is not encrypted"));
     }
@@ -61,9 +61,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_with_a_part_of_the_uploaded_content_fails() {
+    fn partly_plain_file_fails() {
         let plain = STANDARD.decode(content()).unwrap();
-        assert!(judge(&plain[7..107]).is_err());
-        assert_eq!(judge(&plain.iter().map(|byte| !byte).collect::<Vec<u8>>()), Ok(()));
+        assert!(check_encrypted(&plain[7..107]).is_err());
+        assert_eq!(check_encrypted(&plain.iter().map(|byte| !byte).collect::<Vec<u8>>()), Ok(()));
     }
 }

@@ -1,18 +1,18 @@
 //! The register of the probes' tenant: its agreement, recipients, policy and devices.
 
+use super::accounts::{ACTORS, ActorKind, ProbeAccounts, ProbeActor};
 use super::canary::BUCKET;
-use super::cast::{ACTORS, Actor, Cast, Part};
 use machine::control::obligations::DEVICE_TOPICS;
 use model::duration::DAY_MS;
 use model::register::{EntryContent, Evidence, RegisterChange, kind, safeguard};
 
 /// The expiry of the entries that must have one: 2200-01-01.
-const NEVER_MS: u64 = 7_258_118_400_000;
+const FAR_FUTURE_MS: u64 = 7_258_118_400_000;
 const POLICY: &str = "conduct";
 /// The recipients, each with its expiry. The agreement does not name the second.
-const RECIPIENTS: [(&str, u64); 3] = [("partner", NEVER_MS), ("stranger", NEVER_MS), ("lapsed", DAY_MS)];
+const RECIPIENTS: [(&str, u64); 3] = [("partner", FAR_FUTURE_MS), ("stranger", FAR_FUTURE_MS), ("lapsed", DAY_MS)];
 /// Recipients that differ from `partner` in one field. `unvetted` only lacks the evidence of its security.
-const FLAWED: [(&str, &str, &str); 5] = [
+const INVALID_RECIPIENTS: [(&str, &str, &str); 5] = [
     ("advertiser", "purpose", "marketing"),
     ("offshore", "country", "IN"),
     ("unbound", "nda", ""),
@@ -20,52 +20,55 @@ const FLAWED: [(&str, &str, &str); 5] = [
     ("unvetted", "role", "recipient"),
 ];
 /// The time for which evidence counts.
-const EVIDENCE_MS: u64 = 7 * DAY_MS;
+const EVIDENCE_LIFETIME_MS: u64 = 7 * DAY_MS;
 /// The time before their end at which evidence and acknowledgements are renewed.
 const RENEWAL_MS: u64 = 2 * DAY_MS;
 /// The hash of the documents, which do not exist.
-const SHA256: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+const PLACEHOLDER_SHA256: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 /// Returns the changes that the register needs next. `regions` has the names of the tenant's regions.
-pub(super) fn changes(cast: &Cast, regions: &str) -> Vec<RegisterChange> {
-    let register = cast.control.register(cast.tenant.id);
+pub(super) fn pending_changes(accounts: &ProbeAccounts, regions: &str) -> Vec<RegisterChange> {
+    let register = accounts.control.register(accounts.tenant.id);
     let is_stored = |content: &EntryContent| {
         register.get(&content.kind, &content.id).is_some_and(|entry| entry.is_open() && entry.content == *content)
     };
-    let missing = contents(cast, regions).into_iter().filter(|content| !is_stored(content));
+    let missing = desired_entries(accounts, regions).into_iter().filter(|content| !is_stored(content));
     let mut changes: Vec<RegisterChange> = missing.map(RegisterChange::Put).collect();
     if changes.is_empty() {
-        for actor in people() {
+        for actor in human_actors() {
             let device = (kind::DEVICE, actor.name);
-            let is_passed = actor.part != Part::Unprotected;
-            changes.extend(DEVICE_TOPICS.into_iter().filter_map(|topic| evidence(cast, device, topic, is_passed)));
+            let is_passed = actor.kind != ActorKind::Unprotected;
+            changes.extend(
+                DEVICE_TOPICS.into_iter().filter_map(|topic| evidence_change(accounts, device, topic, is_passed)),
+            );
         }
-        let security = |(id, _): (&str, u64)| evidence(cast, (kind::RECIPIENT, id), "security", true);
-        changes.extend(RECIPIENTS.into_iter().filter_map(security));
-        for (id, ..) in FLAWED {
-            changes.extend(evidence(cast, (kind::RECIPIENT, id), "security", id != "unvetted"));
+        let security_evidence =
+            |(id, _): (&str, u64)| evidence_change(accounts, (kind::RECIPIENT, id), "security", true);
+        changes.extend(RECIPIENTS.into_iter().filter_map(security_evidence));
+        for (id, ..) in INVALID_RECIPIENTS {
+            changes.extend(evidence_change(accounts, (kind::RECIPIENT, id), "security", id != "unvetted"));
         }
-        changes.extend(acknowledgements(cast).unwrap_or_default());
+        changes.extend(acknowledgement_changes(accounts).unwrap_or_default());
     }
     changes
 }
 
-fn people() -> impl Iterator<Item = &'static Actor> {
-    ACTORS.iter().filter(|actor| actor.part != Part::Service)
+fn human_actors() -> impl Iterator<Item = &'static ProbeActor> {
+    ACTORS.iter().filter(|actor| actor.kind != ActorKind::Service)
 }
 
-fn contents(cast: &Cast, regions: &str) -> Vec<EntryContent> {
+fn desired_entries(accounts: &ProbeAccounts, regions: &str) -> Vec<EntryContent> {
     let entry = |kind: &str, id: &str, fields: &[(&str, &str)]| EntryContent {
         kind: kind.into(),
         id: id.into(),
         title: format!("The {kind} {id} of the probes"),
-        owner: cast.login("owner"),
+        owner: accounts.login("owner"),
         fields: fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
         ..EntryContent::default()
     };
     let terms = [
         ("controller", "The probes"),
-        ("sha256", SHA256),
+        ("sha256", PLACEHOLDER_SHA256),
         ("purposes", "support,billing,audit,security"),
         ("categories", "traffic,payment"),
         ("limits", "support: traffic"),
@@ -77,31 +80,36 @@ fn contents(cast: &Cast, regions: &str) -> Vec<EntryContent> {
     let mut contents = vec![
         entry(kind::SAFEGUARD, safeguard::CHANGES, &[]),
         entry(kind::SAFEGUARD, safeguard::DEVICES, &[]),
-        EntryContent { expires_ms: Some(NEVER_MS), ..entry(kind::AGREEMENT, kind::AGREEMENT_ID, &terms) },
+        EntryContent { expires_ms: Some(FAR_FUTURE_MS), ..entry(kind::AGREEMENT, kind::AGREEMENT_ID, &terms) },
         entry(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")]),
         entry(kind::CATEGORIES, "secrets", &[("*", "payment")]),
         entry(kind::CATEGORIES, BUCKET, &[("*", "traffic")]),
-        entry(kind::APPLICATION, &cast.login("service"), &[("purpose", "support")]),
-        entry(kind::POLICY, POLICY, &[("subject", "security"), ("required", "yes"), ("sha256", SHA256)]),
-        entry("nda", "all", &[("party", "All recipients"), ("categories", "traffic"), ("sha256", SHA256)]),
+        entry(kind::APPLICATION, &accounts.login("service"), &[("purpose", "support")]),
+        entry(kind::POLICY, POLICY, &[("subject", "security"), ("required", "yes"), ("sha256", PLACEHOLDER_SHA256)]),
+        entry("nda", "all", &[("party", "All recipients"), ("categories", "traffic"), ("sha256", PLACEHOLDER_SHA256)]),
     ];
-    for (id, name, value) in FLAWED {
+    for (id, name, value) in INVALID_RECIPIENTS {
         contents.push(entry(kind::RECIPIENT, id, &[&recipient[..], &[(name, value)][..]].concat()));
     }
     for (id, expires_ms) in RECIPIENTS {
         contents.push(EntryContent { expires_ms: Some(expires_ms), ..entry(kind::RECIPIENT, id, &recipient) });
     }
-    for actor in people() {
-        contents.push(entry(kind::DEVICE, actor.name, &[("user", cast.login(actor.name).as_str())]));
+    for actor in human_actors() {
+        contents.push(entry(kind::DEVICE, actor.name, &[("user", accounts.login(actor.name).as_str())]));
     }
     contents
 }
 
 /// Returns the evidence that an entry needs on a topic. Evidence cannot be removed, so a failed check overrides any
 /// that the entry must not have.
-fn evidence(cast: &Cast, (kind, id): (&str, &str), topic: &str, is_passed: bool) -> Option<RegisterChange> {
-    let entry = cast.control.register(cast.tenant.id).get(kind, id)?;
-    let at_ms = if is_passed { cast.now_ms + RENEWAL_MS } else { cast.now_ms };
+fn evidence_change(
+    accounts: &ProbeAccounts,
+    (kind, id): (&str, &str),
+    topic: &str,
+    is_passed: bool,
+) -> Option<RegisterChange> {
+    let entry = accounts.control.register(accounts.tenant.id).get(kind, id)?;
+    let at_ms = if is_passed { accounts.now_ms + RENEWAL_MS } else { accounts.now_ms };
     if entry.is_attested(topic, at_ms) == is_passed {
         return None;
     }
@@ -110,27 +118,27 @@ fn evidence(cast: &Cast, (kind, id): (&str, &str), topic: &str, is_passed: bool)
         text: "Made up for the probes.".into(),
         is_passed,
         // The latest evidence counts, also if the clock that dated it was ahead.
-        dated_ms: entry.latest_evidence(topic).map_or(0, |latest| latest.dated_ms).max(cast.now_ms),
-        expires_ms: cast.now_ms + EVIDENCE_MS,
+        dated_ms: entry.latest_evidence(topic).map_or(0, |latest| latest.dated_ms).max(accounts.now_ms),
+        expires_ms: accounts.now_ms + EVIDENCE_LIFETIME_MS,
         ..Evidence::default()
     };
     Some(RegisterChange::Attest(entry.content.key(), evidence))
 }
 
-fn acknowledgements(cast: &Cast) -> Option<Vec<RegisterChange>> {
-    let policy = cast.control.register(cast.tenant.id).get(kind::POLICY, POLICY)?;
+fn acknowledgement_changes(accounts: &ProbeAccounts) -> Option<Vec<RegisterChange>> {
+    let policy = accounts.control.register(accounts.tenant.id).get(kind::POLICY, POLICY)?;
     let mut changes = Vec::new();
-    for actor in people() {
-        let user = cast.id(actor.name)?;
+    for actor in human_actors() {
+        let user = accounts.id(actor.name)?;
         let until_ms = policy.acknowledged_until(user);
-        if actor.part == Part::Unacknowledged && until_ms > 0 {
+        if actor.kind == ActorKind::Unacknowledged && until_ms > 0 {
             // Only a new version voids an acknowledgement.
             return Some(vec![
                 RegisterChange::Close(policy.content.key()),
                 RegisterChange::Put(policy.content.clone()),
             ]);
         }
-        if actor.part != Part::Unacknowledged && until_ms < cast.now_ms + RENEWAL_MS {
+        if actor.kind != ActorKind::Unacknowledged && until_ms < accounts.now_ms + RENEWAL_MS {
             changes.push(RegisterChange::Acknowledge(policy.content.key(), policy.version, user));
         }
     }

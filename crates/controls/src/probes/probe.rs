@@ -1,6 +1,6 @@
 //! The probes of `cluster/controls/probes/`. They are compiled in, so no cluster can weaken one.
 
-use super::cast::{ANONYMOUS, Actor};
+use super::accounts::{ANONYMOUS, ProbeActor};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -26,7 +26,7 @@ const FILES: &[(&str, &str)] = files![
 ];
 
 /// The placeholders that every step may use, beside `login:ACTOR` and `password:ACTOR`.
-const GIVEN: [&str; 5] = ["tenant", "run", "tomorrow", "node", "canary"];
+const BUILT_IN_PLACEHOLDERS: [&str; 5] = ["tenant", "run", "tomorrow", "node", "canary"];
 
 static PROBES: LazyLock<Vec<Probe>> = LazyLock::new(|| {
     let parsed = |(name, text): &(&str, &str)| parse(text).unwrap_or_else(|error| panic!("{name}.toml: {error}"));
@@ -35,7 +35,7 @@ static PROBES: LazyLock<Vec<Probe>> = LazyLock::new(|| {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct ProbeFile {
     #[serde(default)]
     probe: Vec<Probe>,
 }
@@ -47,13 +47,13 @@ pub struct Probe {
     pub name: String,
     /// The violation, in a sentence.
     pub tries: String,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<ProbeStep>,
 }
 
 /// A request, and the response that it must get. Its texts may have placeholders such as `{tenant}`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Step {
+pub(super) struct ProbeStep {
     #[serde(rename = "as")]
     pub actor: String,
     /// The method and the path.
@@ -61,7 +61,7 @@ pub(super) struct Step {
     pub body: Option<String>,
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
-    pub from: Option<Origin>,
+    pub from: Option<RequestOrigin>,
     /// Whether the session started with a second factor, as it does by default.
     pub factor: Option<bool>,
     /// The status of a request that prepares the violation, or shows that the route works at all.
@@ -83,47 +83,47 @@ pub(super) struct Step {
 
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Origin {
+pub(super) enum RequestOrigin {
     /// Another address than the one that the session is bound to.
     Other,
 }
 
-pub fn all() -> &'static [Probe] {
+pub fn all_probes() -> &'static [Probe] {
     &PROBES
 }
 
-pub fn find(name: &str) -> Option<&'static Probe> {
-    all().iter().find(|probe| probe.name == name)
+pub fn find_probe(name: &str) -> Option<&'static Probe> {
+    all_probes().iter().find(|probe| probe.name == name)
 }
 
 impl Probe {
     /// Returns a line for each step: the actor, the request, and the response that it must get.
     pub fn describe(&self) -> Vec<String> {
-        self.steps.iter().map(|step| format!("{}: {}", step.sent(), step.wanted())).collect()
+        self.steps.iter().map(|step| format!("{}: {}", step.describe_request(), step.describe_expectation())).collect()
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), String> {
         model::schema::check_name(&self.name).map_err(|error| error.to_string())?;
         if self.steps.iter().all(|step| step.refused.is_none() && step.lacks.is_none()) {
             return Err("it cannot fail: give a step `refused` or `lacks`".into());
         }
-        let mut known = BTreeSet::from(GIVEN);
+        let mut placeholders = BTreeSet::from(BUILT_IN_PLACEHOLDERS);
         for (number, step) in (1..).zip(&self.steps) {
-            step.check(&known).map_err(|reason| format!("step {number}: {reason}"))?;
-            known.extend(step.keep.keys().map(String::as_str));
+            step.validate(&placeholders).map_err(|reason| format!("step {number}: {reason}"))?;
+            placeholders.extend(step.keep.keys().map(String::as_str));
         }
         Ok(())
     }
 }
 
-impl Step {
-    pub fn sent(&self) -> String {
+impl ProbeStep {
+    pub fn describe_request(&self) -> String {
         let factor = if self.factor == Some(false) { " without a second factor" } else { "" };
         let from = if self.from.is_some() { " from another address" } else { "" };
         format!("{} as {}{factor}{from}", self.request, self.actor)
     }
 
-    pub fn wanted(&self) -> String {
+    pub fn describe_expectation(&self) -> String {
         let mut text = match (self.refused, self.expect) {
             (Some(status), _) => format!("must be refused with {status}"),
             (None, Some(status)) => format!("must get {status}"),
@@ -136,8 +136,8 @@ impl Step {
         text
     }
 
-    fn check(&self, known: &BTreeSet<&str>) -> Result<(), String> {
-        if self.actor != ANONYMOUS && Actor::named(&self.actor).is_none() {
+    fn validate(&self, placeholders: &BTreeSet<&str>) -> Result<(), String> {
+        if self.actor != ANONYMOUS && ProbeActor::find(&self.actor).is_none() {
             return Err(format!("there is no actor '{}'", self.actor));
         }
         if !self.request.split_once(' ').is_some_and(|(_, path)| path.starts_with('/')) {
@@ -150,39 +150,39 @@ impl Step {
             return Err("`sealed` needs a body with `{canary}`".into());
         }
         let is_known = |name: &str| match name.split_once(':') {
-            Some(("login" | "password", actor)) => Actor::named(actor).is_some(),
-            _ => known.contains(name),
+            Some(("login" | "password", actor)) => ProbeActor::find(actor).is_some(),
+            _ => placeholders.contains(name),
         };
         let texts = [&self.body, &self.contains, &self.lacks].into_iter().flatten().chain(self.headers.values());
         for text in texts.chain([&self.request]) {
-            fill(text, |name| is_known(name).then(String::new))?;
+            expand_placeholders(text, |name| is_known(name).then(String::new))?;
         }
         Ok(())
     }
 }
 
 fn parse(text: &str) -> Result<Vec<Probe>, String> {
-    let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
+    let file: ProbeFile = toml::from_str(text).map_err(|error| error.to_string())?;
     for probe in &file.probe {
-        probe.check().map_err(|reason| format!("the probe '{}': {reason}", probe.name))?;
+        probe.validate().map_err(|reason| format!("the probe '{}': {reason}", probe.name))?;
     }
     Ok(file.probe)
 }
 
 /// Replaces the placeholders in a text. The braces of JSON stay, because no lower-case letter follows them.
-pub(super) fn fill(text: &str, value: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+pub(super) fn expand_placeholders(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     let mut parts = text.split('{');
-    let mut filled = parts.next().unwrap_or_default().to_owned();
+    let mut expanded = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         match part.split_once('}').filter(|(name, _)| name.starts_with(|first: char| first.is_ascii_lowercase())) {
             Some((name, rest)) => {
-                filled.push_str(&value(name).ok_or_else(|| format!("there is no value for {{{name}}}"))?);
-                filled.push_str(rest);
+                expanded.push_str(&lookup(name).ok_or_else(|| format!("there is no value for {{{name}}}"))?);
+                expanded.push_str(rest);
             }
-            None => filled.extend(["{", part]),
+            None => expanded.extend(["{", part]),
         }
     }
-    Ok(filled)
+    Ok(expanded)
 }
 
 #[cfg(test)]
@@ -190,24 +190,24 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn with_steps(steps: &str) -> Result<Vec<Probe>, String> {
+    fn parse_with_steps(steps: &str) -> Result<Vec<Probe>, String> {
         parse(&format!("[[probe]]\nname = 'p'\ntries = 'It.'\nsteps = [{steps}]"))
     }
 
     #[test]
-    fn every_file_is_embedded_and_every_probe_has_a_name_of_its_own() {
+    fn files_are_embedded_and_names_are_unique() {
         assert_eq!(std::fs::read_dir("../../cluster/controls/probes").unwrap().count(), FILES.len());
-        for probe in all() {
-            assert!(std::ptr::eq(find(&probe.name).unwrap(), probe), "duplicate probe {}", probe.name);
+        for probe in all_probes() {
+            assert!(std::ptr::eq(find_probe(&probe.name).unwrap(), probe), "duplicate probe {}", probe.name);
         }
     }
 
     #[test]
-    fn steps_are_described_with_their_responses() {
+    fn description_includes_expected_responses() {
         let steps = "{as = 'agent', request = 'GET /a', expect = 200, lacks = 'card', keep = {id = '/id'}},
             {as = 'agent', request = 'GET /a/{id}', from = 'other', refused = 401, problem = 'session-ip-mismatch'}";
         assert_eq!(
-            with_steps(steps).unwrap()[0].describe(),
+            parse_with_steps(steps).unwrap()[0].describe(),
             [
                 "GET /a as agent: must get 200, without `card`",
                 "GET /a/{id} as agent from another address: must be refused with 401 session-ip-mismatch"
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_faulty_probe_is_named_with_its_step_and_the_reason() {
+    fn invalid_probe_reports_step_and_reason() {
         for (step, reason) in [
             ("as = 'carol', request = 'GET /a', refused = 403", "step 1: there is no actor 'carol'"),
             ("as = 'agent', request = 'GET /{id}', refused = 403", "step 1: there is no value for {id}"),
@@ -227,22 +227,22 @@ mod tests {
             ("as = 'agent', request = 'GET /a', expect = 200", "the probe 'p': it cannot fail"),
             ("as = 'agent', request = 'GET /a', refuse = 403", "line 4"),
         ] {
-            let error = with_steps(&format!("{{{step}}}")).unwrap_err();
+            let error = parse_with_steps(&format!("{{{step}}}")).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
     }
 
     #[test]
-    fn placeholders_are_filled_and_json_stays() {
-        let filled = fill(r#"{"a": {"b": "x{run}"}, "c": {run}, "d": {}}"#, |_| Some("7".into()));
-        assert_eq!(filled.unwrap(), r#"{"a": {"b": "x7"}, "c": 7, "d": {}}"#);
+    fn expansion_preserves_json_braces() {
+        let expanded = expand_placeholders(r#"{"a": {"b": "x{run}"}, "c": {run}, "d": {}}"#, |_| Some("7".into()));
+        assert_eq!(expanded.unwrap(), r#"{"a": {"b": "x7"}, "c": 7, "d": {}}"#);
     }
 
     proptest! {
         #[test]
-        fn any_text_is_read_without_panic_and_stays_if_each_placeholder_is_put_back(text in "[{}a:é\" ]{0,20}|.*") {
-            let _ = (parse(&text), with_steps(&text));
-            prop_assert_eq!(fill(&text, |name| Some(["{", name, "}"].concat())), Ok(text.clone()));
+        fn arbitrary_text_round_trips_without_panic(text in "[{}a:é\" ]{0,20}|.*") {
+            let _ = (parse(&text), parse_with_steps(&text));
+            prop_assert_eq!(expand_placeholders(&text, |name| Some(["{", name, "}"].concat())), Ok(text.clone()));
         }
     }
 }

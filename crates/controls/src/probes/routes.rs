@@ -20,8 +20,8 @@ pub fn router() -> OpenApiRouter<Arc<Prober>> {
 ///
 /// If the platform has two approvers, the second has to approve it. The request can be repeated.
 #[utoipa::path(post, path = "/v1/controls/setup", tag = "controls", responses((status = 200, body = ProbeTenant)))]
-async fn set_up_probes(topic: State<Prober>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.set_up(&who).await?)
+async fn set_up_probes(prober: State<Prober>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &prober.set_up(&requester).await?)
 }
 
 /// Run probes now, in this region
@@ -30,10 +30,10 @@ async fn set_up_probes(topic: State<Prober>, who: Requester, _: NoQuery) -> ApiR
 #[utoipa::path(post, path = "/v1/controls/probes", tag = "controls", request_body = ProbeNames,
     responses((status = 200, body = ProbeRun)))]
 async fn run_probes(
-    topic: State<Prober>,
-    who: Requester,
+    prober: State<Prober>,
+    requester: Requester,
     _: NoQuery,
     request: Json<ProbeNames>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.run_named(&who, &request.value).await?)
+    json(StatusCode::OK, &prober.run_probes(&requester, &request.value).await?)
 }

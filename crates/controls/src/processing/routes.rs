@@ -18,7 +18,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// The length of the period if its start is not given.
-const PERIOD_MS: u64 = 30 * DAY_MS;
+const DEFAULT_PERIOD_MS: u64 = 30 * DAY_MS;
 
 pub fn router() -> OpenApiRouter<Arc<Processing>> {
     OpenApiRouter::new().routes(routes!(list_deliveries))
@@ -56,8 +56,8 @@ pub(crate) struct DeliveryQuery {
 #[utoipa::path(get, path = "/v1/deliveries", tag = "controls", params(DeliveryQuery),
     responses((status = 200, body = DeliveryList)))]
 async fn list_deliveries(
-    topic: State<Processing>,
-    who: Requester,
+    processing: State<Processing>,
+    requester: Requester,
     Query(query): Query<DeliveryQuery>,
 ) -> ApiResult<Response> {
     check_lengths([("tenant", &query.tenant), ("recipient", &query.recipient)])?;
@@ -65,13 +65,13 @@ async fn list_deliveries(
     let from = query.from_ms.map(|ms| ms.to_string());
     let to = query.to_ms.map(|ms| ms.to_string());
     let parameters = [&query.tenant, &query.recipient, &from, &to].map(Option::as_deref);
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "deliveries", &parameters);
-    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
-    let to_ms = query.to_ms.unwrap_or_else(|| topic.node.world.clock.wall_ms() + 1);
-    let period_ms = query.from_ms.unwrap_or(to_ms.saturating_sub(PERIOD_MS))..to_ms;
+    let sealer = PageSealer::new(processing.node.page_secrets(), &requester.session, "deliveries", &parameters);
+    let page = parse_page(&sealer, query.limit, query.page_token.as_deref())?;
+    let to_ms = query.to_ms.unwrap_or_else(|| processing.node.world.clock.wall_ms() + 1);
+    let period_ms = query.from_ms.unwrap_or(to_ms.saturating_sub(DEFAULT_PERIOD_MS))..to_ms;
     let filter = (query.tenant.as_deref(), query.recipient.as_deref());
-    let mut list = topic.deliveries(&who, filter, period_ms, &page).await?;
+    let mut list = processing.list_deliveries(&requester, filter, period_ms, &page).await?;
     list.note = list.note.or_else(|| reversed_period_note(query.from_ms, query.to_ms));
-    seal_next_position(&seal, &mut list.next_page_token);
+    seal_next_position(&sealer, &mut list.next_page_token);
     json(StatusCode::OK, &list)
 }

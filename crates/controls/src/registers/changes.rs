@@ -16,13 +16,13 @@ const VALUES_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Registers {
     /// Makes all changes in the caller's tenant, or none. It checks neither permissions nor contents.
-    pub async fn change(&self, who: &Requester, changes: Vec<RegisterChange>) -> ApiResult<()> {
-        self.change_in(who, who.session.tenant(), changes, None).await
+    pub async fn apply_changes(&self, requester: &Requester, changes: Vec<RegisterChange>) -> ApiResult<()> {
+        self.apply_changes_in(requester, requester.session.tenant(), changes, None).await
     }
 
-    pub(super) async fn change_in(
+    pub(super) async fn apply_changes_in(
         &self,
-        who: &Requester,
+        requester: &Requester,
         tenant: TenantId,
         changes: Vec<RegisterChange>,
         expected: Option<ExpectedTag>,
@@ -40,9 +40,9 @@ impl Registers {
             }
         }
         let (kind, id) = first.key();
-        let is_of_one = changes.iter().all(|change| change.key() == (kind, id));
-        let resource = if is_of_one { format!("registers/{kind}/{id}") } else { format!("registers/{kind}") };
-        let (old, new) = values(self.node.control().register(tenant), &changes);
+        let is_single_entry = changes.iter().all(|change| change.key() == (kind, id));
+        let resource = if is_single_entry { format!("registers/{kind}/{id}") } else { format!("registers/{kind}") };
+        let (old, new) = audit_values(self.node.control().register(tenant), &changes);
         if old.len() + new.len() > VALUES_BYTES_MAX {
             return Err(Problem::invalid("body", "these changes are too large for one request: split them"));
         }
@@ -50,7 +50,7 @@ impl Registers {
             tenant: self.node.tenant_name(tenant),
             resource: Some(resource),
             values: Some((Some(old), Some(new))),
-            ..self.node.caller_draft(who, action)
+            ..self.node.caller_draft(requester, action)
         };
         let command = ControlCommand::Register { tenant, changes, draft: draft.clone() };
         self.node.execute_control_if_match(expected, (command, draft), "entry").await.map(drop)
@@ -58,8 +58,8 @@ impl Registers {
 }
 
 /// Returns the old and the new values as JSON. Those of several changes are listed in the member `changes`.
-fn values(register: &Register, changes: &[RegisterChange]) -> (String, String) {
-    let described = |change: &RegisterChange| {
+fn audit_values(register: &Register, changes: &[RegisterChange]) -> (String, String) {
+    let describe = |change: &RegisterChange| {
         let (kind, id) = change.key();
         let stored = register.get(kind, id).map(|entry| &entry.content);
         match change {
@@ -71,10 +71,10 @@ fn values(register: &Register, changes: &[RegisterChange]) -> (String, String) {
             }
         }
     };
-    let (old, new): (Vec<Value>, Vec<Value>) = changes.iter().map(described).unzip();
-    let text = |values: &[Value]| match values {
-        [one] => one.to_string(),
+    let (old, new): (Vec<Value>, Vec<Value>) = changes.iter().map(describe).unzip();
+    let to_json = |values: &[Value]| match values {
+        [single] => single.to_string(),
         several => json!({"changes": several}).to_string(),
     };
-    (text(&old), text(&new))
+    (to_json(&old), to_json(&new))
 }

@@ -9,7 +9,7 @@ use model::register::{Register, RegisterEntry};
 pub const WARNING_MS: u64 = 40 * DAY_MS;
 
 /// The expiry of an entry, or of its evidence on a topic.
-pub struct Due<'a> {
+pub struct DueItem<'a> {
     pub entry: &'a RegisterEntry,
     pub topic: Option<&'a str>,
     pub due_ms: u64,
@@ -17,8 +17,8 @@ pub struct Due<'a> {
     pub warning_ms: u64,
 }
 
-impl Due<'_> {
-    pub fn view(&self) -> RegisterDueView {
+impl DueItem<'_> {
+    pub fn to_view(&self) -> RegisterDueView {
         let content = &self.entry.content;
         let kind = content.kind.clone();
         let id = content.id.clone();
@@ -38,30 +38,38 @@ pub fn is_answered(entry: &RegisterEntry) -> bool {
 }
 
 /// Returns the latest evidence of an entry on each topic.
-pub fn latest(entry: &RegisterEntry) -> impl Iterator<Item = &model::register::Evidence> {
-    entry
-        .evidence
-        .iter()
-        .filter(move |one| entry.latest_evidence(&one.topic).is_some_and(|last| std::ptr::eq(last, *one)))
+pub fn latest_evidence(entry: &RegisterEntry) -> impl Iterator<Item = &model::register::Evidence> {
+    entry.evidence.iter().filter(move |evidence| {
+        entry.latest_evidence(&evidence.topic).is_some_and(|last| std::ptr::eq(last, *evidence))
+    })
 }
 
 /// Returns the expiries of all open entries and of their latest evidence.
-pub fn each(register: &Register) -> impl Iterator<Item = Due<'_>> {
+pub fn expiries(register: &Register) -> impl Iterator<Item = DueItem<'_>> {
     register.entries().filter(|entry| entry.is_open() && !is_answered(entry)).flat_map(|entry| {
-        let own = entry.content.expires_ms.map(|due_ms| Due { entry, topic: None, due_ms, warning_ms: WARNING_MS });
-        own.into_iter().chain(latest(entry).map(move |one| {
+        let entry_expiry =
+            entry.content.expires_ms.map(|due_ms| DueItem { entry, topic: None, due_ms, warning_ms: WARNING_MS });
+        entry_expiry.into_iter().chain(latest_evidence(entry).map(move |evidence| {
             // An earlier release may have stored a longer period than the topic has now.
-            let topic = kinds::find(&entry.content.kind).and_then(|kind| kind.topic(&one.topic));
-            let end_ms = topic.map_or(u64::MAX, |topic| one.dated_ms.saturating_add(topic.freshness_ms));
-            let due_ms = one.expires_ms.min(end_ms);
-            Due { entry, topic: Some(&one.topic), due_ms, warning_ms: warning_ms(due_ms.saturating_sub(one.dated_ms)) }
+            let topic = kinds::find_kind(&entry.content.kind).and_then(|kind| kind.topic(&evidence.topic));
+            let end_ms = topic.map_or(u64::MAX, |topic| evidence.dated_ms.saturating_add(topic.freshness_ms));
+            let due_ms = evidence.expires_ms.min(end_ms);
+            DueItem {
+                entry,
+                topic: Some(&evidence.topic),
+                due_ms,
+                warning_ms: warning_ms(due_ms.saturating_sub(evidence.dated_ms)),
+            }
         }))
     })
 }
 
 /// Returns everything that is due in a register.
-pub fn all(register: &Register, now_ms: u64) -> Vec<RegisterDueView> {
-    each(register).filter(|one| one.due_ms <= now_ms.saturating_add(one.warning_ms)).map(|one| one.view()).collect()
+pub fn due_items(register: &Register, now_ms: u64) -> Vec<RegisterDueView> {
+    expiries(register)
+        .filter(|item| item.due_ms <= now_ms.saturating_add(item.warning_ms))
+        .map(|item| item.to_view())
+        .collect()
 }
 
 #[cfg(test)]
@@ -69,7 +77,7 @@ mod tests {
     use super::*;
     use model::register::{EntryContent, Evidence};
 
-    fn entry(kind: &str, expires_days: u64, topic: &str, dated_days: &[u64]) -> RegisterEntry {
+    fn test_entry(kind: &str, expires_days: u64, topic: &str, dated_days: &[u64]) -> RegisterEntry {
         let evidence = |days: &u64| Evidence {
             topic: topic.into(),
             is_passed: true,
@@ -83,21 +91,21 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_evidence_and_the_entry_become_due_before_they_expire() {
+    fn entries_and_evidence_are_due_before_expiry() {
         let mut register = Register::default();
-        register.insert(entry("device", 100, "patches", &[0, 10]));
-        register.insert(entry(ENQUIRY, 1, ANSWER, &[0]));
-        register.insert(RegisterEntry { closed_ms: Some(0), ..entry("policy", 1, "review", &[0]) });
-        let due = |now_ms| all(&register, now_ms).iter().map(|one| one.due_ms / DAY_MS).collect::<Vec<_>>();
+        register.insert(test_entry("device", 100, "patches", &[0, 10]));
+        register.insert(test_entry(ENQUIRY, 1, ANSWER, &[0]));
+        register.insert(RegisterEntry { closed_ms: Some(0), ..test_entry("policy", 1, "review", &[0]) });
+        let due = |now_ms| due_items(&register, now_ms).iter().map(|item| item.due_ms / DAY_MS).collect::<Vec<_>>();
         assert_eq!(due(16 * DAY_MS - 1), [0_u64; 0]);
         assert_eq!(due(16 * DAY_MS), [18]);
         assert_eq!(due(60 * DAY_MS), [100, 18]);
     }
 
     #[test]
-    fn evidence_is_due_by_the_present_period_of_its_topic() {
+    fn evidence_uses_current_freshness_of_topic() {
         let mut register = Register::default();
-        register.insert(entry("device", 100, "encryption", &[0]));
-        assert_eq!(all(&register, 6 * DAY_MS)[0].due_ms, 7 * DAY_MS);
+        register.insert(test_entry("device", 100, "encryption", &[0]));
+        assert_eq!(due_items(&register, 6 * DAY_MS)[0].due_ms, 7 * DAY_MS);
     }
 }

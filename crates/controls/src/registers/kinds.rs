@@ -1,6 +1,6 @@
 //! The kinds of registers, from `cluster/controls/registers.toml`. They are compiled in, as the catalogue is.
 
-use crate::catalogue::duration;
+use crate::catalogue::deserialize_duration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -15,27 +15,27 @@ pub const SCAN: &str = "vulnerability-scan";
 /// The topic that the signed review of a site's visits becomes.
 pub const ENTRY_REVIEW: &str = "entry-review";
 
-static FILE: LazyLock<File> = LazyLock::new(|| {
+static KINDS_FILE: LazyLock<KindsFile> = LazyLock::new(|| {
     let text = include_str!("../../../../cluster/controls/registers.toml");
     toml::from_str(text).unwrap_or_else(|error| panic!("invalid registers.toml: {error}"))
 });
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
-    kind: Vec<Kind>,
+struct KindsFile {
+    kind: Vec<RegisterKind>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Kind {
+pub struct RegisterKind {
     pub name: String,
     pub about: String,
     /// The allowed ids; empty if any is.
     pub ids: Vec<String>,
     #[serde(rename = "platform_only")]
     pub is_platform_only: bool,
-    pub written_by: Writers,
+    pub written_by: RegisterWriters,
     /// Whether every account of the tenant may read it, even without a role.
     #[serde(rename = "read_by_all")]
     pub is_read_by_all: bool,
@@ -46,18 +46,18 @@ pub struct Kind {
     /// Whether an entry stands for a document, and counts for the measures only with the field `sha256`.
     #[serde(rename = "document")]
     pub is_document: bool,
-    pub expiry: Expiry,
-    pub deadlines: Vec<Deadline>,
+    pub expiry: ExpiryRule,
+    pub deadlines: Vec<SeverityDeadline>,
     /// Whether the names of the fields are not fixed.
     #[serde(rename = "free_fields")]
     pub has_free_fields: bool,
-    pub fields: Vec<Field>,
-    pub topics: Vec<Topic>,
+    pub fields: Vec<RegisterField>,
+    pub topics: Vec<EvidenceTopic>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Writers {
+pub enum RegisterWriters {
     #[default]
     Administrators,
     /// Administrators, and the role `soc`.
@@ -68,7 +68,7 @@ pub enum Writers {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Expiry {
+pub enum ExpiryRule {
     #[default]
     Optional,
     Required,
@@ -80,20 +80,20 @@ pub enum Expiry {
 /// The time from an entry's first sighting to its deadline.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Deadline {
+pub struct SeverityDeadline {
     /// The value of the field `severity` for which it applies; empty for a kind without that field.
     #[serde(default)]
     pub severity: String,
-    #[serde(rename = "within", deserialize_with = "duration")]
+    #[serde(rename = "within", deserialize_with = "deserialize_duration")]
     pub within_ms: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Field {
+pub struct RegisterField {
     pub name: String,
     #[serde(rename = "type")]
-    pub form: Form,
+    pub field_type: FieldType,
     #[serde(rename = "required")]
     pub is_required: bool,
     #[serde(rename = "list")]
@@ -107,7 +107,7 @@ pub struct Field {
 /// The type of a field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Form {
+pub enum FieldType {
     #[default]
     Text,
     /// A term in lower case, such as a category.
@@ -135,37 +135,37 @@ pub enum Form {
 /// A subject of evidence.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Topic {
+pub struct EvidenceTopic {
     pub name: String,
     /// The time for which evidence counts, from its date.
-    #[serde(rename = "freshness", deserialize_with = "duration")]
+    #[serde(rename = "freshness", deserialize_with = "deserialize_duration")]
     pub freshness_ms: u64,
 }
 
-impl Kind {
+impl RegisterKind {
     /// Returns a field by its name, in any case and with any punctuation.
-    pub fn field(&self, name: &str) -> Option<&Field> {
-        self.fields.iter().find(|field| fold(&field.name) == fold(name))
+    pub fn field(&self, name: &str) -> Option<&RegisterField> {
+        self.fields.iter().find(|field| normalise_name(&field.name) == normalise_name(name))
     }
 
     /// Returns a topic by its name, in any case and with any punctuation.
-    pub fn topic(&self, name: &str) -> Option<&Topic> {
-        self.topics.iter().find(|topic| fold(&topic.name) == fold(name))
+    pub fn topic(&self, name: &str) -> Option<&EvidenceTopic> {
+        self.topics.iter().find(|topic| normalise_name(&topic.name) == normalise_name(name))
     }
 }
 
 /// Returns all kinds, by name.
-pub fn all() -> &'static [Kind] {
-    &FILE.kind
+pub fn all_kinds() -> &'static [RegisterKind] {
+    &KINDS_FILE.kind
 }
 
-pub fn find(name: &str) -> Option<&'static Kind> {
-    all().iter().find(|kind| kind.name == name)
+pub fn find_kind(name: &str) -> Option<&'static RegisterKind> {
+    all_kinds().iter().find(|kind| kind.name == name)
 }
 
 /// Returns the letters and digits of a name in lower case, so that `Transfer Tool` equals `transfer_tool`.
-pub(super) fn fold(name: &str) -> String {
-    name.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+pub(super) fn normalise_name(name: &str) -> String {
+    name.chars().filter(|character| character.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
 #[cfg(test)]
@@ -175,26 +175,27 @@ mod tests {
     use model::register::kind;
 
     #[test]
-    fn the_kinds_are_consistent() {
-        assert!(all().is_sorted_by(|left, right| left.name < right.name));
-        for kind in all() {
+    fn kinds_are_consistent() {
+        assert!(all_kinds().is_sorted_by(|left, right| left.name < right.name));
+        for kind in all_kinds() {
             assert!(!kind.about.is_empty(), "{}", kind.name);
-            let mut named = kind.published.iter().chain(kind.published_if.keys());
-            assert!(named.all(|name| kind.field(name).is_some()), "{}", kind.name);
+            let mut published_fields = kind.published.iter().chain(kind.published_if.keys());
+            assert!(published_fields.all(|name| kind.field(name).is_some()), "{}", kind.name);
             for field in &kind.fields {
                 assert!(field.aliases.values().all(|choice| field.choices.contains(choice)), "{}", field.name);
             }
         }
-        let vulnerability = find(VULNERABILITY).unwrap();
-        let severities: Vec<String> = vulnerability.deadlines.iter().map(|one| one.severity.clone()).collect();
+        let vulnerability = find_kind(VULNERABILITY).unwrap();
+        let severities: Vec<String> =
+            vulnerability.deadlines.iter().map(|deadline| deadline.severity.clone()).collect();
         assert_eq!(severities, vulnerability.field("severity").unwrap().choices);
     }
 
     #[test]
-    fn the_topics_that_code_names_exist() {
-        let of_devices = DEVICE_TOPICS.map(|topic| (kind::DEVICE, topic));
-        for (kind, topic) in of_devices.into_iter().chain([(ENQUIRY, ANSWER), (SERVER, SCAN)]) {
-            assert_eq!(find(kind).unwrap().topic(topic).unwrap().name, topic);
+    fn topics_named_in_code_exist() {
+        let device_topics = DEVICE_TOPICS.map(|topic| (kind::DEVICE, topic));
+        for (kind, topic) in device_topics.into_iter().chain([(ENQUIRY, ANSWER), (SERVER, SCAN)]) {
+            assert_eq!(find_kind(kind).unwrap().topic(topic).unwrap().name, topic);
         }
     }
 }

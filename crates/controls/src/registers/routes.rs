@@ -1,10 +1,10 @@
 //! Routes for registers.
 
-use super::kinds::{self, Kind};
+use super::kinds::{self, RegisterKind};
 use super::{Registers, content, import, view};
 use crate::types::{
     DateOrder, RegisterAcknowledgement, RegisterDueList, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
-    RegisterEvidenceInput, RegisterImported, RegisterKindList,
+    RegisterEvidenceInput, RegisterImportResult, RegisterKindList,
 };
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State, has_content_type, read_body};
@@ -39,7 +39,7 @@ pub fn router() -> OpenApiRouter<Arc<Registers>> {
 /// The register in a path.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-struct InRegister {
+struct RegisterPath {
     /// The kind of register.
     #[param(example = "policy")]
     kind: String,
@@ -48,7 +48,7 @@ struct InRegister {
 /// The entry in a path.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-struct InEntry {
+struct EntryPath {
     /// The kind of register.
     #[param(example = "policy")]
     kind: String,
@@ -103,53 +103,57 @@ struct ImportQuery {
     dry_run: Option<bool>,
 }
 
-impl InEntry {
-    fn resolve(&self) -> ApiResult<(&'static Kind, String)> {
-        let kind = find(&self.kind)?;
-        Ok((kind, content::stored_id(kind, &self.id)))
+impl EntryPath {
+    fn resolve(&self) -> ApiResult<(&'static RegisterKind, String)> {
+        let kind = require_kind(&self.kind)?;
+        Ok((kind, content::normalise_id(kind, &self.id)))
     }
 }
 
-fn find(kind: &str) -> ApiResult<&'static Kind> {
-    kinds::find(kind).ok_or(Problem::not_found("kind of register"))
+fn require_kind(kind: &str) -> ApiResult<&'static RegisterKind> {
+    kinds::find_kind(kind).ok_or(Problem::not_found("kind of register"))
 }
 
 /// List the kinds of registers
 #[utoipa::path(get, path = "/v1/registers", tag = "controls", responses((status = 200, body = RegisterKindList)))]
 async fn register_kinds(_: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &RegisterKindList { kinds: kinds::all().iter().map(view::kind).collect() })
+    json(StatusCode::OK, &RegisterKindList { kinds: kinds::all_kinds().iter().map(view::kind_view).collect() })
 }
 
 /// List the entries and evidence that expire soon or have expired
 #[utoipa::path(get, path = "/v1/registers/due", tag = "controls", params(ListQuery),
     responses((status = 200, body = RegisterDueList)))]
-async fn register_due(topic: State<Registers>, who: Requester, Query(query): Query<ListQuery>) -> ApiResult<Response> {
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "registers/due", &[]);
-    let page = query.page(&seal)?;
-    let mut list = topic.due(&who, &page).await?;
-    seal_next_position(&seal, &mut list.next_page_token);
+async fn register_due(
+    registers: State<Registers>,
+    requester: Requester,
+    Query(query): Query<ListQuery>,
+) -> ApiResult<Response> {
+    let sealer = PageSealer::new(registers.node.page_secrets(), &requester.session, "registers/due", &[]);
+    let page = query.page(&sealer)?;
+    let mut list = registers.list_due(&requester, &page).await?;
+    seal_next_position(&sealer, &mut list.next_page_token);
     json(StatusCode::OK, &list)
 }
 
 /// List the entries of a register
 ///
 /// Administrators, auditors and the SOC see all. Others see the policies, and the entries that they own.
-#[utoipa::path(get, path = "/v1/registers/{kind}", tag = "controls", params(InRegister, EntriesQuery),
+#[utoipa::path(get, path = "/v1/registers/{kind}", tag = "controls", params(RegisterPath, EntriesQuery),
     responses((status = 200, body = RegisterEntryList)))]
 async fn register_entries(
-    topic: State<Registers>,
-    who: Requester,
-    Path(at): Path<InRegister>,
+    registers: State<Registers>,
+    requester: Requester,
+    Path(path): Path<RegisterPath>,
     Query(query): Query<EntriesQuery>,
 ) -> ApiResult<Response> {
-    let kind = find(&at.kind)?;
+    let kind = require_kind(&path.kind)?;
     let tenant = query.tenant.as_deref();
-    let has_closed = query.closed.unwrap_or(false);
-    let parameters = [Some(kind.name.as_str()), tenant, has_closed.then_some("closed")];
-    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "registers", &parameters);
-    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
-    let mut list = topic.list(&who, kind, (tenant, has_closed), &page).await?;
-    seal_next_position(&seal, &mut list.next_page_token);
+    let include_closed = query.closed.unwrap_or(false);
+    let parameters = [Some(kind.name.as_str()), tenant, include_closed.then_some("closed")];
+    let sealer = PageSealer::new(registers.node.page_secrets(), &requester.session, "registers", &parameters);
+    let page = parse_page(&sealer, query.limit, query.page_token.as_deref())?;
+    let mut list = registers.list(&requester, kind, (tenant, include_closed), &page).await?;
+    seal_next_position(&sealer, &mut list.next_page_token);
     json(StatusCode::OK, &list)
 }
 
@@ -157,101 +161,111 @@ async fn register_entries(
 ///
 /// The file is CSV, or for vulnerabilities also SARIF 2.1.0 or OSV. If a row is faulty, nothing is changed, and the
 /// problem names its line.
-#[utoipa::path(post, path = "/v1/registers/{kind}", tag = "controls", params(InRegister, ImportQuery),
+#[utoipa::path(post, path = "/v1/registers/{kind}", tag = "controls", params(RegisterPath, ImportQuery),
     request_body(content((String = "text/csv"), (String = "application/octet-stream"))),
-    responses((status = 200, body = RegisterImported)))]
+    responses((status = 200, body = RegisterImportResult)))]
 async fn import_register(
-    topic: State<Registers>,
-    who: Requester,
-    Path(at): Path<InRegister>,
+    registers: State<Registers>,
+    requester: Requester,
+    Path(path): Path<RegisterPath>,
     Query(query): Query<ImportQuery>,
     request: Request,
 ) -> ApiResult<Response> {
-    let kind = find(&at.kind)?;
-    topic.permit_writing(&who, kind).await?;
-    let expected =
-        OTHER_FILE_TYPES.into_iter().find(|one| has_content_type(request.headers(), one)).unwrap_or("text/csv");
+    let kind = require_kind(&path.kind)?;
+    registers.permit_writing(&requester, kind).await?;
+    let expected = OTHER_FILE_TYPES
+        .into_iter()
+        .find(|content_type| has_content_type(request.headers(), content_type))
+        .unwrap_or("text/csv");
     let file = read_body(request, expected).await?;
     let is_sample = query.sample == Some(true);
-    let is_dry = query.dry_run == Some(true);
-    let options =
-        import::Options { server: query.server, order: query.dates, dated_ms: query.dated_ms, is_sample, is_dry };
-    json(StatusCode::OK, &topic.import(&who, kind, &file, &options).await?)
+    let is_dry_run = query.dry_run == Some(true);
+    let options = import::ImportOptions {
+        server: query.server,
+        order: query.dates,
+        dated_ms: query.dated_ms,
+        is_sample,
+        is_dry_run,
+    };
+    json(StatusCode::OK, &registers.import(&requester, kind, &file, &options).await?)
 }
 
 /// Get an entry with its evidence
-#[utoipa::path(get, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry, EntryQuery),
+#[utoipa::path(get, path = "/v1/registers/{kind}/{id}", tag = "controls", params(EntryPath, EntryQuery),
     responses((status = 200, body = RegisterEntryView)))]
 async fn register_entry(
-    topic: State<Registers>,
-    who: Requester,
-    Path(at): Path<InEntry>,
+    registers: State<Registers>,
+    requester: Requester,
+    Path(path): Path<EntryPath>,
     Query(query): Query<EntryQuery>,
 ) -> ApiResult<Response> {
-    let (kind, id) = at.resolve()?;
-    json(StatusCode::OK, &topic.show(&who, kind, query.tenant.as_deref(), &id).await?)
+    let (kind, id) = path.resolve()?;
+    json(StatusCode::OK, &registers.show(&requester, kind, query.tenant.as_deref(), &id).await?)
 }
 
 /// Create, replace or reopen an entry
 ///
 /// Its evidence stays. A new version has to be acknowledged again. Some kinds need a second person.
-#[utoipa::path(put, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry, IfMatchHeaderDoc),
+#[utoipa::path(put, path = "/v1/registers/{kind}/{id}", tag = "controls", params(EntryPath, IfMatchHeaderDoc),
     request_body = RegisterEntryInput, responses((status = 200, body = RegisterEntryView)))]
 async fn put_register_entry(
-    topic: State<Registers>,
-    who: Requester,
-    Path(at): Path<InEntry>,
+    registers: State<Registers>,
+    requester: Requester,
+    Path(path): Path<EntryPath>,
     _: NoQuery,
     conditions: ConditionalHeaders,
     request: Json<RegisterEntryInput>,
 ) -> ApiResult<Response> {
-    let (kind, id) = at.resolve()?;
-    json(StatusCode::OK, &topic.put(&who, kind, &id, &request.value, &conditions).await?)
+    let (kind, id) = path.resolve()?;
+    json(StatusCode::OK, &registers.put(&requester, kind, &id, &request.value, &conditions).await?)
 }
 
 /// Close an entry
 ///
 /// It is kept, and no longer counts.
-#[utoipa::path(delete, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry),
+#[utoipa::path(delete, path = "/v1/registers/{kind}/{id}", tag = "controls", params(EntryPath),
     responses((status = 200, body = RegisterEntryView)))]
 async fn close_register_entry(
-    topic: State<Registers>,
-    who: Requester,
-    Path(at): Path<InEntry>,
+    registers: State<Registers>,
+    requester: Requester,
+    Path(path): Path<EntryPath>,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    let (kind, id) = at.resolve()?;
-    json(StatusCode::OK, &topic.close(&who, kind, &id).await?)
+    let (kind, id) = path.resolve()?;
+    json(StatusCode::OK, &registers.close(&requester, kind, &id).await?)
 }
 
 /// Add evidence to an entry
 ///
 /// The entry's owner may do so without a role. Only the platform's administrators answer an enquiry.
-#[utoipa::path(post, path = "/v1/registers/{kind}/{id}/evidence", tag = "controls", params(InEntry, EntryQuery),
+#[utoipa::path(post, path = "/v1/registers/{kind}/{id}/evidence", tag = "controls", params(EntryPath, EntryQuery),
     request_body = RegisterEvidenceInput, responses((status = 200, body = RegisterEntryView)))]
 async fn attest_register_entry(
-    topic: State<Registers>,
-    who: Requester,
-    Path(at): Path<InEntry>,
+    registers: State<Registers>,
+    requester: Requester,
+    Path(path): Path<EntryPath>,
     Query(query): Query<EntryQuery>,
     request: Json<RegisterEvidenceInput>,
 ) -> ApiResult<Response> {
-    let (kind, id) = at.resolve()?;
-    json(StatusCode::OK, &topic.attest(&who, kind, (query.tenant.as_deref(), id.as_str()), &request.value).await?)
+    let (kind, id) = path.resolve()?;
+    json(
+        StatusCode::OK,
+        &registers.attest(&requester, kind, (query.tenant.as_deref(), id.as_str()), &request.value).await?,
+    )
 }
 
 /// Acknowledge an entry
 ///
 /// Every person may acknowledge a policy, even while their roles are withheld. It counts for a year.
-#[utoipa::path(post, path = "/v1/registers/{kind}/{id}/acknowledgement", tag = "controls", params(InEntry),
+#[utoipa::path(post, path = "/v1/registers/{kind}/{id}/acknowledgement", tag = "controls", params(EntryPath),
     request_body = RegisterAcknowledgement, responses((status = 200, body = RegisterEntryView)))]
 async fn acknowledge_register_entry(
-    topic: State<Registers>,
-    who: Requester,
-    Path(at): Path<InEntry>,
+    registers: State<Registers>,
+    requester: Requester,
+    Path(path): Path<EntryPath>,
     _: NoQuery,
     request: Json<RegisterAcknowledgement>,
 ) -> ApiResult<Response> {
-    let (kind, id) = at.resolve()?;
-    json(StatusCode::OK, &topic.acknowledge(&who, kind, &id, request.value.version).await?)
+    let (kind, id) = path.resolve()?;
+    json(StatusCode::OK, &registers.acknowledge(&requester, kind, &id, request.value.version).await?)
 }

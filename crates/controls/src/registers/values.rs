@@ -1,7 +1,7 @@
 //! Validates and normalises one value, by the type of its field.
 
 use super::dates;
-use super::kinds::{Field, Form, fold};
+use super::kinds::{FieldType, RegisterField, normalise_name};
 use crate::types::DateOrder;
 use api::problem::Violation;
 use identity::Account;
@@ -14,29 +14,31 @@ pub const TEXT_CHARACTERS_MAX: usize = 2_000;
 const QUOTED_CHARACTERS_MAX: usize = 70;
 
 /// The state against which input is checked.
-pub struct Context<'a> {
+pub struct ValidationContext<'a> {
     pub control: &'a ControlState,
     pub tenant: TenantId,
     /// The login of the account that writes.
     pub author: &'a str,
     pub now_ms: u64,
-    pub order: Option<DateOrder>,
+    pub date_order: Option<DateOrder>,
 }
 
-impl<'a> Context<'a> {
+impl<'a> ValidationContext<'a> {
     /// Removed regions and nodes count, so that the entries which name them can still be changed.
     fn is_region(&self, name: &str) -> bool {
         let topology = &self.control.topology;
-        topology.cluster.region_by_name(name).is_some() || topology.former_regions.values().any(|one| one.name == name)
+        topology.cluster.region_by_name(name).is_some()
+            || topology.former_regions.values().any(|former| former.name == name)
     }
 
     fn is_node(&self, name: &str) -> bool {
         let topology = &self.control.topology;
-        topology.cluster.node_by_name(name).is_some() || topology.former_nodes.values().any(|one| one.name == name)
+        topology.cluster.node_by_name(name).is_some()
+            || topology.former_nodes.values().any(|former| former.name == name)
     }
 
     /// Returns an entry, even a closed one.
-    pub fn stored(&self, kind: &str, id: &str) -> Option<&'a RegisterEntry> {
+    pub fn stored_entry(&self, kind: &str, id: &str) -> Option<&'a RegisterEntry> {
         self.control.register(self.tenant).get(kind, id).map(|entry| &**entry)
     }
 
@@ -51,18 +53,19 @@ impl<'a> Context<'a> {
     }
 }
 
-pub fn wrong(at: &str, message: impl Into<String>) -> Violation {
-    Violation { at: at.to_owned(), message: message.into() }
+pub fn new_violation(field_name: &str, message: impl Into<String>) -> Violation {
+    Violation { at: field_name.to_owned(), message: message.into() }
 }
 
 /// Quotes the start of a value for a message.
-pub fn quoted(value: &str) -> String {
-    let shown: String = value.chars().filter(|letter| !letter.is_control()).take(QUOTED_CHARACTERS_MAX).collect();
-    format!("'{shown}'")
+pub fn quote_excerpt(value: &str) -> String {
+    let excerpt: String =
+        value.chars().filter(|character| !character.is_control()).take(QUOTED_CHARACTERS_MAX).collect();
+    format!("'{excerpt}'")
 }
 
 /// Returns a text on one line, with single spaces.
-pub fn line(text: &str) -> Result<String, String> {
+pub fn normalise_line(text: &str) -> Result<String, String> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if text.chars().count() > TEXT_CHARACTERS_MAX {
         return Err(format!("a text has at most {TEXT_CHARACTERS_MAX} characters"));
@@ -71,13 +74,17 @@ pub fn line(text: &str) -> Result<String, String> {
 }
 
 /// Returns the normal form of a value; empty if there is none.
-pub fn normal(ctx: &Context<'_>, field: &Field, text: &str) -> Result<String, String> {
+pub fn normalise_value(ctx: &ValidationContext<'_>, field: &RegisterField, text: &str) -> Result<String, String> {
     let parts: Vec<&str> = if field.is_list { text.split([',', ';', '\n']).collect() } else { vec![text] };
-    line(text)?;
+    normalise_line(text)?;
     let mut items = Vec::new();
     for part in parts.into_iter().filter(|part| !part.trim().is_empty()) {
-        let part = line(part)?;
-        let item = if field.choices.is_empty() { typed(ctx, field.form, &part)? } else { choice(field, &part)? };
+        let part = normalise_line(part)?;
+        let item = if field.choices.is_empty() {
+            normalise_typed(ctx, field.field_type, &part)?
+        } else {
+            match_choice(field, &part)?
+        };
         if !items.contains(&item) {
             items.push(item);
         }
@@ -86,77 +93,91 @@ pub fn normal(ctx: &Context<'_>, field: &Field, text: &str) -> Result<String, St
 }
 
 /// Normalises a value as far as a client can, which does not know the cluster's names.
-pub fn spelled(field: &Field, text: &str) -> String {
-    let ctx =
-        Context { control: &ControlState::default(), tenant: TenantId::PLATFORM, author: "", now_ms: 0, order: None };
+pub fn normalise_offline(field: &RegisterField, text: &str) -> String {
+    let ctx = ValidationContext {
+        control: &ControlState::default(),
+        tenant: TenantId::PLATFORM,
+        author: "",
+        now_ms: 0,
+        date_order: None,
+    };
     let names = || Vec::from_iter(text.split(',').map(str::trim)).join(", ");
-    normal(&ctx, field, text).unwrap_or_else(|_| if field.is_list { names() } else { text.to_owned() })
+    normalise_value(&ctx, field, text).unwrap_or_else(|_| if field.is_list { names() } else { text.to_owned() })
 }
 
-pub fn flag(text: &str) -> Result<bool, String> {
+pub fn parse_flag(text: &str) -> Result<bool, String> {
     match text.trim().to_lowercase().as_str() {
         "yes" | "y" | "true" | "1" | "x" | "on" | "ok" | "pass" | "passed" | "ja" | "wahr" => Ok(true),
         "no" | "n" | "false" | "0" | "off" | "fail" | "failed" | "nein" | "falsch" => Ok(false),
-        _ => Err(format!("{} is neither yes nor no", quoted(text))),
+        _ => Err(format!("{} is neither yes nor no", quote_excerpt(text))),
     }
 }
 
-pub fn sha256(text: &str) -> Result<String, String> {
+pub fn parse_sha256(text: &str) -> Result<String, String> {
     let lower = text.trim().to_lowercase();
     let digits = lower.strip_prefix("sha256:").unwrap_or(&lower);
     let is_hash = digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    is_hash.then(|| digits.to_owned()).ok_or_else(|| format!("{} is not a SHA-256: use `sha256sum`", quoted(text)))
+    is_hash
+        .then(|| digits.to_owned())
+        .ok_or_else(|| format!("{} is not a SHA-256: use `sha256sum`", quote_excerpt(text)))
 }
 
-fn choice(field: &Field, text: &str) -> Result<String, String> {
+fn match_choice(field: &RegisterField, text: &str) -> Result<String, String> {
     let mut spellings = field.choices.iter().map(|choice| (choice, choice)).chain(&field.aliases);
-    let found = spellings.find(|(spelling, _)| fold(spelling) == fold(text)).map(|(_, choice)| choice.clone());
-    found.ok_or_else(|| format!("{} is not one of {}", quoted(text), field.choices.join(", ")))
+    let matched = spellings
+        .find(|(spelling, _)| normalise_name(spelling) == normalise_name(text))
+        .map(|(_, choice)| choice.clone());
+    matched.ok_or_else(|| format!("{} is not one of {}", quote_excerpt(text), field.choices.join(", ")))
 }
 
-fn typed(ctx: &Context<'_>, form: Form, text: &str) -> Result<String, String> {
+fn normalise_typed(ctx: &ValidationContext<'_>, field_type: FieldType, text: &str) -> Result<String, String> {
     let lower = text.to_lowercase();
-    let checked = |is_valid: bool, value: &str, wanted: &str| {
-        if is_valid { Ok(value.to_owned()) } else { Err(format!("{} is not {wanted}", quoted(text))) }
+    let require = |is_valid: bool, value: &str, expected: &str| {
+        if is_valid { Ok(value.to_owned()) } else { Err(format!("{} is not {expected}", quote_excerpt(text))) }
     };
-    match form {
-        Form::Text => Ok(text.to_owned()),
-        Form::Word => checked(!text.contains([',', ';', ':']), &lower, "one term, without , ; and :"),
-        Form::Flag => flag(text).map(|is_set| if is_set { "yes" } else { "no" }.to_owned()),
-        Form::Number => number(text).map(|number| number.to_string()),
-        Form::Count => {
-            let count = number(text)?;
-            checked(count >= 1.0 && count.fract() == 0.0, &count.to_string(), "a whole number from 1")
+    match field_type {
+        FieldType::Text => Ok(text.to_owned()),
+        FieldType::Word => require(!text.contains([',', ';', ':']), &lower, "one term, without , ; and :"),
+        FieldType::Flag => parse_flag(text).map(|is_set| if is_set { "yes" } else { "no" }.to_owned()),
+        FieldType::Number => parse_number(text).map(|number| number.to_string()),
+        FieldType::Count => {
+            let count = parse_number(text)?;
+            require(count >= 1.0 && count.fract() == 0.0, &count.to_string(), "a whole number from 1")
         }
-        Form::Duration => checked(model::duration::parse(text).is_ok_and(|ms| ms > 0), text, "a duration such as 15m"),
-        Form::Date => dates::parse(text, ctx.order).map(dates::day),
-        Form::Sha256 => sha256(text),
-        Form::Url => {
+        FieldType::Duration => {
+            require(model::duration::parse(text).is_ok_and(|ms| ms > 0), text, "a duration such as 15m")
+        }
+        FieldType::Date => dates::parse(text, ctx.date_order).map(dates::format_day),
+        FieldType::Sha256 => parse_sha256(text),
+        FieldType::Url => {
             let is_web = lower.starts_with("https://") || lower.starts_with("http://");
-            checked(is_web, text, "an address that begins with https://")
+            require(is_web, text, "an address that begins with https://")
         }
-        Form::Country => {
-            let is_code = text.len() == 2 && text.bytes().all(|letter| letter.is_ascii_alphabetic());
-            checked(is_code, &text.to_uppercase(), "a country's code of two letters, such as DE")
+        FieldType::Country => {
+            let is_code = text.len() == 2 && text.bytes().all(|character| character.is_ascii_alphabetic());
+            require(is_code, &text.to_uppercase(), "a country's code of two letters, such as DE")
         }
-        Form::Person => checked(ctx.person(&lower).is_some(), &lower, "the login of a person of the tenant"),
-        Form::Group => {
+        FieldType::Person => require(ctx.person(&lower).is_some(), &lower, "the login of a person of the tenant"),
+        FieldType::Group => {
             let is_group = ctx.control.access.policy(ctx.tenant).groups.contains_key(text);
-            checked(is_group, text, "a group of the access policy")
+            require(is_group, text, "a group of the access policy")
         }
-        Form::Region => checked(ctx.is_region(&lower), &lower, "a region of the cluster"),
-        Form::Node => checked(ctx.is_node(&lower), &lower, "a node of the cluster"),
-        Form::Site => checked(ctx.stored("site", text).is_some(), text, "a registered site"),
+        FieldType::Region => require(ctx.is_region(&lower), &lower, "a region of the cluster"),
+        FieldType::Node => require(ctx.is_node(&lower), &lower, "a node of the cluster"),
+        FieldType::Site => require(ctx.stored_entry("site", text).is_some(), text, "a registered site"),
     }
 }
 
 /// Parses a number with a decimal point or comma.
-fn number(text: &str) -> Result<f64, String> {
+fn parse_number(text: &str) -> Result<f64, String> {
     if text.split_once(',').is_some_and(|(_, rest)| rest.len() == 3) {
-        return Err(format!("{} can be read in two ways: use a decimal point, and no other separator", quoted(text)));
+        return Err(format!(
+            "{} can be read in two ways: use a decimal point, and no other separator",
+            quote_excerpt(text)
+        ));
     }
     let number = text.replace(',', ".").replace('−', "-").parse::<f64>().ok();
-    number.filter(|number| number.abs() < 1e15).ok_or_else(|| format!("{} is not a number", quoted(text)))
+    number.filter(|number| number.abs() < 1e15).ok_or_else(|| format!("{} is not a number", quote_excerpt(text)))
 }
 
 #[cfg(test)]
@@ -164,17 +185,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_a_point_or_a_comma_that_is_no_separator_of_thousands() {
-        assert_eq!(["18.5", "18,5", "−4"].map(number), [Ok(18.5), Ok(18.5), Ok(-4.0)]);
-        assert!(number("1,000").unwrap_err().contains("two ways"));
+    fn numbers_reject_thousands_separators() {
+        assert_eq!(["18.5", "18,5", "−4"].map(parse_number), [Ok(18.5), Ok(18.5), Ok(-4.0)]);
+        assert!(parse_number("1,000").unwrap_err().contains("two ways"));
         for text in ["NaN", "inf", "1.000,5", "warm"] {
-            assert!(number(text).is_err(), "{text}");
+            assert!(parse_number(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn text_is_one_line_without_control_characters() {
-        assert_eq!(line(" a\r\n b\u{a0}c ").unwrap(), "a b c");
-        assert!(line("a\u{1b}[2J").is_err() && line(&"a".repeat(TEXT_CHARACTERS_MAX + 1)).is_err());
+    fn text_is_single_line_without_control_characters() {
+        assert_eq!(normalise_line(" a\r\n b\u{a0}c ").unwrap(), "a b c");
+        assert!(normalise_line("a\u{1b}[2J").is_err() && normalise_line(&"a".repeat(TEXT_CHARACTERS_MAX + 1)).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Converts kinds and entries to the types of the API.
 
 use super::due;
-use super::kinds::{Expiry, Field, Kind};
+use super::kinds::{ExpiryRule, RegisterField, RegisterKind};
 use crate::types::{RegisterEntryView, RegisterEvidenceView, RegisterFieldView, RegisterKindView};
 use machine::control::ControlState;
 use model::register::{Evidence, RegisterEntry};
@@ -10,9 +10,9 @@ use replica::platform::variant_name;
 
 /// The amount of an entry that a response has.
 #[derive(Clone, Copy)]
-pub enum Depth {
+pub enum EntryDetail {
     /// All evidence and acknowledgements.
-    Whole,
+    Full,
     /// All evidence, and this person's acknowledgement.
     Personal(UserId),
     /// The latest evidence on each topic, and this person's acknowledgement.
@@ -21,10 +21,10 @@ pub enum Depth {
     Published,
 }
 
-pub fn kind(kind: &Kind) -> RegisterKindView {
-    let field = |field: &Field| RegisterFieldView {
+pub fn kind_view(kind: &RegisterKind) -> RegisterKindView {
+    let field = |field: &RegisterField| RegisterFieldView {
         name: field.name.clone(),
-        form: variant_name(&field.form),
+        form: variant_name(&field.field_type),
         required: field.is_required,
         list: field.is_list,
         choices: field.choices.clone(),
@@ -39,10 +39,10 @@ pub fn kind(kind: &Kind) -> RegisterKindView {
     }
 }
 
-pub fn entry(
+pub fn entry_view(
     control: &ControlState,
-    (tenant, kind, entry): (TenantId, &Kind, &RegisterEntry),
-    depth: Depth,
+    (tenant, kind, entry): (TenantId, &RegisterKind, &RegisterEntry),
+    detail: EntryDetail,
     now_ms: u64,
 ) -> RegisterEntryView {
     let content = &entry.content;
@@ -54,7 +54,7 @@ pub fn entry(
         fields: content.fields.clone(),
         expires_ms: content.expires_ms,
         sample: content.is_sample,
-        state: state(kind, entry, now_ms).to_owned(),
+        state: state_name(kind, entry, now_ms).to_owned(),
         version: entry.version,
         etag: entry.etag(),
         created_ms: entry.created_ms,
@@ -62,11 +62,11 @@ pub fn entry(
         closed_ms: entry.closed_ms,
         ..RegisterEntryView::default()
     };
-    let (evidence, reader): (Vec<&Evidence>, _) = match depth {
-        Depth::Whole => (entry.evidence.iter().collect(), None),
-        Depth::Personal(user) => (entry.evidence.iter().collect(), Some(user)),
-        Depth::Listed(user) => (due::latest(entry).collect(), Some(user)),
-        Depth::Published => {
+    let (evidence, reader): (Vec<&Evidence>, _) = match detail {
+        EntryDetail::Full => (entry.evidence.iter().collect(), None),
+        EntryDetail::Personal(user) => (entry.evidence.iter().collect(), Some(user)),
+        EntryDetail::Listed(user) => (due::latest_evidence(entry).collect(), Some(user)),
+        EntryDetail::Published => {
             view.fields.retain(|name, _| kind.published.contains(name));
             return view;
         }
@@ -83,8 +83,8 @@ pub fn entry(
     }
 }
 
-fn state(kind: &Kind, entry: &RegisterEntry, now_ms: u64) -> &'static str {
-    match (kind.expiry == Expiry::Deadline, entry.is_valid(now_ms)) {
+fn state_name(kind: &RegisterKind, entry: &RegisterEntry, now_ms: u64) -> &'static str {
+    match (kind.expiry == ExpiryRule::Deadline, entry.is_valid(now_ms)) {
         _ if !entry.is_open() => "closed",
         _ if due::is_answered(entry) => "answered",
         (true, true) => "open",

@@ -1,22 +1,22 @@
 //! The conditions on the right to sign releases off, and on their known errors.
 
-use crate::condition::{Condition, Facts, Finding, Test, established_nodes};
+use crate::condition::{AssessmentContext, Condition, ConditionTest, Finding, established_nodes};
 use model::TenantId;
 use model::register::{kind, safeguard};
 
-pub(crate) const ALL: &[Condition] = &[
+pub(crate) const CONDITIONS: &[Condition] = &[
     Condition {
         name: "known-errors",
-        holds: "No open known error blocks the latest release, or one that a node runs.",
-        next: "Sign a mended release off, or close the known error.",
-        test: Test::Cluster(known_errors),
+        claim: "No open known error blocks the latest release, or one that a node runs.",
+        remedy: "Sign a mended release off, or close the known error.",
+        test: ConditionTest::Cluster(check_known_errors),
     },
     Condition {
         name: "signers",
-        holds: "Only people with a grant of one group, for a named purpose, sign releases off.",
-        next: "Add a group with purposes to the platform's access policy, grant it, and run `holdfast registers put \
+        claim: "Only people with a grant of one group, for a named purpose, sign releases off.",
+        remedy: "Add a group with purposes to the platform's access policy, grant it, and run `holdfast registers put \
            safeguard releases group=GROUP`.",
-        test: Test::Cluster(signers),
+        test: ConditionTest::Cluster(check_signers),
     },
 ];
 
@@ -25,7 +25,7 @@ const NO_IDENTITY: &str = "the access policy does not ask signers for a proof of
 const NO_SIGNER: &str = "nobody has a grant of the group of signers";
 
 /// Returns the next step for a finding that remains after the group and the safeguard have been set up.
-pub(crate) fn remedy(finding: &str) -> Option<&'static str> {
+pub(crate) fn specific_remedy(finding: &str) -> Option<&'static str> {
     match finding {
         ANY_PURPOSE => Some("Give the group `purposes` in the platform's policy: `holdfast access policy apply FILE`."),
         NO_IDENTITY => Some("Add `identity` to `needs` in the platform's policy: `holdfast access policy apply FILE`."),
@@ -34,14 +34,14 @@ pub(crate) fn remedy(finding: &str) -> Option<&'static str> {
     }
 }
 
-fn signers(facts: &Facts<'_>) -> Finding {
-    let Some(name) = facts.control.safeguard(TenantId::PLATFORM, safeguard::RELEASES).map(|one| one.field("group"))
+fn check_signers(ctx: &AssessmentContext<'_>) -> Finding {
+    let Some(name) = ctx.control.safeguard(TenantId::PLATFORM, safeguard::RELEASES).map(|entry| entry.field("group"))
     else {
         return Finding::failed("the safeguard `releases` is off, so nodes start any program");
     };
-    let policy = facts.control.access.policy(TenantId::PLATFORM);
+    let policy = ctx.control.access.policy(TenantId::PLATFORM);
     let Some(group) = policy.groups.get(name) else { return Finding::failed("the group of signers does not exist") };
-    match facts.control.group_members(TenantId::PLATFORM, name, facts.now_ms).len() {
+    match ctx.control.group_members(TenantId::PLATFORM, name, ctx.now_ms).len() {
         _ if group.purposes.is_empty() => Finding::failed(ANY_PURPOSE),
         _ if !policy.required_attestations.contains("identity") => Finding::failed(NO_IDENTITY),
         0 => Finding::missing(NO_SIGNER),
@@ -49,18 +49,18 @@ fn signers(facts: &Facts<'_>) -> Finding {
     }
 }
 
-fn known_errors(facts: &Facts<'_>) -> Finding {
-    let register = facts.control.register(TenantId::PLATFORM);
+fn check_known_errors(ctx: &AssessmentContext<'_>) -> Finding {
+    let register = ctx.control.register(TenantId::PLATFORM);
     let latest =
-        register.open_entries(kind::RELEASE).max_by_key(|one| one.changed_ms).map_or("", |one| &one.content.id);
+        register.open_entries(kind::RELEASE).max_by_key(|item| item.changed_ms).map_or("", |item| &item.content.id);
     // The finding of a node names the release that it runs.
     let is_running = |release: &str| {
-        let findings = established_nodes(&facts.control.topology).into_iter();
-        let mut findings = findings.filter_map(|node| facts.node.observation("release", &node.name));
-        findings.any(|one| one.detail.starts_with(&format!("runs the release {release} ")))
+        let findings = established_nodes(&ctx.control.topology).into_iter();
+        let mut findings = findings.filter_map(|node| ctx.node.observation("release", &node.name));
+        findings.any(|item| item.detail.starts_with(&format!("runs the release {release} ")))
     };
-    let mut blocking = register.open_entries("known-error").filter(|one| one.field("blocks") == "yes");
-    match blocking.any(|one| ["", latest].contains(&one.field("release")) || is_running(one.field("release"))) {
+    let mut blocking = register.open_entries("known-error").filter(|item| item.field("blocks") == "yes");
+    match blocking.any(|item| ["", latest].contains(&item.field("release")) || is_running(item.field("release"))) {
         true => Finding::failed("a blocking error of the latest or of a running release is open"),
         false => Finding::passed("no blocking error of the latest or of a running release is open"),
     }

@@ -18,8 +18,8 @@ pub fn router() -> OpenApiRouter<Arc<Releases>> {
 
 /// List the releases that were signed off
 #[utoipa::path(get, path = "/v1/releases", tag = "controls", responses((status = 200, body = ReleaseList)))]
-async fn releases(topic: State<Releases>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.list(&who).await?)
+async fn releases(releases: State<Releases>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &releases.list(&requester).await?)
 }
 
 /// Propose a release with its reports
@@ -28,10 +28,10 @@ async fn releases(topic: State<Releases>, who: Requester, _: NoQuery) -> ApiResu
 #[utoipa::path(post, path = "/v1/releases", tag = "controls", request_body = NewRelease,
     responses((status = 201, body = ReleaseView)))]
 async fn propose_release(
-    topic: State<Releases>,
-    who: Requester,
+    releases: State<Releases>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewRelease>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.propose(&who, request.value).await?)
+    json(StatusCode::CREATED, &releases.propose(&requester, request.value).await?)
 }

@@ -2,4 +2,4 @@
 
 use crate::condition::Condition;
 
-pub(crate) const ALL: &[Condition] = &[];
+pub(crate) const CONDITIONS: &[Condition] = &[];

@@ -3,7 +3,9 @@
 //! A countersignature is itself an entry of the witness's log. Such entries are never a reason for another one, or two
 //! idle regions would sign each other's for ever; they are covered with the next entry that is.
 
-use super::witness::{Countersigned, Request, Response, history, own_key, row};
+use super::witness::{
+    CountersignRequest, CountersignResponse, CountersignedCheckpoint, cosigner_key, current_history, record_key,
+};
 use api::ApiResult;
 use audit::{Action, AuditEvent};
 use iam::audit::reader::AuditLogReader;
@@ -18,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The name of the observation.
-const OBSERVED: &str = "countersigned";
+const OBSERVATION_NAME: &str = "countersigned";
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The age at which an entry is countersigned, with all later ones.
 const DELAY_MS: u64 = 10 * MINUTE_MS;
@@ -29,7 +31,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// The number of entries that are searched for one that needs a countersignature. More of any kind need one.
 const SEARCHED_MAX: u64 = 4_096;
 
-pub(super) enum Failure {
+pub(super) enum CountersignError {
     /// The witness, or a group of this node, does not respond.
     Unavailable,
     Refused(String),
@@ -41,8 +43,8 @@ pub async fn run(node: Arc<Node>) {
         tokio::time::sleep(POLL_INTERVAL).await;
         if node.has_probes()
             && node.home_group().group.is_leader()
-            && let Some(finding) = round(&node, DELAY_MS).await
-            && let Err(error) = node.store_observation(OBSERVED, &node.region.name, finding).await
+            && let Some(finding) = run_round(&node, DELAY_MS).await
+            && let Err(error) = node.store_observation(OBSERVATION_NAME, &node.region.name, finding).await
         {
             tracing::warn!(%error, "the state of countersignatures could not be stored; retrying in a minute");
         }
@@ -51,25 +53,26 @@ pub async fn run(node: Arc<Node>) {
 
 /// Has each log countersigned whose oldest unsigned entry is at least `delay_ms` old. Returns the finding; `None` if
 /// there is no other region, or one is unavailable and nothing is overdue yet.
-pub async fn round(node: &Arc<Node>, delay_ms: u64) -> Option<Result<String, String>> {
-    let mut current = Vec::new();
-    let mut faults = Vec::new();
-    let mut is_open = false;
-    for witness in witnesses(node) {
+pub async fn run_round(node: &Arc<Node>, delay_ms: u64) -> Option<Result<String, String>> {
+    let mut up_to_date = Vec::new();
+    let mut errors = Vec::new();
+    let mut is_pending = false;
+    for witness in witness_regions(node) {
         match bring_up_to_date(node, &witness, delay_ms).await {
-            Ok(true) => current.push(witness.name.clone()),
-            Ok(false) => is_open = true,
-            Err(fault) => faults.push(fault),
+            Ok(true) => up_to_date.push(witness.name.clone()),
+            Ok(false) => is_pending = true,
+            Err(error) => errors.push(error),
         }
     }
-    if !faults.is_empty() {
-        return Some(Err(faults.join("; ")));
+    if !errors.is_empty() {
+        return Some(Err(errors.join("; ")));
     }
-    (!is_open && !current.is_empty()).then(|| Ok(format!("its audit logs are countersigned by {}", current.join(", "))))
+    (!is_pending && !up_to_date.is_empty())
+        .then(|| Ok(format!("its audit logs are countersigned by {}", up_to_date.join(", "))))
 }
 
 /// Returns the other regions that serve.
-pub(super) fn witnesses(node: &Node) -> Vec<Region> {
+pub(super) fn witness_regions(node: &Node) -> Vec<Region> {
     let topology = node.topology();
     let is_witness = |region: &&Region| region.id != node.region.id && topology.is_serving(region.id);
     topology.cluster.regions.iter().filter(is_witness).cloned().collect()
@@ -85,17 +88,19 @@ async fn bring_up_to_date(node: &Arc<Node>, witness: &Region, delay_ms: u64) -> 
         let age_ms = match last_signed(node, group, witness) {
             // A log that was never countersigned is due at once, and has no evidence until then.
             None => delay_ms,
-            Some(last) => match waiting_since(node, group, &last).await {
+            Some(last) => match oldest_unsigned_ms(node, group, &last).await {
                 Ok(Some(since_ms)) => now_ms.saturating_sub(since_ms),
                 Ok(None) => continue,
                 Err(_) => return Err("an audit log cannot be read".into()),
             },
         };
         if is_available && age_ms >= delay_ms {
-            match obtain(node, group, witness).await {
+            match request_countersignature(node, group, witness).await {
                 Ok(_) => continue,
-                Err(Failure::Unavailable) => is_available = false,
-                Err(Failure::Refused(why)) => return Err(format!("{name} refuses log {}: {why}", group.get())),
+                Err(CountersignError::Unavailable) => is_available = false,
+                Err(CountersignError::Refused(reason)) => {
+                    return Err(format!("{name} refuses log {}: {reason}", group.get()));
+                }
             }
         }
         if age_ms >= OVERDUE_MS {
@@ -106,23 +111,35 @@ async fn bring_up_to_date(node: &Arc<Node>, witness: &Region, delay_ms: u64) -> 
 }
 
 /// Returns the checkpoint that a witness has signed last in the current history, as far as this node knows.
-fn last_signed(node: &Node, group: GroupId, witness: &Region) -> Option<Countersigned> {
-    let found = node.json_record::<Countersigned>(COUNTERSIGNATURES, &row(&node.region.name, group, &witness.name));
-    found.ok().flatten().map(|(_, last)| last).filter(|last| Some(last.history) == history(node, node.region.id))
+fn last_signed(node: &Node, group: GroupId, witness: &Region) -> Option<CountersignedCheckpoint> {
+    let stored = node.json_record::<CountersignedCheckpoint>(
+        COUNTERSIGNATURES,
+        &record_key(&node.region.name, group, &witness.name),
+    );
+    stored
+        .ok()
+        .flatten()
+        .map(|(_, last)| last)
+        .filter(|last| Some(last.history) == current_history(node, node.region.id))
 }
 
 /// Returns the time of the oldest entry that needs a countersignature; 0 if the log differs from what was signed.
-async fn waiting_since(node: &Arc<Node>, group: GroupId, last: &Countersigned) -> ApiResult<Option<u64>> {
+async fn oldest_unsigned_ms(
+    node: &Arc<Node>,
+    group: GroupId,
+    last: &CountersignedCheckpoint,
+) -> ApiResult<Option<u64>> {
     let log = AuditLogReader::open(node, group, Freshness::Applied).await?;
     if last.is_disputed || !log.starts_with(last.size, &last.root).await? {
         return Ok(Some(0));
     }
     let limit = last.size.max(log.first_index) + SEARCHED_MAX;
-    let own = format!("observations/{OBSERVED}/");
+    let own_resource_prefix = format!("observations/{OBSERVATION_NAME}/");
     log.find_map(last.size..limit + 1, |index, leaf| {
         let Ok(entry) = AuditEvent::decode(leaf) else { return Some(0) };
         let is_own = matches!(entry.action, Action::AuditCountersign | Action::AuditAnchor)
-            || entry.action == Action::ControlObserve && entry.resource.is_some_and(|name| name.starts_with(&own));
+            || entry.action == Action::ControlObserve
+                && entry.resource.is_some_and(|name| name.starts_with(&own_resource_prefix));
         (!is_own || index == limit).then_some(entry.time_ms)
     })
     .await
@@ -134,39 +151,45 @@ pub(super) async fn open_current(node: &Arc<Node>, group: GroupId) -> Option<Aud
 }
 
 /// Has a witness countersign a log's current checkpoint. Returns the log at that size, and the note.
-pub(super) async fn obtain(
+pub(super) async fn request_countersignature(
     node: &Arc<Node>,
     group: GroupId,
     witness: &Region,
-) -> Result<(AuditLogReader, String), Failure> {
+) -> Result<(AuditLogReader, String), CountersignError> {
     // A node that has not learned of its region's restore yet would present the restored log as a fork.
-    node.confirmed_now_ms().await.ok_or(Failure::Unavailable)?;
-    let mut earlier = last_signed(node, group, witness).map_or(0, |last| last.size);
+    node.confirmed_now_ms().await.ok_or(CountersignError::Unavailable)?;
+    let mut previous_size = last_signed(node, group, witness).map_or(0, |last| last.size);
     for member in &witness.nodes {
         for _ in 0..ATTEMPTS_MAX {
             // Opened after the previous size is known, so that a lagging replica is not mistaken for a rollback.
-            let log = open_current(node, group).await.ok_or(Failure::Unavailable)?;
-            let request = request(node, group, &log, earlier).await.map_err(|_| Failure::Unavailable)?;
+            let log = open_current(node, group).await.ok_or(CountersignError::Unavailable)?;
+            let request =
+                build_request(node, group, &log, previous_size).await.map_err(|_| CountersignError::Unavailable)?;
             match node.call(member.id, &request).await.ok() {
-                Some(Response::Signed(note)) => return Ok((log, note)),
-                Some(Response::Earlier(size)) => earlier = size,
-                Some(Response::Refused(why)) => return Err(Failure::Refused(why)),
+                Some(CountersignResponse::Signed(note)) => return Ok((log, note)),
+                Some(CountersignResponse::SizeMismatch(size)) => previous_size = size,
+                Some(CountersignResponse::Refused(reason)) => return Err(CountersignError::Refused(reason)),
                 None => break,
             }
         }
     }
-    Err(Failure::Unavailable)
+    Err(CountersignError::Unavailable)
 }
 
-async fn request(node: &Node, group: GroupId, log: &AuditLogReader, earlier: u64) -> ApiResult<Request> {
+async fn build_request(
+    node: &Node,
+    group: GroupId,
+    log: &AuditLogReader,
+    previous_size: u64,
+) -> ApiResult<CountersignRequest> {
     // A log that has shrunk has no proof. It is presented all the same, so that the witness raises the alert.
-    let proof = if earlier <= log.size { log.consistency_proof(earlier).await? } else { Vec::new() };
-    Ok(Request {
+    let proof = if previous_size <= log.size { log.consistency_proof(previous_size).await? } else { Vec::new() };
+    Ok(CountersignRequest {
         group,
-        history: history(node, node.region.id).ok_or_else(starting_problem)?,
-        key: own_key(node)?.to_string(),
+        history: current_history(node, node.region.id).ok_or_else(starting_problem)?,
+        key: cosigner_key(node)?.to_string(),
         checkpoint: log.signed_checkpoint(&node.audit_signer())?,
-        earlier,
+        previous_size,
         proof,
     })
 }

@@ -2,9 +2,9 @@
 
 /// A buffer of HTML.
 #[derive(Default)]
-pub(super) struct Html(String);
+pub(super) struct HtmlWriter(String);
 
-impl Html {
+impl HtmlWriter {
     /// Appends markup.
     pub(super) fn markup(&mut self, markup: &'static str) -> &mut Self {
         self.0.push_str(markup);
@@ -13,14 +13,14 @@ impl Html {
 
     /// Appends text. Control characters, and those that change the direction of writing, become spaces.
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
-        for letter in text.chars() {
-            match letter {
+        for character in text.chars() {
+            match character {
                 '&' => self.0.push_str("&amp;"),
                 '<' => self.0.push_str("&lt;"),
                 '>' => self.0.push_str("&gt;"),
                 '"' => self.0.push_str("&quot;"),
                 '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => self.0.push(' '),
-                _ => self.0.push(if letter.is_control() { ' ' } else { letter }),
+                _ => self.0.push(if character.is_control() { ' ' } else { character }),
             }
         }
         self
@@ -33,13 +33,13 @@ impl Html {
     }
 
     /// Appends an element with a text in which `commands` are between backticks.
-    pub(super) fn prose(&mut self, label: &'static str, text: &str) -> &mut Self {
+    pub(super) fn paragraph(&mut self, label: &'static str, text: &str) -> &mut Self {
         self.markup("<p>");
         if !label.is_empty() {
             self.element("b", label);
         }
-        for (number, part) in text.split('`').enumerate() {
-            let (open, close) = if number.is_multiple_of(2) { ("", "") } else { ("<code>", "</code>") };
+        for (index, part) in text.split('`').enumerate() {
+            let (open, close) = if index.is_multiple_of(2) { ("", "") } else { ("<code>", "</code>") };
             self.markup(open).text(part).markup(close);
         }
         self.markup("</p>\n")

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The longest time between two reminders of one missed review.
-const REMINDERS_APART_MS: u64 = 2 * DAY_MS;
+const REMINDER_GAP_MS_MAX: u64 = 2 * DAY_MS;
 const SITE: &str = "site";
 
 /// A time in which a review was overdue. Times are in Unix milliseconds.
@@ -37,20 +37,24 @@ pub(super) struct MissedReview {
 
 /// The times in which each review was overdue, oldest first, by tenant and resource.
 #[derive(Default)]
-struct Reminders(BTreeMap<(String, String), Vec<MissedReview>>);
+struct OverduePeriods(BTreeMap<(String, String), Vec<MissedReview>>);
 
 /// Returns the reviews that were overdue in a period: all, or those of a tenant and of the platform.
-pub(super) fn missed(node: &Node, tenant: Option<&Tenant>, period_ms: &Range<u64>) -> ApiResult<Vec<MissedReview>> {
+pub(super) fn missed_reviews(
+    node: &Node,
+    tenant: Option<&Tenant>,
+    period_ms: &Range<u64>,
+) -> ApiResult<Vec<MissedReview>> {
     let control = node.control();
     let wall_ms = node.world.clock.wall_ms();
     // A period that ends with the request includes the reviews that are overdue now.
     let now_ms = if wall_ms < period_ms.end + MINUTE_MS { period_ms.end - 1 } else { wall_ms };
     let log = AuditLogReader::open_control(node);
-    let mut reminders = Reminders::default();
+    let mut reminders = OverduePeriods::default();
     let action = format!("\"action\":\"{}\"", audit::Action::AccessOverdue);
     // Reminders just outside the period tell whether a review was overdue at its edges.
-    let from = expect_ready(log.index_at(period_ms.start.saturating_sub(REMINDERS_APART_MS)))?;
-    let until = expect_ready(log.index_at(period_ms.end.saturating_add(REMINDERS_APART_MS)))?;
+    let from = expect_ready(log.index_at(period_ms.start.saturating_sub(REMINDER_GAP_MS_MAX)))?;
+    let until = expect_ready(log.index_at(period_ms.end.saturating_add(REMINDER_GAP_MS_MAX)))?;
     expect_ready(log.find_map(from..until, |_, leaf| {
         if std::str::from_utf8(leaf).is_ok_and(|leaf| leaf.contains(&action))
             && let Ok(entry) = AuditEvent::decode(leaf)
@@ -59,38 +63,44 @@ pub(super) fn missed(node: &Node, tenant: Option<&Tenant>, period_ms: &Range<u64
         }
         None::<()>
     }))?;
-    for draft in crate::deadlines::reminders::drafts(&control, node.local.id, now_ms) {
+    for draft in crate::deadlines::reminders::reminder_drafts(&control, node.local.id, now_ms) {
         if draft.action == audit::Action::AccessOverdue {
             reminders.add((draft.tenant, draft.resource, draft.refused), now_ms, true);
         }
     }
-    let mut all = Vec::new();
+    let mut missed = Vec::new();
     for review in reminders.0.into_values().flatten() {
-        let subject = subject(node, &control, tenant, &review);
-        all.extend(subject.map(|subject| MissedReview { subject, ..review }));
+        let subject = describe_subject(node, &control, tenant, &review);
+        missed.extend(subject.map(|subject| MissedReview { subject, ..review }));
     }
-    let of_sites = control.register(TenantId::PLATFORM).entries_of_kind(SITE).flat_map(|site| of_site(site, now_ms));
-    all.extend(of_sites.map(|review| match tenant {
+    let site_reviews =
+        control.register(TenantId::PLATFORM).entries_of_kind(SITE).flat_map(|site| missed_site_reviews(site, now_ms));
+    missed.extend(site_reviews.map(|review| match tenant {
         Some(_) => MissedReview { subject: "entry to a site of the platform".into(), ..review },
         None => review,
     }));
-    all.retain(|review| review.from_ms < period_ms.end && review.until_ms >= period_ms.start);
-    all.sort_by_key(|review| review.from_ms);
-    Ok(all)
+    missed.retain(|review| review.from_ms < period_ms.end && review.until_ms >= period_ms.start);
+    missed.sort_by_key(|review| review.from_ms);
+    Ok(missed)
 }
 
-impl Reminders {
-    fn add(&mut self, about: (Option<String>, Option<String>, Option<String>), at_ms: u64, is_open: bool) {
-        let (Some(tenant), Some(subject), Some(detail)) = about else { return };
-        let times = self.0.entry((tenant.clone(), subject.clone())).or_default();
-        let continued = times.pop_if(|last| at_ms <= last.until_ms.saturating_add(REMINDERS_APART_MS));
+impl OverduePeriods {
+    fn add(&mut self, reminder: (Option<String>, Option<String>, Option<String>), at_ms: u64, is_open: bool) {
+        let (Some(tenant), Some(subject), Some(detail)) = reminder else { return };
+        let periods = self.0.entry((tenant.clone(), subject.clone())).or_default();
+        let continued = periods.pop_if(|last| at_ms <= last.until_ms.saturating_add(REMINDER_GAP_MS_MAX));
         let from_ms = continued.map_or(at_ms, |last| last.from_ms);
-        times.push(MissedReview { tenant, subject, from_ms, until_ms: at_ms, is_open, detail });
+        periods.push(MissedReview { tenant, subject, from_ms, until_ms: at_ms, is_open, detail });
     }
 }
 
 /// Puts the resource of a reminder into words. Returns `None` if the document must not show it.
-fn subject(node: &Node, control: &ControlState, reader: Option<&Tenant>, review: &MissedReview) -> Option<String> {
+fn describe_subject(
+    node: &Node,
+    control: &ControlState,
+    reader: Option<&Tenant>,
+    review: &MissedReview,
+) -> Option<String> {
     let owner = control.tenant(&review.tenant).map(|tenant| tenant.id);
     let is_foreign = reader.is_some_and(|reader| owner != Some(reader.id));
     if is_foreign && owner != Some(TenantId::PLATFORM) || owner.is_some() && owner == control.probe_tenant {
@@ -99,8 +109,8 @@ fn subject(node: &Node, control: &ControlState, reader: Option<&Tenant>, review:
     Some(match review.subject.split('/').collect::<Vec<_>>()[..] {
         ["logs", kind, region] => {
             let topology = node.topology();
-            let present = topology.cluster.regions.iter().map(|one| one.id);
-            let id = present.chain(topology.former_regions.keys().copied()).find(|id| id.to_string() == region);
+            let current = topology.cluster.regions.iter().map(|config| config.id);
+            let id = current.chain(topology.former_regions.keys().copied()).find(|id| id.to_string() == region);
             format!("log {kind} of region {}", id.map_or_else(|| region.to_owned(), |id| topology.region_name(id)))
         }
         // The name of a service account may say which customer it works for.
@@ -112,7 +122,7 @@ fn subject(node: &Node, control: &ControlState, reader: Option<&Tenant>, review:
 }
 
 /// Returns the times in which the last review of a site's entry log was too old. A review counts from its arrival.
-fn of_site(site: &RegisterEntry, now_ms: u64) -> Vec<MissedReview> {
+fn missed_site_reviews(site: &RegisterEntry, now_ms: u64) -> Vec<MissedReview> {
     let reviews = site.evidence.iter().filter(|evidence| evidence.topic == ENTRY_REVIEW);
     let mut reviews: Vec<(u64, u64)> = reviews.map(|review| (review.arrived_ms, review.expires_ms)).collect();
     reviews.sort_unstable();
@@ -121,15 +131,17 @@ fn of_site(site: &RegisterEntry, now_ms: u64) -> Vec<MissedReview> {
         if reviews.len() < EVIDENCE_PER_TOPIC_MAX { site.created_ms + REVIEW_INTERVAL_MS } else { reviews[0].0 };
     let end_ms = site.closed_ms.unwrap_or(now_ms);
     let mut missed = Vec::new();
-    for (done_ms, next_ms) in reviews.into_iter().filter(|(done, next)| done < next).chain([(end_ms, u64::MAX)]) {
-        if done_ms > due_ms {
+    for (reviewed_ms, next_ms) in
+        reviews.into_iter().filter(|(arrived_ms, expires_ms)| arrived_ms < expires_ms).chain([(end_ms, u64::MAX)])
+    {
+        if reviewed_ms > due_ms {
             missed.push(MissedReview {
                 tenant: "platform".into(),
                 subject: format!("entry to site {}", site.content.id),
                 from_ms: due_ms,
-                until_ms: done_ms,
+                until_ms: reviewed_ms,
                 is_open: next_ms == u64::MAX && site.is_open(),
-                detail: format!("the review is {} days late", (done_ms - due_ms).div_ceil(DAY_MS)),
+                detail: format!("the review is {} days late", (reviewed_ms - due_ms).div_ceil(DAY_MS)),
             });
         }
         due_ms = due_ms.max(next_ms);
@@ -142,12 +154,12 @@ mod tests {
     use super::*;
     use model::register::Evidence;
 
-    fn days(reviews: &[MissedReview]) -> Vec<(u64, u64, bool)> {
+    fn as_days(reviews: &[MissedReview]) -> Vec<(u64, u64, bool)> {
         reviews.iter().map(|review| (review.from_ms / DAY_MS, review.until_ms / DAY_MS, review.is_open)).collect()
     }
 
     #[test]
-    fn a_late_review_of_a_site_stays_missed_however_it_is_dated() {
+    fn backdated_site_review_stays_missed() {
         let review = |dated: u64, arrived: u64| Evidence {
             topic: ENTRY_REVIEW.into(),
             dated_ms: dated * DAY_MS,
@@ -156,17 +168,17 @@ mod tests {
             ..Evidence::default()
         };
         let site = RegisterEntry { evidence: vec![review(80, 80), review(170, 200)], ..RegisterEntry::default() };
-        assert_eq!(days(&of_site(&site, 250 * DAY_MS)), [(171, 200, false)]);
-        assert_eq!(days(&of_site(&site, 300 * DAY_MS)), [(171, 200, false), (261, 300, true)]);
-        assert_eq!(days(&of_site(&RegisterEntry::default(), 92 * DAY_MS)), [(91, 92, true)]);
+        assert_eq!(as_days(&missed_site_reviews(&site, 250 * DAY_MS)), [(171, 200, false)]);
+        assert_eq!(as_days(&missed_site_reviews(&site, 300 * DAY_MS)), [(171, 200, false), (261, 300, true)]);
+        assert_eq!(as_days(&missed_site_reviews(&RegisterEntry::default(), 92 * DAY_MS)), [(91, 92, true)]);
     }
 
     #[test]
-    fn daily_reminders_are_one_missed_review_until_they_pause() {
-        let mut reminders = Reminders::default();
+    fn consecutive_reminders_form_one_missed_review() {
+        let mut reminders = OverduePeriods::default();
         for (day, is_open) in [(1, false), (2, false), (3, false), (20, false), (21, true)] {
             reminders.add((Some("acme".into()), Some("access/1".into()), Some("late".into())), day * DAY_MS, is_open);
         }
-        assert_eq!(days(&reminders.0.into_values().next().unwrap()), [(1, 3, false), (20, 21, true)]);
+        assert_eq!(as_days(&reminders.0.into_values().next().unwrap()), [(1, 3, false), (20, 21, true)]);
     }
 }

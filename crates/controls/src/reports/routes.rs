@@ -54,8 +54,8 @@ struct ExportQuery {
 #[utoipa::path(get, path = "/v1/controls/exports/{format}", tag = "controls", params(ExportPath, ExportQuery),
     responses((status = 200, body = inline(Octets), content_type = "application/octet-stream")))]
 async fn export_controls(
-    topic: State<Reports>,
-    who: Requester,
+    reports: State<Reports>,
+    requester: Requester,
     Path(path): Path<ExportPath>,
     Query(query): Query<ExportQuery>,
 ) -> ApiResult<Response> {
@@ -63,7 +63,7 @@ async fn export_controls(
         return Err(Problem::invalid("tenant", format!("at most {NAME_BYTES_MAX} characters")));
     }
     let format = path.format;
-    let file = topic.export(&who, format, query.tenant.as_deref(), (query.from_ms, query.until_ms)).await?;
+    let file = reports.export(&requester, format, query.tenant.as_deref(), (query.from_ms, query.until_ms)).await?;
     let extension = match format {
         ControlsExport::Report => "html",
         ControlsExport::Soa | ControlsExport::Article30 => "csv",

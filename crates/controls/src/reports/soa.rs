@@ -2,7 +2,7 @@
 //!
 //! It has ids only, because the standard's titles are under copyright. It must never claim a control without a measure.
 
-use super::{sheet, words};
+use super::{labels, sheet};
 use crate::types::{Assessment, MeasureState, MeasureView};
 use std::collections::BTreeSet;
 
@@ -32,17 +32,19 @@ const WORST_FIRST: [MeasureState; 6] = [
 const UNCOVERED: &str = "No measure of the platform covers this control. The company has to decide whether it \
                          applies, and show it by other means.";
 
-pub(super) fn write(assessment: &Assessment) -> String {
-    let rows = controls().map(|(id, theme)| row(assessment, id, theme));
-    sheet::write(&COLUMNS, rows.collect(), assessment.sample)
+pub(super) fn render_statement(assessment: &Assessment) -> String {
+    let rows = annex_controls().map(|(id, theme)| control_row(assessment, id, theme));
+    sheet::render_csv(&COLUMNS, rows.collect(), assessment.sample)
 }
 
 /// Returns the id and the theme of each control.
-fn controls() -> impl Iterator<Item = (String, &'static str)> {
-    THEMES.into_iter().flat_map(|(clause, theme, count)| (1..=count).map(move |at| (format!("A.{clause}.{at}"), theme)))
+fn annex_controls() -> impl Iterator<Item = (String, &'static str)> {
+    THEMES
+        .into_iter()
+        .flat_map(|(clause, theme, count)| (1..=count).map(move |number| (format!("A.{clause}.{number}"), theme)))
 }
 
-fn row(assessment: &Assessment, id: String, theme: &str) -> Vec<String> {
+fn control_row(assessment: &Assessment, id: String, theme: &str) -> Vec<String> {
     let measures: Vec<&MeasureView> = assessment.measures.iter().filter(|measure| measure.iso.contains(&id)).collect();
     let worst = WORST_FIRST.into_iter().find(|state| measures.iter().any(|measure| measure.state == *state));
     let applicable = match worst {
@@ -51,18 +53,21 @@ fn row(assessment: &Assessment, id: String, theme: &str) -> Vec<String> {
         Some(_) => "yes",
     };
     let is_in_part = worst == Some(MeasureState::Satisfied) && measures.iter().any(|measure| measure.in_part);
-    let each = |line: fn(&MeasureView) -> String| measures.iter().copied().map(line).collect::<Vec<_>>().join("\n");
+    let per_measure =
+        |line: fn(&MeasureView) -> String| measures.iter().copied().map(line).collect::<Vec<_>>().join("\n");
     let owners: BTreeSet<&str> = measures.iter().map(|measure| measure.owner.as_str()).collect();
     vec![
         id,
         theme.to_owned(),
         applicable.to_owned(),
-        if is_in_part { words::IN_PART } else { worst.map_or("not covered", words::state) }.to_owned(),
-        each(|measure| format!("{} ({}): {}", measure.id, words::class(measure), words::verdict(measure))),
-        if measures.is_empty() { UNCOVERED.to_owned() } else { each(justification) },
+        if is_in_part { labels::IN_PART } else { worst.map_or("not covered", labels::state_label) }.to_owned(),
+        per_measure(|measure| {
+            format!("{} ({}): {}", measure.id, labels::class_label(measure), labels::verdict_label(measure))
+        }),
+        if measures.is_empty() { UNCOVERED.to_owned() } else { per_measure(justification) },
         Vec::from_iter(owners).join(", "),
-        words::scope(assessment),
-        words::minute(assessment.at_ms),
+        labels::scope_label(assessment),
+        labels::format_minute(assessment.at_ms),
     ]
 }
 
@@ -71,10 +76,10 @@ fn justification(measure: &MeasureView) -> String {
     if !measure.gdpr.is_empty() {
         parts.push(format!("GDPR {}.", measure.gdpr.join(", ")));
     }
-    parts.extend(measure.lowered.as_ref().map(|why| format!("Not enforced: {why}")));
+    parts.extend(measure.lowered.as_ref().map(|reason| format!("Not enforced: {reason}")));
     parts.extend(measure.waits_for.as_ref().map(|feature| format!("Waits for: {feature}")));
     parts.extend(measure.exception.as_ref().map(|exception| {
-        let until = words::day(exception.until_ms);
+        let until = labels::format_day(exception.until_ms);
         format!("Exception until {until}, approved by {}: {}", exception.approver, exception.reason)
     }));
     parts.join(" ")
@@ -83,27 +88,30 @@ fn justification(measure: &MeasureView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reports::dossier::sample;
+    use crate::reports::report_data::sample_data;
 
     #[test]
-    fn the_catalogue_names_only_the_93_controls() {
-        let ids: BTreeSet<String> = controls().map(|(id, _)| id).collect();
+    fn catalogue_names_only_annex_a_controls() {
+        let ids: BTreeSet<String> = annex_controls().map(|(id, _)| id).collect();
         assert_eq!(ids.len(), 93);
-        for (_, measure) in crate::catalogue::measures() {
+        for (_, measure) in crate::catalogue::all_measures() {
             assert!(measure.iso.iter().all(|id| ids.contains(id)), "{}: {:?}", measure.id, measure.iso);
         }
     }
 
     #[test]
-    fn a_control_has_the_worst_state_of_its_measures_and_none_without_one() {
-        let mut assessment = sample("Doors").assessment;
+    fn control_takes_worst_state_of_its_measures() {
+        let mut assessment = sample_data("Doors").assessment;
         assessment.measures.push(MeasureView { state: MeasureState::Satisfied, ..assessment.measures[0].clone() });
-        let covered = row(&assessment, "A.7.2".into(), "physical");
+        let covered = control_row(&assessment, "A.7.2".into(), "physical");
         assert_eq!(covered[2..4], ["yes", "risk accepted"]);
         assert_eq!(covered[4], "tom-1.5 (attested): risk accepted\ntom-1.5 (attested): satisfied");
         assert!(covered[5].contains("Exception until 1970-01-02, approved by Doors"), "{}", covered[5]);
-        assert_eq!(row(&assessment, "A.7.3".into(), "physical")[2..6], ["not decided", "not covered", "", UNCOVERED]);
+        assert_eq!(
+            control_row(&assessment, "A.7.3".into(), "physical")[2..6],
+            ["not decided", "not covered", "", UNCOVERED]
+        );
         assessment.measures[0] = MeasureView { in_part: true, ..assessment.measures[1].clone() };
-        assert_eq!(row(&assessment, "A.7.2".into(), "physical")[3], "satisfied in part");
+        assert_eq!(control_row(&assessment, "A.7.2".into(), "physical")[3], "satisfied in part");
     }
 }

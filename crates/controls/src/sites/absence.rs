@@ -15,18 +15,18 @@ use std::collections::BTreeMap;
 use std::io;
 
 const STREAM: &str = "audit/control";
-const ROW: &[u8] = b"absences";
+const ROW_KEY: &[u8] = b"absences";
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Absences {
     /// The first entry of the audit log that was not read.
-    next: u64,
+    next_index: u64,
     /// The start and the end of each period, in Unix milliseconds, by login.
     periods: BTreeMap<String, Vec<(u64, Option<u64>)>>,
 }
 
 #[derive(Deserialize)]
-struct Leaf {
+struct AuditEntryFields {
     time_ms: u64,
     action: String,
     outcome: String,
@@ -35,55 +35,55 @@ struct Leaf {
 
 impl Absences {
     /// Reads the stored periods, and adds those of newer entries. Also returns the row to store, if there were any.
-    pub fn read(node: &Node, control: &ControlState) -> io::Result<(Self, Option<RowUpdate>)> {
-        let stored = node.home_group().machine.task_rows(SITES_TASK, ROW)?;
+    pub fn load(node: &Node, control: &ControlState) -> io::Result<(Self, Option<RowUpdate>)> {
+        let stored = node.home_group().machine.task_rows(SITES_TASK, ROW_KEY)?;
         let mut absences: Self = stored.first().and_then(|(_, row)| decode(row).ok()).unwrap_or_default();
-        let first = absences.next;
+        let first_index = absences.next_index;
         let head = streams::head(node, STREAM);
-        while absences.next < head {
-            let turn = streams::read_batch(node, None, STREAM, absences.next)?;
-            for taken in turn.events.iter().filter_map(|(_, taken)| taken.as_ref()) {
-                if let Ok(leaf) = serde_json::from_slice::<Leaf>(&taken.raw.bytes) {
-                    absences.note(control, &leaf);
+        while absences.next_index < head {
+            let batch = streams::read_batch(node, None, STREAM, absences.next_index)?;
+            for event in batch.events.iter().filter_map(|(_, event)| event.as_ref()) {
+                if let Ok(entry) = serde_json::from_slice::<AuditEntryFields>(&event.raw.bytes) {
+                    absences.record_entry(control, &entry);
                 }
             }
-            absences.next = turn.last.map_or(head, |last| last + 1);
+            absences.next_index = batch.last.map_or(head, |last| last + 1);
         }
-        let row = (absences.next != first).then(|| (ROW.to_vec(), Some(encode(&absences))));
+        let row = (absences.next_index != first_index).then(|| (ROW_KEY.to_vec(), Some(encode(&absences))));
         Ok((absences, row))
     }
 
-    fn note(&mut self, control: &ControlState, leaf: &Leaf) {
-        let login = leaf.resource.as_deref().and_then(|resource| resource.rsplit('/').next()).unwrap_or_default();
-        if leaf.outcome == "success" && control.user(login).is_some_and(|account| account.tenant == TenantId::PLATFORM)
+    fn record_entry(&mut self, control: &ControlState, entry: &AuditEntryFields) {
+        let login = entry.resource.as_deref().and_then(|resource| resource.rsplit('/').next()).unwrap_or_default();
+        if entry.outcome == "success" && control.user(login).is_some_and(|account| account.tenant == TenantId::PLATFORM)
         {
-            match leaf.action.as_str() {
-                "user.disable" | "user.delete" => self.begin(login, leaf.time_ms),
-                "user.enable" => self.end(login, leaf.time_ms),
+            match entry.action.as_str() {
+                "user.disable" | "user.delete" => self.start_period(login, entry.time_ms),
+                "user.enable" => self.end_period(login, entry.time_ms),
                 _ => {}
             }
         }
     }
 
-    fn begin(&mut self, login: &str, at_ms: u64) {
+    fn start_period(&mut self, login: &str, at_ms: u64) {
         let periods = self.periods.entry(login.to_owned()).or_default();
         if periods.last().is_none_or(|(_, until_ms)| until_ms.is_some()) {
             periods.push((at_ms, None));
         }
     }
 
-    fn end(&mut self, login: &str, at_ms: u64) {
+    fn end_period(&mut self, login: &str, at_ms: u64) {
         if let Some((_, until_ms)) = self.periods.get_mut(login).and_then(|periods| periods.last_mut()) {
             *until_ms = until_ms.or(Some(at_ms));
         }
     }
 
     /// Returns the time since which an account was disabled at `at_ms`; 0 if the audit log no longer says.
-    pub fn since(&self, account: &Account, at_ms: u64) -> Option<u64> {
-        self.since_of(account.login.as_str(), account.disabled, at_ms)
+    pub fn disabled_since(&self, account: &Account, at_ms: u64) -> Option<u64> {
+        self.login_disabled_since(account.login.as_str(), account.disabled, at_ms)
     }
 
-    fn since_of(&self, login: &str, is_disabled: bool, at_ms: u64) -> Option<u64> {
+    fn login_disabled_since(&self, login: &str, is_disabled: bool, at_ms: u64) -> Option<u64> {
         let periods = self.periods.get(login).map_or(&[][..], Vec::as_slice);
         let covering = periods
             .iter()
@@ -98,14 +98,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_person_is_absent_only_while_the_account_was_disabled() {
+    fn absence_covers_only_disabled_periods() {
         let mut absences = Absences::default();
-        absences.begin("ann", 10);
-        absences.end("ann", 20);
-        absences.begin("ann", 30);
-        absences.begin("ann", 40);
-        let since = [9, 10, 20, 29, 45].map(|at_ms| absences.since_of("ann", true, at_ms));
+        absences.start_period("ann", 10);
+        absences.end_period("ann", 20);
+        absences.start_period("ann", 30);
+        absences.start_period("ann", 40);
+        let since = [9, 10, 20, 29, 45].map(|at_ms| absences.login_disabled_since("ann", true, at_ms));
         assert_eq!(since, [None, Some(10), None, None, Some(30)]);
-        assert_eq!([true, false].map(|is_disabled| absences.since_of("bob", is_disabled, 5)), [Some(0), None]);
+        assert_eq!(
+            [true, false].map(|is_disabled| absences.login_disabled_since("bob", is_disabled, 5)),
+            [Some(0), None]
+        );
     }
 }

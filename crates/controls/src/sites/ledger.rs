@@ -17,7 +17,7 @@ use replica::platform::{platform_transaction, put_operation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub(super) const ALARMS: &str = "alarm/";
+pub(super) const ALARMS_PREFIX: &str = "alarm/";
 /// The stand-in for the id of a site that is not registered.
 pub(super) const NO_SITE: &str = "?";
 /// The actor of findings; no login has a colon. Without one, their alerts would join all others by node and region.
@@ -27,7 +27,7 @@ const EXPIRED_MAX: u32 = 100;
 
 /// The latest event of a reader or sensor.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Latest {
+pub(super) struct LatestEvent {
     pub at_ms: u64,
     pub value: Option<f64>,
     /// The region that received it. Earlier releases did not store it.
@@ -35,56 +35,56 @@ pub(super) struct Latest {
 }
 
 /// The writes of one checkpoint of the lease.
-pub(super) struct Batch<'a> {
+pub(super) struct LedgerBatch<'a> {
     pub node: &'a Node,
     writes: BTreeMap<String, RecordTransaction>,
-    latest: BTreeMap<String, Latest>,
+    latest: BTreeMap<String, LatestEvent>,
 }
 
-pub(super) fn visits(site: &str) -> String {
+pub(super) fn visits_prefix(site: &str) -> String {
     format!("visit/{site}/")
 }
 
-pub(super) fn readers(site: &str) -> String {
+pub(super) fn readers_prefix(site: &str) -> String {
     format!("reader/{site}/")
 }
 
-pub(super) fn sensor(id: &str) -> String {
+pub(super) fn sensor_key(id: &str) -> String {
     format!("sensor/{id}")
 }
 
-pub(super) fn mismatch(site: &str) -> String {
+pub(super) fn mismatch_key(site: &str) -> String {
     format!("mismatch/{site}")
 }
 
 /// Returns the key of something that happened at a time. Keys with one prefix are in the order of their times.
-pub(super) fn timed(prefix: &str, at_ms: u64, identity: &impl Serialize) -> String {
+pub(super) fn timed_key(prefix: &str, at_ms: u64, identity: &impl Serialize) -> String {
     let digest = keyring::mac::sha256(&model::codec::encode(identity));
     format!("{prefix}{at_ms:020}/{}", hex::encode(&digest[..16]))
 }
 
-pub(super) fn alarm(at_ms: u64, action: &audit::Action, resource: Option<&str>) -> String {
-    timed(ALARMS, at_ms, &(action, resource))
+pub(super) fn alarm_key(at_ms: u64, action: &audit::Action, resource: Option<&str>) -> String {
+    timed_key(ALARMS_PREFIX, at_ms, &(action, resource))
 }
 
-pub(super) fn has(node: &Node, key: &str) -> ApiResult<bool> {
+pub(super) fn has_record(node: &Node, key: &str) -> ApiResult<bool> {
     Ok(!node.platform_records(VISITS, &RecordSelection::Key(key.to_owned()))?.records.is_empty())
 }
 
-pub(super) fn latest(node: &Node, key: &str) -> ApiResult<Option<Latest>> {
-    Ok(node.json_record::<Latest>(VISITS, key)?.map(|(_, latest)| latest))
+pub(super) fn load_latest(node: &Node, key: &str) -> ApiResult<Option<LatestEvent>> {
+    Ok(node.json_record::<LatestEvent>(VISITS, key)?.map(|(_, latest)| latest))
 }
 
 /// Returns the draft of an entry that no account has caused.
-pub(super) fn entry(node: &Node, action: audit::Action, resource: String, fault: Option<String>) -> AuditDraft {
+pub(super) fn audit_draft(node: &Node, action: audit::Action, resource: String, reason: Option<String>) -> AuditDraft {
     AuditDraft {
-        user: fault.is_some().then(|| ACTOR.to_owned()),
-        refused: fault,
+        user: reason.is_some().then(|| ACTOR.to_owned()),
+        refused: reason,
         ..platform_draft(node, action, resource)
     }
 }
 
-impl<'a> Batch<'a> {
+impl<'a> LedgerBatch<'a> {
     pub const fn new(node: &'a Node) -> Self {
         Self { node, writes: BTreeMap::new(), latest: BTreeMap::new() }
     }
@@ -94,8 +94,8 @@ impl<'a> Batch<'a> {
     }
 
     /// Writes a record and its audit entry, unless it exists. Returns whether it is new.
-    pub fn once(&mut self, key: String, value: &impl Serialize, draft: AuditDraft) -> ApiResult<bool> {
-        if has(self.node, &key)? || self.writes.contains_key(&key) {
+    pub fn insert_once(&mut self, key: String, value: &impl Serialize, draft: AuditDraft) -> ApiResult<bool> {
+        if has_record(self.node, &key)? || self.writes.contains_key(&key) {
             return Ok(false);
         }
         let resource = draft.resource.clone().unwrap_or_default();
@@ -105,11 +105,11 @@ impl<'a> Batch<'a> {
     }
 
     /// Records an event, unless a later one is known.
-    pub fn advance(&mut self, key: String, at_ms: u64, value: Option<f64>) -> ApiResult<()> {
-        let event = Latest { at_ms, value, region: Some(self.node.region.id) };
+    pub fn update_latest(&mut self, key: String, at_ms: u64, value: Option<f64>) -> ApiResult<()> {
+        let event = LatestEvent { at_ms, value, region: Some(self.node.region.id) };
         let is_later = match self.latest.get(&key) {
-            Some(noted) => noted.at_ms <= event.at_ms,
-            None => latest(self.node, &key)?.is_none_or(|stored| stored.at_ms < event.at_ms),
+            Some(pending) => pending.at_ms <= event.at_ms,
+            None => load_latest(self.node, &key)?.is_none_or(|stored| stored.at_ms < event.at_ms),
         };
         if is_later {
             self.latest.insert(key, event);
@@ -123,7 +123,7 @@ impl<'a> Batch<'a> {
         let select = RecordSelection::Range { from: prefix.to_owned(), to, after: None, limit: EXPIRED_MAX };
         for (key, _) in self.node.platform_records(VISITS, &select)?.records {
             let resource = format!("sites/{key}");
-            let draft = entry(self.node, audit::Action::SiteExpire, resource.clone(), None);
+            let draft = audit_draft(self.node, audit::Action::SiteExpire, resource.clone(), None);
             let condition = WriteCondition::Always;
             let change = OperationChange::Delete;
             let names = BTreeMap::new();
@@ -145,7 +145,7 @@ impl<'a> Batch<'a> {
         let mut writes: Vec<RecordTransaction> = self.writes.into_values().collect();
         for (key, latest) in self.latest {
             let resource = format!("sites/{key}");
-            let draft = entry(self.node, audit::Action::SiteStatus, resource.clone(), None);
+            let draft = audit_draft(self.node, audit::Action::SiteStatus, resource.clone(), None);
             writes.push(platform_transaction(
                 vec![put_operation(VISITS, key, WriteCondition::Always, &latest, resource)?],
                 draft,

@@ -5,6 +5,7 @@
 
 mod absence;
 pub(crate) mod conditions;
+mod devices;
 mod findings;
 mod ledger;
 mod review;
@@ -13,7 +14,6 @@ pub mod routes;
 mod signal;
 pub mod task;
 mod view;
-mod watch;
 
 use replica::Node;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ pub fn router() -> OpenApiRouter<Arc<Sites>> {
 /// The site in a path.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-struct InSite {
+struct SitePath {
     /// The site's id in the register `site`.
     #[param(min_length = 1, max_length = 128, example = "fra1")]
     site: String,
@@ -47,7 +47,7 @@ struct PeriodQuery {
     until_ms: Option<u64>,
 }
 
-impl InSite {
+impl SitePath {
     fn id(&self) -> ApiResult<&str> {
         if self.site.chars().count() > ID_CHARACTERS_MAX {
             return Err(Problem::invalid("site", format!("has at most {ID_CHARACTERS_MAX} characters")));
@@ -58,40 +58,45 @@ impl InSite {
 
 /// List the platform's sites
 #[utoipa::path(get, path = "/v1/sites", tag = "controls", responses((status = 200, body = SiteList)))]
-async fn list_sites(topic: State<Sites>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.list(&who).await?)
+async fn list_sites(sites: State<Sites>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &sites.list(&requester).await?)
 }
 
 /// Get a site with its people, evidence, readers and sensors
-#[utoipa::path(get, path = "/v1/sites/{site}", tag = "controls", params(InSite),
+#[utoipa::path(get, path = "/v1/sites/{site}", tag = "controls", params(SitePath),
     responses((status = 200, body = SiteView)))]
-async fn show_site(topic: State<Sites>, who: Requester, Path(site): Path<InSite>, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.show(&who, site.id()?).await?)
+async fn show_site(
+    sites: State<Sites>,
+    requester: Requester,
+    Path(site): Path<SitePath>,
+    _: NoQuery,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &sites.show(&requester, site.id()?).await?)
 }
 
 /// Get the visits of a site, compared with the grants
 ///
 /// A visit belongs to the period in which it took place, and to the one in which it was reported.
-#[utoipa::path(get, path = "/v1/sites/{site}/visits", tag = "controls", params(InSite, PeriodQuery),
+#[utoipa::path(get, path = "/v1/sites/{site}/visits", tag = "controls", params(SitePath, PeriodQuery),
     responses((status = 200, body = SiteReconciliation)))]
 async fn reconcile_site(
-    topic: State<Sites>,
-    who: Requester,
-    Path(site): Path<InSite>,
+    sites: State<Sites>,
+    requester: Requester,
+    Path(site): Path<SitePath>,
     Query(period): Query<PeriodQuery>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.reconcile(&who, site.id()?, period.from_ms, period.until_ms).await?)
+    json(StatusCode::OK, &sites.reconcile(&requester, site.id()?, period.from_ms, period.until_ms).await?)
 }
 
 /// Sign the review of a site's visits
 ///
 /// It becomes the site's evidence `entry-review`.
-#[utoipa::path(post, path = "/v1/sites/{site}/reviews", tag = "controls", params(InSite),
+#[utoipa::path(post, path = "/v1/sites/{site}/reviews", tag = "controls", params(SitePath),
     request_body = SignSiteReview, responses((status = 200, body = SiteReconciliation)))]
 async fn review_site(
-    topic: State<Sites>,
-    who: Requester,
-    Path(site): Path<InSite>,
+    sites: State<Sites>,
+    requester: Requester,
+    Path(site): Path<SitePath>,
     _: NoQuery,
     request: Json<SignSiteReview>,
 ) -> ApiResult<Response> {
@@ -100,5 +105,5 @@ async fn review_site(
     if request.hash.len() != 64 || !request.hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
         return Err(Problem::invalid("hash", "must be the 64 hexadecimal digits that the visits came with"));
     }
-    json(StatusCode::OK, &topic.review(&who, site.id()?, request).await?)
+    json(StatusCode::OK, &sites.sign_review(&requester, site.id()?, request).await?)
 }

@@ -1,9 +1,9 @@
 //! Sites as the API shows them.
 
 use super::absence::Absences;
-use super::review::reviewed_until;
+use super::review::reviewed_until_ms;
 use super::roster::{self, BADGE, Roster, SITE};
-use super::{Sites, ledger, watch};
+use super::{Sites, devices, ledger};
 use crate::permission::permit_reading;
 use crate::types::{SiteAttestation, SiteGrant, SiteList, SiteView};
 use api::ApiResult;
@@ -18,45 +18,48 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Sites {
-    pub async fn list(&self, who: &Requester) -> ApiResult<SiteList> {
-        self.require_platform(who, "sites").await?;
-        permit_reading(&self.node, who, "sites").await?;
-        self.node.audit_view(who, "sites").await?;
+    pub async fn list(&self, requester: &Requester) -> ApiResult<SiteList> {
+        self.require_platform(requester, "sites").await?;
+        permit_reading(&self.node, requester, "sites").await?;
+        self.node.audit_view(requester, "sites").await?;
         let sites: Vec<_> = self.node.control().register(TenantId::PLATFORM).open_entries(SITE).cloned().collect();
-        Ok(SiteList { sites: if sites.is_empty() { Vec::new() } else { self.views(&sites)? } })
+        Ok(SiteList { sites: if sites.is_empty() { Vec::new() } else { self.site_views(&sites)? } })
     }
 
-    pub async fn show(&self, who: &Requester, id: &str) -> ApiResult<SiteView> {
+    pub async fn show(&self, requester: &Requester, id: &str) -> ApiResult<SiteView> {
         let resource = format!("sites/{id}");
-        self.require_platform(who, &resource).await?;
-        permit_reading(&self.node, who, &resource).await?;
-        let site = self.find(id)?;
-        self.node.audit_view(who, &resource).await?;
-        Ok(self.views(&[site])?.remove(0))
+        self.require_platform(requester, &resource).await?;
+        permit_reading(&self.node, requester, &resource).await?;
+        let site = self.find_site(id)?;
+        self.node.audit_view(requester, &resource).await?;
+        Ok(self.site_views(&[site])?.remove(0))
     }
 
-    fn views(&self, sites: &[Arc<RegisterEntry>]) -> ApiResult<Vec<SiteView>> {
+    fn site_views(&self, sites: &[Arc<RegisterEntry>]) -> ApiResult<Vec<SiteView>> {
         let node = &*self.node;
         let control = self.node.control();
-        let read = Absences::read(node, &control);
-        let (absences, _) = read.map_err(|error| internal_problem("the audit log cannot be read", &error))?;
+        let loaded = Absences::load(node, &control);
+        let (absences, _) = loaded.map_err(|error| internal_problem("the audit log cannot be read", &error))?;
         let roster = Roster { control: &control, absences: &absences };
-        sites.iter().map(|site| view(node, roster, site, node.world.clock.wall_ms())).collect()
+        sites.iter().map(|site| site_view(node, roster, site, node.world.clock.wall_ms())).collect()
     }
 }
 
-fn view(node: &Node, roster: Roster<'_>, site: &RegisterEntry, now_ms: u64) -> ApiResult<SiteView> {
-    let grants = roster::active(roster.control, site, now_ms).into_iter().filter(|access| roster::is_for(site, access));
-    let grants = grants.filter(|access| roster.control.unattested_since(access.user, now_ms).is_none());
-    let people = grants.filter_map(|access| {
-        let user = roster.control.account(access.user).filter(|account| !account.disabled)?.login.as_str().to_owned();
-        let purpose = access.request.purpose.clone();
-        let why = access.request.why.clone();
-        Some(SiteGrant { id: access.id, user, purpose, why, until_ms: access.request.until_ms })
+fn site_view(node: &Node, roster: Roster<'_>, site: &RegisterEntry, now_ms: u64) -> ApiResult<SiteView> {
+    let grants = roster::active_grants(roster.control, site, now_ms)
+        .into_iter()
+        .filter(|grant| roster::purpose_opens_site(site, grant));
+    let grants = grants.filter(|grant| roster.control.unattested_since(grant.user, now_ms).is_none());
+    let people = grants.filter_map(|grant| {
+        let user = roster.control.account(grant.user).filter(|account| !account.disabled)?.login.as_str().to_owned();
+        let purpose = grant.request.purpose.clone();
+        let reason = grant.request.why.clone();
+        Some(SiteGrant { id: grant.id, user, purpose, why: reason, until_ms: grant.request.until_ms })
     });
-    let latest: BTreeMap<&str, &Evidence> = site.evidence.iter().map(|one| (one.topic.as_str(), one)).collect();
-    let badges = roster.register().entries_of_kind(BADGE).filter(|badge| Roster::opens(badge, site));
-    let heard = node.json_records::<ledger::Latest>(VISITS, &ledger::readers(&site.content.id))?;
+    let latest: BTreeMap<&str, &Evidence> =
+        site.evidence.iter().map(|evidence| (evidence.topic.as_str(), evidence)).collect();
+    let badges = roster.register().entries_of_kind(BADGE).filter(|badge| Roster::badge_opens_site(badge, site));
+    let reader_events = node.json_records::<ledger::LatestEvent>(VISITS, &ledger::readers_prefix(&site.content.id))?;
     Ok(SiteView {
         id: site.content.id.clone(),
         title: site.content.title.clone(),
@@ -65,16 +68,16 @@ fn view(node: &Node, roster: Roster<'_>, site: &RegisterEntry, now_ms: u64) -> A
         group: site.field("group").to_owned(),
         sample: site.content.is_sample,
         people: people.collect(),
-        attestations: latest.into_values().map(attestation).collect(),
-        readers: watch::readers(node, site, now_ms)?,
-        sensors: watch::sensors(node, roster.register(), site, now_ms)?,
+        attestations: latest.into_values().map(to_attestation).collect(),
+        readers: devices::reader_states(node, site, now_ms)?,
+        sensors: devices::sensor_states(node, roster.register(), site, now_ms)?,
         revocations: badges.filter_map(|badge| roster.revocation(badge, now_ms)).collect(),
-        last_event_ms: heard.iter().map(|(_, _, latest)| latest.at_ms).max(),
-        review_due_ms: reviewed_until(site) + REVIEW_INTERVAL_MS,
+        last_event_ms: reader_events.iter().map(|(_, _, latest)| latest.at_ms).max(),
+        review_due_ms: reviewed_until_ms(site) + REVIEW_INTERVAL_MS,
     })
 }
 
-fn attestation(evidence: &Evidence) -> SiteAttestation {
+fn to_attestation(evidence: &Evidence) -> SiteAttestation {
     SiteAttestation {
         topic: evidence.topic.clone(),
         text: evidence.text.clone(),

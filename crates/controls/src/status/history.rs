@@ -12,14 +12,15 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The stored name of each slot of [`Marks`]: the checks, the measures for their exceptions, and the assessment itself.
-static KEYS: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
+static SLOT_KEYS: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
     let exceptions = PLAN.measures.iter().map(|planned| planned.measure.id.as_str());
-    PLAN.items.iter().map(|item| item.key.as_str()).chain(exceptions).chain(["assessed"]).collect()
+    PLAN.checks.iter().map(|item| item.key.as_str()).chain(exceptions).chain(["assessed"]).collect()
 });
-static SLOTS: LazyLock<BTreeMap<&'static str, usize>> = LazyLock::new(|| KEYS.iter().copied().zip(0..).collect());
+static SLOT_BY_KEY: LazyLock<BTreeMap<&'static str, usize>> =
+    LazyLock::new(|| SLOT_KEYS.iter().copied().zip(0..).collect());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Scope {
+pub(super) enum HistoryScope {
     /// The parts of checks that all tenants share, and the platform's exceptions.
     Shared,
     /// The worst of all customers' own parts.
@@ -29,14 +30,14 @@ pub(super) enum Scope {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Row {
+pub(super) struct HistoryRow {
     /// The time, in Unix milliseconds.
     pub at_ms: u64,
-    pub changes: Vec<Change>,
+    pub changes: Vec<MarkChange>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Change {
+pub(super) struct MarkChange {
     pub key: String,
     /// The new mark; `None` for an exception that has ended.
     pub mark: Option<Mark>,
@@ -60,10 +61,10 @@ pub(super) struct Marks(pub Vec<Option<Mark>>);
 #[derive(Clone, Copy)]
 pub(super) struct ScopeMarks<'a> {
     pub shared: &'a Marks,
-    pub own: &'a Marks,
+    pub tenant: &'a Marks,
 }
 
-impl Scope {
+impl HistoryScope {
     /// Returns the prefix of its rows' keys.
     pub fn prefix(self) -> String {
         match self {
@@ -74,7 +75,7 @@ impl Scope {
     }
 
     /// Returns the scope of a row's key.
-    pub fn of(key: &str) -> Option<Self> {
+    pub fn from_key(key: &str) -> Option<Self> {
         let mut parts = key.split('/');
         match (parts.next()?, parts.next()?) {
             ("0", "shared") => Some(Self::Shared),
@@ -85,33 +86,33 @@ impl Scope {
     }
 }
 
-impl Row {
+impl HistoryRow {
     /// Returns the row which says that nothing was assessed after a heartbeat.
-    pub fn silence(heartbeat_ms: u64) -> Self {
-        let change = Change::new(assessed_slot(), Some(Mark::Check(CheckState::Missing)), String::new());
+    pub fn unassessed_after(heartbeat_ms: u64) -> Self {
+        let change = MarkChange::new(assessed_slot(), Some(Mark::Check(CheckState::Missing)), String::new());
         Self { at_ms: heartbeat_ms + 1, changes: vec![change] }
     }
 }
 
-impl Change {
+impl MarkChange {
     pub fn new(slot: usize, mark: Option<Mark>, detail: String) -> Self {
-        Self { key: KEYS[slot].to_owned(), mark, detail }
+        Self { key: SLOT_KEYS[slot].to_owned(), mark, detail }
     }
 
     /// Returns its slot, unless this version's catalogue lacks the check.
     pub fn slot(&self) -> Option<usize> {
-        SLOTS.get(self.key.as_str()).copied()
+        SLOT_BY_KEY.get(self.key.as_str()).copied()
     }
 }
 
 impl Default for Marks {
     fn default() -> Self {
-        Self(vec![None; KEYS.len()])
+        Self(vec![None; SLOT_KEYS.len()])
     }
 }
 
 impl Marks {
-    pub fn apply(&mut self, row: &Row) {
+    pub fn apply(&mut self, row: &HistoryRow) {
         for change in &row.changes {
             if let Some(slot) = change.slot() {
                 self.0[slot] = change.mark;
@@ -120,42 +121,42 @@ impl Marks {
     }
 
     /// Returns the result of a check. One that never ran is missing.
-    pub fn check(&self, slot: usize) -> CheckState {
+    pub fn check_state(&self, slot: usize) -> CheckState {
         if let Some(Mark::Check(state)) = self.0[slot] { state } else { CheckState::Missing }
     }
 }
 
 impl ScopeMarks<'_> {
     /// Returns the result of a check.
-    pub fn check(self, slot: usize) -> CheckState {
-        let item = &PLAN.items[slot];
-        let shared = item.is_shared().then(|| self.shared.check(slot));
-        shared.max(item.is_per_tenant().then(|| self.own.check(slot))).unwrap_or(CheckState::Missing)
+    pub fn check_state(self, slot: usize) -> CheckState {
+        let item = &PLAN.checks[slot];
+        let shared = item.is_shared().then(|| self.shared.check_state(slot));
+        shared.max(item.is_per_tenant().then(|| self.tenant.check_state(slot))).unwrap_or(CheckState::Missing)
     }
 
     /// Returns the state of the measure at an index of the plan.
-    pub fn state(self, place: usize) -> MeasureState {
-        let planned = &PLAN.measures[place];
-        let slot = exception_slot(place);
-        if let Some(Mark::Exception(state)) = self.own.0[slot].or(self.shared.0[slot]) {
+    pub fn measure_state(self, index: usize) -> MeasureState {
+        let planned = &PLAN.measures[index];
+        let slot = exception_slot(index);
+        if let Some(Mark::Exception(state)) = self.tenant.0[slot].or(self.shared.0[slot]) {
             return state;
         }
         // An assessment marks all checks of its version, so one without a mark did not exist yet.
-        let has_own = self.own.0.iter().any(Option::is_some);
-        let existed = |slot: &&usize| self.shared.0[**slot].or(self.own.0[**slot]).is_some() || !has_own;
-        let worst = planned.items.iter().filter(existed).map(|slot| self.check(*slot)).max();
-        outcome::state(planned.measure, worst.unwrap_or(CheckState::Missing))
+        let has_tenant_marks = self.tenant.0.iter().any(Option::is_some);
+        let existed = |slot: &&usize| self.shared.0[**slot].or(self.tenant.0[**slot]).is_some() || !has_tenant_marks;
+        let worst = planned.check_indexes.iter().filter(existed).map(|slot| self.check_state(*slot)).max();
+        outcome::measure_state(planned.measure, worst.unwrap_or(CheckState::Missing))
     }
 }
 
 /// Returns the slot of the exception from the measure at an index of the plan.
-pub(super) fn exception_slot(place: usize) -> usize {
-    PLAN.items.len() + place
+pub(super) fn exception_slot(index: usize) -> usize {
+    PLAN.checks.len() + index
 }
 
 /// Returns the slot that has passed while the measures are being assessed.
 pub(super) fn assessed_slot() -> usize {
-    KEYS.len() - 1
+    SLOT_KEYS.len() - 1
 }
 
 #[cfg(test)]
@@ -163,22 +164,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_added_check_makes_no_gap_in_the_past() {
-        let mut marks = Marks(vec![Some(Mark::Check(CheckState::Passed)); KEYS.len()]);
-        marks.0[SLOTS["condition.narrow-networks"]] = None;
-        let past = ScopeMarks { shared: &marks, own: &marks };
-        assert!((0..PLAN.measures.len()).all(|place| past.state(place) == MeasureState::Satisfied));
+    fn added_check_creates_no_past_gap() {
+        let mut marks = Marks(vec![Some(Mark::Check(CheckState::Passed)); SLOT_KEYS.len()]);
+        marks.0[SLOT_BY_KEY["condition.narrow-networks"]] = None;
+        let past = ScopeMarks { shared: &marks, tenant: &marks };
+        assert!((0..PLAN.measures.len()).all(|index| past.measure_state(index) == MeasureState::Satisfied));
     }
 
     #[test]
-    fn rows_and_their_keys_are_read_back() {
+    fn rows_and_keys_round_trip() {
         let checks = [CheckState::Passed, CheckState::Missing, CheckState::Failed].map(Mark::Check);
         let exceptions = [MeasureState::NotApplicable, MeasureState::RiskAccepted].map(Mark::Exception);
         let marks = checks.into_iter().chain(exceptions).map(Some).chain([None]);
-        let row = Row { at_ms: 7, changes: marks.map(|mark| Change::new(0, mark, String::new())).collect() };
-        assert_eq!(serde_json::from_str::<Row>(&serde_json::to_string(&row).unwrap()).unwrap(), row);
-        for scope in [Scope::Shared, Scope::Customers, Scope::Tenant(TenantId::new(12))] {
-            assert_eq!(Scope::of(&format!("{}7/0", scope.prefix())), Some(scope));
+        let row = HistoryRow { at_ms: 7, changes: marks.map(|mark| MarkChange::new(0, mark, String::new())).collect() };
+        assert_eq!(serde_json::from_str::<HistoryRow>(&serde_json::to_string(&row).unwrap()).unwrap(), row);
+        for scope in [HistoryScope::Shared, HistoryScope::Customers, HistoryScope::Tenant(TenantId::new(12))] {
+            assert_eq!(HistoryScope::from_key(&format!("{}7/0", scope.prefix())), Some(scope));
         }
     }
 }

@@ -24,9 +24,9 @@ mod topology;
 use backup::schedule::BackupScheduler;
 pub(crate) use gaps::NOT_ASSESSED;
 #[cfg(test)]
-pub(crate) use plan::name as check_name;
+pub(crate) use plan::check_name;
 
-pub use groups::register;
+pub use groups::register_calls;
 use replica::Node;
 use siem::detection::Detection;
 use siem::incidents::Incidents;

@@ -2,14 +2,14 @@
 
 use crate::catalogue::Measure;
 use crate::condition::Finding;
-pub(super) use crate::registers::dates::day;
+pub(super) use crate::registers::dates::format_day;
 use crate::types::{CheckState, MeasureState};
 
 /// The number of tenants, entries or nodes that a finding names. The others are counted.
-pub(super) const NAMED_MAX: usize = 3;
+pub(super) const LISTED_MAX: usize = 3;
 
 #[derive(Clone, Debug)]
-pub(super) struct Outcome {
+pub(super) struct CheckOutcome {
     pub state: CheckState,
     pub detail: String,
     /// The finding without names, if the detail has some that other tenants must not see.
@@ -19,20 +19,20 @@ pub(super) struct Outcome {
     pub is_sample: bool,
 }
 
-impl From<Finding> for Outcome {
+impl From<Finding> for CheckOutcome {
     fn from(Finding { state, detail }: Finding) -> Self {
         Self { state, detail, summary: None, at_ms: None, is_sample: false }
     }
 }
 
-impl Outcome {
+impl CheckOutcome {
     /// Returns the outcome as every tenant may see it.
-    pub fn public(self) -> Self {
+    pub fn into_public(self) -> Self {
         Self { detail: self.summary.unwrap_or(self.detail), summary: None, ..self }
     }
 
     /// Hides the detail from tenants, who learn only whether the check has passed.
-    pub fn of_provider(self) -> Self {
+    pub fn with_provider_summary(self) -> Self {
         let summary = match self.state {
             CheckState::Passed => "the provider meets this in its own operations",
             CheckState::Missing => "the provider has no evidence of this in its own operations",
@@ -42,7 +42,7 @@ impl Outcome {
     }
 
     /// Combines two parts of a check: the worse one decides.
-    pub fn and(self, other: Self) -> Self {
+    pub fn combine(self, other: Self) -> Self {
         let at_ms = oldest(self.at_ms, other.at_ms);
         let is_sample = self.is_sample || other.is_sample;
         let state = self.state.max(other.state);
@@ -54,57 +54,57 @@ impl Outcome {
 
 /// The outcomes of one check for many things of a kind.
 #[derive(Default)]
-pub(super) struct Aggregate {
+pub(super) struct OutcomeAggregate {
     count: usize,
     /// The number of those that have not passed.
-    lacking: usize,
+    not_passed: usize,
     /// The worst of them, each with its name and finding.
-    named: Vec<(CheckState, String)>,
+    worst: Vec<(CheckState, String)>,
     at_ms: Option<u64>,
     is_sample: bool,
 }
 
-impl Aggregate {
-    pub fn add(&mut self, name: &str, outcome: &Outcome) {
+impl OutcomeAggregate {
+    pub fn add(&mut self, name: &str, outcome: &CheckOutcome) {
         self.count += 1;
         self.is_sample |= outcome.is_sample;
         // The time is that of the finding: once one has not passed, those that have do not count.
         if outcome.state == CheckState::Passed {
-            if self.lacking == 0 {
+            if self.not_passed == 0 {
                 self.at_ms = oldest(self.at_ms, outcome.at_ms);
             }
             return;
         }
-        self.at_ms = oldest(self.at_ms.filter(|_| self.lacking > 0), outcome.at_ms);
-        self.lacking += 1;
-        let place = self.named.partition_point(|(state, _)| *state >= outcome.state);
-        if place < NAMED_MAX {
-            self.named.insert(place, (outcome.state, format!("{name}: {}", outcome.detail)));
-            self.named.truncate(NAMED_MAX);
+        self.at_ms = oldest(self.at_ms.filter(|_| self.not_passed > 0), outcome.at_ms);
+        self.not_passed += 1;
+        let position = self.worst.partition_point(|(state, _)| *state >= outcome.state);
+        if position < LISTED_MAX {
+            self.worst.insert(position, (outcome.state, format!("{name}: {}", outcome.detail)));
+            self.worst.truncate(LISTED_MAX);
         }
     }
 
     /// Returns the worst outcome. `plural` names the checked things, and `empty_detail` is the finding if there are
     /// none.
-    pub fn outcome(self, things: &str, none: &str) -> Outcome {
-        let Self { count, lacking, named, at_ms, is_sample } = self;
-        let Some(state) = named.first().map(|(state, _)| *state) else {
+    pub fn finish(self, plural: &str, empty_detail: &str) -> CheckOutcome {
+        let Self { count, not_passed, worst, at_ms, is_sample } = self;
+        let Some(state) = worst.first().map(|(state, _)| *state) else {
             let finding = match count {
-                0 => Finding::missing(none),
-                _ => Finding::passed(format!("it holds for {count} of {count} {things}")),
+                0 => Finding::missing(empty_detail),
+                _ => Finding::passed(format!("it holds for {count} of {count} {plural}")),
             };
-            return Outcome { at_ms, is_sample, ..finding.into() };
+            return CheckOutcome { at_ms, is_sample, ..finding.into() };
         };
-        let summary = format!("it is not shown to hold for {lacking} of {count} {things}");
-        let more = if lacking > named.len() { "; …" } else { "" };
-        let named: Vec<String> = named.into_iter().map(|(_, text)| text).collect();
-        let detail = format!("{summary} ({}{more})", named.join("; "));
-        Outcome { state, detail, summary: Some(summary), at_ms, is_sample }
+        let summary = format!("it is not shown to hold for {not_passed} of {count} {plural}");
+        let more = if not_passed > worst.len() { "; …" } else { "" };
+        let worst: Vec<String> = worst.into_iter().map(|(_, text)| text).collect();
+        let detail = format!("{summary} ({}{more})", worst.join("; "));
+        CheckOutcome { state, detail, summary: Some(summary), at_ms, is_sample }
     }
 }
 
 /// Returns the state of a measure without an exception, given the worst of its checks. Waiting hides no failure.
-pub(super) fn state(measure: &Measure, worst: CheckState) -> MeasureState {
+pub(super) fn measure_state(measure: &Measure, worst: CheckState) -> MeasureState {
     match worst {
         CheckState::Failed => MeasureState::Failed,
         _ if measure.waits_for.is_some() => MeasureState::Waiting,
@@ -113,8 +113,8 @@ pub(super) fn state(measure: &Measure, worst: CheckState) -> MeasureState {
     }
 }
 
-fn oldest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
-    one.into_iter().chain(other).min()
+fn oldest(left: Option<u64>, right: Option<u64>) -> Option<u64> {
+    left.into_iter().chain(right).min()
 }
 
 #[cfg(test)]
@@ -122,21 +122,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_aggregate_names_the_worst_few_and_its_summary_nobody() {
-        let mut aggregate = Aggregate::default();
+    fn aggregate_names_worst_only_in_detail() {
+        let mut aggregate = OutcomeAggregate::default();
         for name in ["a", "b", "c"] {
             aggregate.add(name, &Finding::missing("old").into());
         }
         aggregate.add("d", &Finding::failed("broken").into());
         aggregate.add("e", &Finding::passed("fine").into());
-        let outcome = aggregate.outcome("tenants", "none");
+        let outcome = aggregate.finish("tenants", "none");
         assert_eq!(outcome.state, CheckState::Failed);
         assert_eq!(outcome.detail, "it is not shown to hold for 4 of 5 tenants (d: broken; a: old; b: old; …)");
-        assert_eq!(outcome.public().detail, "it is not shown to hold for 4 of 5 tenants");
+        assert_eq!(outcome.into_public().detail, "it is not shown to hold for 4 of 5 tenants");
     }
 
     #[test]
-    fn an_aggregate_of_nothing_has_not_passed() {
-        assert_eq!(Aggregate::default().outcome("tenants", "none").state, CheckState::Missing);
+    fn empty_aggregate_is_missing() {
+        assert_eq!(OutcomeAggregate::default().finish("tenants", "none").state, CheckState::Missing);
     }
 }

@@ -1,111 +1,112 @@
 //! The distinct checks of the catalogue. Many measures share a check, which an assessment runs once.
 
-use crate::catalogue::{self, Check, Measure, Section};
-use crate::condition::{Condition, Test};
+use crate::catalogue::{self, CatalogueSection, Measure, MeasureCheck};
+use crate::condition::{Condition, ConditionTest};
 use model::duration::DAY_MS;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-pub(super) const CONDITIONS: [&[Condition]; 10] = [
-    super::conditions::ALL,
-    super::topology::ALL,
-    crate::continuity::conditions::ALL,
-    crate::probes::conditions::ALL,
-    crate::processing::conditions::ALL,
-    crate::registers::conditions::ALL,
-    crate::releases::conditions::ALL,
-    crate::reports::conditions::ALL,
-    crate::sites::conditions::ALL,
-    crate::subjects::conditions::ALL,
+pub(super) const ALL_CONDITIONS: [&[Condition]; 10] = [
+    super::conditions::CONDITIONS,
+    super::topology::CONDITIONS,
+    crate::continuity::conditions::CONDITIONS,
+    crate::probes::conditions::CONDITIONS,
+    crate::processing::conditions::CONDITIONS,
+    crate::registers::conditions::CONDITIONS,
+    crate::releases::conditions::CONDITIONS,
+    crate::reports::conditions::CONDITIONS,
+    crate::sites::conditions::CONDITIONS,
+    crate::subjects::conditions::CONDITIONS,
 ];
 
-pub(super) static PLAN: LazyLock<Plan> = LazyLock::new(Plan::new);
+pub(super) static PLAN: LazyLock<AssessmentPlan> = LazyLock::new(AssessmentPlan::new);
 
-pub(super) struct Plan {
-    pub items: Vec<Item>,
+pub(super) struct AssessmentPlan {
+    pub checks: Vec<PlannedCheck>,
     /// The measures, in the order of the specification.
-    pub measures: Vec<Planned>,
+    pub measures: Vec<PlannedMeasure>,
 }
 
 /// A distinct check.
-pub(super) struct Item {
+pub(super) struct PlannedCheck {
     /// The name in the history.
     pub key: String,
-    pub check: &'static Check,
+    pub check: &'static MeasureCheck,
     pub freshness_ms: u64,
     pub condition: Option<&'static Condition>,
 }
 
-pub(super) struct Planned {
-    pub section: &'static Section,
+pub(super) struct PlannedMeasure {
+    pub section: &'static CatalogueSection,
     pub measure: &'static Measure,
-    /// The index of each of its checks in [`Plan::items`].
-    pub items: Vec<usize>,
+    /// The index of each of its checks in [`AssessmentPlan::checks`].
+    pub check_indexes: Vec<usize>,
 }
 
-impl Plan {
+impl AssessmentPlan {
     fn new() -> Self {
-        let mut items = Vec::new();
-        let mut places = BTreeMap::new();
+        let mut checks = Vec::new();
+        let mut index_by_key = BTreeMap::new();
         let mut measures = Vec::new();
-        for (section, measure) in catalogue::measures() {
-            let mut planned = Planned { section, measure, items: Vec::new() };
+        for (section, measure) in catalogue::all_measures() {
+            let mut planned = PlannedMeasure { section, measure, check_indexes: Vec::new() };
             for check in &measure.checks {
-                let item = Item::new(check, measure.freshness_ms);
-                let place = *places.entry(item.key.clone()).or_insert(items.len());
-                if place == items.len() {
-                    items.push(item);
+                let planned_check = PlannedCheck::new(check, measure.freshness_ms);
+                let index = *index_by_key.entry(planned_check.key.clone()).or_insert(checks.len());
+                if index == checks.len() {
+                    checks.push(planned_check);
                 }
-                planned.items.push(place);
+                planned.check_indexes.push(index);
             }
             measures.push(planned);
         }
-        Self { items, measures }
+        Self { checks, measures }
     }
 }
 
-impl Item {
-    fn new(check: &'static Check, freshness_ms: u64) -> Self {
+impl PlannedCheck {
+    fn new(check: &'static MeasureCheck, freshness_ms: u64) -> Self {
         // Probes and observations are renewed every hour, also where the measure's other evidence may be a year old.
         let freshness_ms =
-            if matches!(check, Check::Register { .. }) { freshness_ms } else { freshness_ms.min(DAY_MS) };
-        let name = name(check);
+            if matches!(check, MeasureCheck::Register { .. }) { freshness_ms } else { freshness_ms.min(DAY_MS) };
+        let name = check_name(check);
         let seconds = freshness_ms / 1_000;
         let (key, condition) = match check {
-            Check::Probe { .. } => (format!("probe.{name}@{seconds}"), None),
-            Check::Observed { .. } => (format!("observed.{name}@{seconds}"), None),
-            Check::Condition { .. } => {
-                (format!("condition.{name}"), CONDITIONS.into_iter().flatten().find(|known| known.name == name))
-            }
-            Check::Register { of_tenants: false, .. } => (format!("register.{name}@{seconds}"), None),
-            Check::Register { of_tenants: true, .. } => (format!("registers.{name}@{seconds}"), None),
+            MeasureCheck::Probe { .. } => (format!("probe.{name}@{seconds}"), None),
+            MeasureCheck::Observed { .. } => (format!("observed.{name}@{seconds}"), None),
+            MeasureCheck::Condition { .. } => (
+                format!("condition.{name}"),
+                ALL_CONDITIONS.into_iter().flatten().find(|candidate| candidate.name == name),
+            ),
+            MeasureCheck::Register { of_tenants: false, .. } => (format!("register.{name}@{seconds}"), None),
+            MeasureCheck::Register { of_tenants: true, .. } => (format!("registers.{name}@{seconds}"), None),
         };
         Self { key, check, freshness_ms, condition }
     }
 
     /// Returns whether it has a part that is the same for all tenants.
     pub fn is_shared(&self) -> bool {
-        let is_of_tenants = matches!(self.check, Check::Register { of_tenants: true, .. });
-        !is_of_tenants && !matches!(self.test(), Some(Test::Tenant(_)))
+        let is_tenant_register = matches!(self.check, MeasureCheck::Register { of_tenants: true, .. });
+        !is_tenant_register && !matches!(self.test(), Some(ConditionTest::Tenant(_)))
     }
 
     /// Returns whether it has a part of each tenant's own.
     pub fn is_per_tenant(&self) -> bool {
-        !self.is_shared() || matches!(self.test(), Some(Test::TenantAndPlatform(_)))
+        !self.is_shared() || matches!(self.test(), Some(ConditionTest::TenantAndPlatform(_)))
     }
 
-    pub fn test(&self) -> Option<&'static Test> {
+    pub fn test(&self) -> Option<&'static ConditionTest> {
         self.condition.map(|condition| &condition.test)
     }
 }
 
 /// Returns the name of a check; of a register's, `site/type=server/fire` for example.
-pub(crate) fn name(check: &Check) -> String {
+pub(crate) fn check_name(check: &MeasureCheck) -> String {
     match check {
-        Check::Probe { probe: name }
-        | Check::Observed { observed: name, .. }
-        | Check::Condition { condition: name } => name.clone(),
-        Check::Register { register, only, topic, acknowledged, .. } => {
+        MeasureCheck::Probe { probe: name }
+        | MeasureCheck::Observed { observed: name, .. }
+        | MeasureCheck::Condition { condition: name } => name.clone(),
+        MeasureCheck::Register { register, only, topic, acknowledged, .. } => {
             let mut parts = vec![register.clone()];
             parts.extend(only.iter().map(|(field, value)| format!("{field}={value}")));
             parts.extend(topic.clone());

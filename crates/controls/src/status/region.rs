@@ -5,7 +5,7 @@
 
 use super::Assessor;
 use super::groups::{self, GroupHealth};
-use super::outcome::day;
+use super::outcome::format_day;
 use api::ApiResult;
 use backup::Catalog;
 use backup::schedule::destination::Destination;
@@ -21,12 +21,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The text of a passed (`Ok`) or a failed (`Err`) observation.
-type Found = Result<String, String>;
+type ObservationResult = Result<String, String>;
 
 /// The facts that are read from the destination of backups.
 #[derive(Clone)]
 struct DestinationFindings {
-    encryption: Found,
+    encryption: ObservationResult,
     /// The backup zone's last report, or the reason why there is none.
     zone_report: Result<TestRestoreReport, String>,
 }
@@ -35,13 +35,13 @@ struct DestinationFindings {
 const REPLICATION_LAG_MS_MAX: u64 = MINUTE_MS;
 const DETECTION_LAG_MS_MAX: u64 = 5 * MINUTE_MS;
 /// The maximum age of the last backup while attempts fail.
-const FAILING_MS_MAX: u64 = 5 * MINUTE_MS;
+const FAILING_BACKUP_AGE_MS_MAX: u64 = 5 * MINUTE_MS;
 /// The maximum age of the last backup. Observations are written every hour, and the longest interval is an hour.
 const BACKUP_AGE_MS_MAX: u64 = 3 * HOUR_MS;
 /// The maximum age of a test restore, after which `backup.overdue` is written too.
 const RESTORE_AGE_MS_MAX: u64 = 8 * DAY_MS;
 /// The longest wait for the destination of backups.
-const DESTINATION_WAIT: Duration = Duration::from_secs(15);
+const DESTINATION_TIMEOUT: Duration = Duration::from_secs(15);
 const AGE_HEADER: &[u8] = b"age-encryption.org/v1\n";
 const NO_BACKUPS: &str = "the region has no destination for backups";
 
@@ -49,48 +49,46 @@ impl Assessor {
     pub(super) async fn observe_region(&self) -> ApiResult<()> {
         let configured = self.backups.destination();
         let node = &*self.node;
-        let to = configured.as_ref();
+        let destination = configured.as_ref();
         let status = BackupStatus::load(node)
             .map_err(|error| internal_problem("the state of backups cannot be read", &error))?;
         let now_ms = node.world.clock.wall_ms();
-        let configured = to.ok_or_else(|| NO_BACKUPS.to_owned());
+        let configured = destination.ok_or_else(|| NO_BACKUPS.to_owned());
         let overdue = self.incidents.overdue_reports(now_ms).await?;
-        let detection = self.detection_progress().await?;
-        let groups = groups::all(node).await;
-        let read = match to {
-            Some(to) => read_destination(node, to, status.number).await,
+        let detection = self.check_detection().await?;
+        let groups = groups::collect_health(node).await;
+        let backups = match destination {
+            Some(destination) => read_destination(node, destination, status.number).await,
             None => Err(NO_BACKUPS.to_owned()),
         };
-        let report = read.clone().and_then(|findings| findings.zone_report);
-        let is_shadowed = self
-            .detection
-            .full_status()
-            .await
-            .is_ok_and(|all| all.shards.iter().flat_map(|one| &one.report).any(|one| one.phase == "shadow"));
+        let report = backups.clone().and_then(|findings| findings.zone_report);
+        let is_shadowed = self.detection.full_status().await.is_ok_and(|detection_status| {
+            detection_status.shards.iter().flat_map(|item| &item.report).any(|item| item.phase == "shadow")
+        });
         let (rules, silenced) = self.incidents.check_rules(is_shadowed).await?;
-        let found = [
-            ("quorum", quorum(node, &groups)),
-            ("replication", replication(node, &groups)),
+        let observations = [
+            ("quorum", check_quorum(node, &groups)),
+            ("replication", check_replication(node, &groups)),
             ("detection", detection),
             ("detection-rules", rules),
             (SILENCED_OBSERVATION, Ok(silenced)),
             ("escalation", self.incidents.check_paging().await?),
-            ("reporting-deadlines", deadlines(overdue)),
-            ("backup-schedule", read.clone().and_then(|_| schedule(&status, now_ms))),
-            ("backup-destination", configured.clone().and_then(|to| destination(node, to))),
-            ("backup-lock", configured.clone().and_then(|to| lock(node, to))),
-            ("backup-site", configured.and_then(|to| zone_site(to, report.clone()?))),
-            ("backup-zone", report.clone().and_then(|report| zone_machine(node, report))),
-            ("backup-encryption", read.clone().and_then(|findings| findings.encryption)),
-            ("test-restore", report.and_then(|report| test_restore(report, now_ms))),
+            ("reporting-deadlines", check_deadlines(overdue)),
+            ("backup-schedule", backups.clone().and_then(|_| check_backup_schedule(&status, now_ms))),
+            ("backup-destination", configured.clone().and_then(|destination| check_destination(node, destination))),
+            ("backup-lock", configured.clone().and_then(|destination| check_object_lock(node, destination))),
+            ("backup-site", configured.and_then(|destination| check_zone_site(destination, report.clone()?))),
+            ("backup-zone", report.clone().and_then(|report| check_zone_machine(node, report))),
+            ("backup-encryption", backups.clone().and_then(|findings| findings.encryption)),
+            ("test-restore", report.and_then(|report| check_test_restore(report, now_ms))),
         ];
-        for (name, finding) in found {
+        for (name, finding) in observations {
             node.store_observation(name, &node.region.name, finding).await?;
         }
         Ok(())
     }
 
-    async fn detection_progress(&self) -> ApiResult<Found> {
+    async fn check_detection(&self) -> ApiResult<ObservationResult> {
         let shards = match self.detection.full_status().await {
             Err(api::Problem::Unavailable { .. }) => return Ok(Err("an audit log cannot be reached".into())),
             status => status?.shards,
@@ -107,15 +105,15 @@ impl Assessor {
     }
 }
 
-fn quorum(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found {
-    let data = groups.iter().map(|(group, health)| (*group, health.as_ref().is_some_and(|health| health.is_led)));
-    match data.chain([(GroupId::CONTROL, node.control.group.has_live_leader())]).find(|(_, is_led)| !is_led) {
+fn check_quorum(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> ObservationResult {
+    let data = groups.iter().map(|(group, health)| (*group, health.as_ref().is_some_and(|health| health.has_leader)));
+    match data.chain([(GroupId::CONTROL, node.control.group.has_live_leader())]).find(|(_, has_leader)| !has_leader) {
         Some((group, _)) => Err(format!("the group {} has no leader with a majority", group.name())),
         None => Ok(format!("each group has a leader with a majority; nodes: {}", node.region_nodes().len())),
     }
 }
 
-fn replication(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found {
+fn check_replication(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> ObservationResult {
     if let Some((group, _)) = groups.iter().find(|(_, health)| health.is_none()) {
         return Err(format!("no node that holds the group {} responds", group.name()));
     }
@@ -127,73 +125,80 @@ fn replication(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found 
     }
 }
 
-fn deadlines(overdue: usize) -> Found {
+fn check_deadlines(overdue: usize) -> ObservationResult {
     match overdue {
         0 => Ok("no report of a breach is overdue".into()),
         count => Err(format!("overdue reports of breaches: {count}")),
     }
 }
 
-fn schedule(status: &BackupStatus, now_ms: u64) -> Found {
+fn check_backup_schedule(status: &BackupStatus, now_ms: u64) -> ObservationResult {
     let age_ms = now_ms.saturating_sub(status.timestamp_ms);
     if status.number == 0 {
         Err("no backup has been made".into())
-    } else if age_ms > BACKUP_AGE_MS_MAX || (status.last_failure.is_some() && age_ms > FAILING_MS_MAX) {
-        Err(format!("backups have stopped; the last one is of {}", day(status.timestamp_ms)))
+    } else if age_ms > BACKUP_AGE_MS_MAX || (status.last_failure.is_some() && age_ms > FAILING_BACKUP_AGE_MS_MAX) {
+        Err(format!("backups have stopped; the last one is of {}", format_day(status.timestamp_ms)))
     } else {
-        Ok(format!("backups follow their schedule; the last full one is of {}", day(status.full_ms)))
+        Ok(format!("backups follow their schedule; the last full one is of {}", format_day(status.full_ms)))
     }
 }
 
-fn destination(node: &Node, to: &Destination) -> Found {
-    let concerns = to.current_concerns(node);
+fn check_destination(node: &Node, destination: &Destination) -> ObservationResult {
+    let concerns = destination.current_concerns(node);
     match concerns.is_empty() {
         true => Ok("the destination is not on the data's disk or at its site, and no connection lacks TLS".into()),
         false => Err(concerns.join("; ")),
     }
 }
 
-fn lock(node: &Node, to: &Destination) -> Found {
+fn check_object_lock(node: &Node, destination: &Destination) -> ObservationResult {
     let lock = backup::schedule::maintenance::load_lock(node)
         .and_then(Result::ok)
         .ok_or("the object lock has not been read")?;
-    backup::schedule::maintenance::lock_concern(node, &to.config, lock)
+    backup::schedule::maintenance::lock_concern(node, &destination.config, lock)
         .map_or_else(|| Ok("nobody can delete a backup while it is needed".into()), Err)
 }
 
-fn zone_site(to: &Destination, report: TestRestoreReport) -> Found {
+fn check_zone_site(destination: &Destination, report: TestRestoreReport) -> ObservationResult {
     let site = report.zone.site.ok_or("the backup zone does not state its site")?;
-    match to.config.site.as_ref().or(to.config.recipient.as_ref()) == Some(&site) {
+    match destination.config.site.as_ref().or(destination.config.recipient.as_ref()) == Some(&site) {
         true => Ok(format!("the backup zone has signed that it restored them at {site}")),
         false => Err(format!("the backup zone is at {site}, which is not the site of the destination")),
     }
 }
 
-fn zone_machine(node: &Node, report: TestRestoreReport) -> Found {
+fn check_zone_machine(node: &Node, report: TestRestoreReport) -> ObservationResult {
     let machine = report.zone.machine.ok_or("the backup zone does not state its machine")?;
-    match backup::test_restore::machine_id().as_ref() == Some(&machine) || crate::continuity::has_node(node, &machine) {
+    match backup::test_restore::machine_id().as_ref() == Some(&machine)
+        || crate::continuity::machine_has_node(node, &machine)
+    {
         true => Err("the backup zone runs on the machine of a node".into()),
         false => Ok("the backup zone has a machine of its own".into()),
     }
 }
 
 /// Checks the encryption of a backup and reads the zone's last report. Fails if the destination cannot be read.
-async fn read_destination(node: &Node, to: &Arc<Destination>, number: u64) -> Result<DestinationFindings, String> {
-    let zone = to.zone_key;
-    let read = move |all: Catalog| -> io::Result<_> {
-        let restore = match (zone, TestRestoreReport::list_names(&*all.store, &all.cluster, &all.region)?.pop()) {
-            (None, _) => Err("backup.zone names no backup zone".to_owned()),
-            (Some(_), None) => Err("the backup zone has reported no test restore".to_owned()),
-            (Some(zone), Some(name)) => TestRestoreReport::read(&*all.store, &name, &zone)?
-                .ok_or("the latest report is damaged, or not signed by the backup zone".to_owned()),
-        };
-        Ok(DestinationFindings { encryption: encryption(&all, number)?, zone_report: restore })
+async fn read_destination(
+    node: &Node,
+    destination: &Arc<Destination>,
+    number: u64,
+) -> Result<DestinationFindings, String> {
+    let zone = destination.zone_key;
+    let read = move |catalog: Catalog| -> io::Result<_> {
+        let restore =
+            match (zone, TestRestoreReport::list_names(&*catalog.store, &catalog.cluster, &catalog.region)?.pop()) {
+                (None, _) => Err("backup.zone names no backup zone".to_owned()),
+                (Some(_), None) => Err("the backup zone has reported no test restore".to_owned()),
+                (Some(zone), Some(name)) => TestRestoreReport::read(&*catalog.store, &name, &zone)?
+                    .ok_or("the latest report is damaged, or not signed by the backup zone".to_owned()),
+            };
+        Ok(DestinationFindings { encryption: check_encryption(&catalog, number)?, zone_report: restore })
     };
     // Tries twice, so that one failed request does not break a measure.
     for _ in 0..2 {
-        match tokio::time::timeout(DESTINATION_WAIT, to.with_catalog(node, read))
+        match tokio::time::timeout(DESTINATION_TIMEOUT, destination.with_catalog(node, read))
             .await
-            .unwrap_or_else(|late| Err(late.into()))
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
         {
             Ok(findings) => return Ok(findings),
             Err(error) => tracing::warn!(%error, "the backups cannot be read at their destination"),
@@ -203,17 +208,17 @@ async fn read_destination(node: &Node, to: &Arc<Destination>, number: u64) -> Re
 }
 
 /// Reads the header of each file of a backup, and of the full one that it rests on.
-fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
+fn check_encryption(catalog: &Catalog, number: u64) -> io::Result<ObservationResult> {
     if number == 0 {
         return Ok(Err("no backup has been made".into()));
     }
-    let manifest = all.manifest(number).map_err(io::Error::other)?;
-    let full = (!manifest.is_full()).then(|| all.manifest(manifest.full)).transpose().map_err(io::Error::other)?;
+    let manifest = catalog.manifest(number).map_err(io::Error::other)?;
+    let full = (!manifest.is_full()).then(|| catalog.manifest(manifest.full)).transpose().map_err(io::Error::other)?;
     // The lists of blobs are plain: they have only random names, sizes and hashes of encrypted files.
     let segments = full.iter().chain([&manifest]).flat_map(backup::Manifest::segments);
-    for segment in segments.filter(|one| !one.file.ends_with(".list")) {
+    for segment in segments.filter(|segment| !segment.file.ends_with(".list")) {
         let mut header = Vec::new();
-        all.store.open(&segment.file, None)?.take(AGE_HEADER.len() as u64).read_to_end(&mut header)?;
+        catalog.store.open(&segment.file, None)?.take(AGE_HEADER.len() as u64).read_to_end(&mut header)?;
         if header != AGE_HEADER {
             return Ok(Err("a file of the last backup is not encrypted with age".into()));
         }
@@ -221,8 +226,8 @@ fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
     Ok(Ok("each file of the last backup is encrypted with age, for a public key".into()))
 }
 
-fn test_restore(report: TestRestoreReport, now_ms: u64) -> Found {
-    let day = day(report.at_ms);
+fn check_test_restore(report: TestRestoreReport, now_ms: u64) -> ObservationResult {
+    let day = format_day(report.at_ms);
     let is_old = now_ms > report.at_ms.saturating_add(RESTORE_AGE_MS_MAX);
     match report.outcome {
         TestRestoreOutcome::Failed(_) => Err(format!("the test restore of {day} has failed")),
@@ -238,16 +243,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backups_that_never_began_fail_or_have_stopped_do_not_pass() {
-        let made = BackupStatus { number: 1, timestamp_ms: DAY_MS, ..BackupStatus::default() };
-        let failing = BackupStatus { last_failure: Some((DAY_MS, "full".into())), ..made.clone() };
-        assert!(schedule(&BackupStatus::default(), 0).is_err());
-        assert!(schedule(&made, DAY_MS + HOUR_MS).is_ok() && schedule(&made, 2 * DAY_MS).is_err());
-        assert!(schedule(&failing, DAY_MS + MINUTE_MS).is_ok() && schedule(&failing, DAY_MS + HOUR_MS).is_err());
+    fn missing_failing_or_stale_backups_fail() {
+        let healthy = BackupStatus { number: 1, timestamp_ms: DAY_MS, ..BackupStatus::default() };
+        let failing = BackupStatus { last_failure: Some((DAY_MS, "full".into())), ..healthy.clone() };
+        assert!(check_backup_schedule(&BackupStatus::default(), 0).is_err());
+        assert!(
+            check_backup_schedule(&healthy, DAY_MS + HOUR_MS).is_ok()
+                && check_backup_schedule(&healthy, 2 * DAY_MS).is_err()
+        );
+        assert!(
+            check_backup_schedule(&failing, DAY_MS + MINUTE_MS).is_ok()
+                && check_backup_schedule(&failing, DAY_MS + HOUR_MS).is_err()
+        );
     }
 
     #[test]
-    fn only_a_recent_signed_success_is_a_test_restore() {
+    fn only_recent_successful_test_restore_passes() {
         let report = |outcome| TestRestoreReport {
             cluster: "main".into(),
             region: "eu".into(),
@@ -258,10 +269,10 @@ mod tests {
         let restored =
             TestRestoreOutcome::Restored { number: 4, manifest_blake3: String::new(), files: 9, restore_ms: 70 };
         assert_eq!(
-            test_restore(report(restored.clone()), DAY_MS).unwrap(),
+            check_test_restore(report(restored.clone()), DAY_MS).unwrap(),
             "on 1970-01-01 the zone checked 9 files, and restored backup 4 in 70 ms"
         );
-        assert!(test_restore(report(restored), 9 * DAY_MS).is_err());
-        assert!(test_restore(report(TestRestoreOutcome::Failed("damaged".into())), 0).is_err());
+        assert!(check_test_restore(report(restored), 9 * DAY_MS).is_err());
+        assert!(check_test_restore(report(TestRestoreOutcome::Failed("damaged".into())), 0).is_err());
     }
 }

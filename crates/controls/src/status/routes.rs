@@ -1,8 +1,8 @@
 //! Routes for the state of the measures, and for the signatures that they wait for.
 
 use super::Assessor;
-use crate::catalogue::{self, Check};
-use crate::permission::scope;
+use crate::catalogue::{self, MeasureCheck};
+use crate::permission::authorize_scope;
 use crate::probes;
 use crate::types::{Assessment, Inbox, MeasureDetail, MeasureProbe};
 use api::ApiResult;
@@ -36,11 +36,11 @@ struct AssessmentQuery {
 #[utoipa::path(get, path = "/v1/controls", tag = "controls", params(AssessmentQuery),
     responses((status = 200, body = Assessment)))]
 async fn assess_measures(
-    topic: State<Assessor>,
-    who: Requester,
+    assessor: State<Assessor>,
+    requester: Requester,
     Query(query): Query<AssessmentQuery>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &assessed(&topic, &who, &query, "controls").await?)
+    json(StatusCode::OK, &authorize_and_assess(&assessor, &requester, &query, "controls").await?)
 }
 
 /// Get one measure, with the steps of its probes
@@ -48,20 +48,20 @@ async fn assess_measures(
     params(("id" = String, Path, description = "The id of the measure, such as `tom-4.7.2`."), AssessmentQuery),
     responses((status = 200, body = MeasureDetail)))]
 async fn explain_measure(
-    topic: State<Assessor>,
-    who: Requester,
+    assessor: State<Assessor>,
+    requester: Requester,
     Path(id): Path<String>,
     Query(query): Query<AssessmentQuery>,
 ) -> ApiResult<Response> {
-    let known = catalogue::measure(&id).ok_or(Problem::not_found("measure"))?;
+    let definition = catalogue::find_measure(&id).ok_or(Problem::not_found("measure"))?;
     let Assessment { tenant, sample, measures, .. } =
-        assessed(&topic, &who, &query, &format!("controls/{}", known.id)).await?;
-    let measure = measures.into_iter().find(|measure| measure.id == known.id).ok_or(Problem::Internal)?;
-    let described = |check: &Check| {
-        let Check::Probe { probe } = check else { return None };
-        Some(MeasureProbe { name: probe.clone(), steps: probes::find(probe)?.describe() })
+        authorize_and_assess(&assessor, &requester, &query, &format!("controls/{}", definition.id)).await?;
+    let measure = measures.into_iter().find(|measure| measure.id == definition.id).ok_or(Problem::Internal)?;
+    let describe = |check: &MeasureCheck| {
+        let MeasureCheck::Probe { probe } = check else { return None };
+        Some(MeasureProbe { name: probe.clone(), steps: probes::find_probe(probe)?.describe() })
     };
-    let probes = known.checks.iter().filter_map(described).collect();
+    let probes = definition.checks.iter().filter_map(describe).collect();
     json(StatusCode::OK, &MeasureDetail { tenant, sample, measure, probes })
 }
 
@@ -69,22 +69,22 @@ async fn explain_measure(
 ///
 /// Policies to acknowledge, requests and proposals to decide on, reviews to sign, and deadlines that you can meet.
 #[utoipa::path(get, path = "/v1/inbox", tag = "controls", responses((status = 200, body = Inbox)))]
-async fn inbox(topic: State<Assessor>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &crate::deadlines::view::inbox(&topic.node, &who).await?)
+async fn inbox(assessor: State<Assessor>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &crate::deadlines::view::inbox(&assessor.node, &requester).await?)
 }
 
 /// Returns the state of the measures that a session may see.
-pub async fn own_assessment(topic: &Arc<Assessor>, who: &Requester) -> ApiResult<Assessment> {
-    assessed(topic, who, &AssessmentQuery { tenant: None }, "controls").await
+pub async fn session_assessment(assessor: &Arc<Assessor>, requester: &Requester) -> ApiResult<Assessment> {
+    authorize_and_assess(assessor, requester, &AssessmentQuery { tenant: None }, "controls").await
 }
 
-async fn assessed(
-    topic: &Arc<Assessor>,
-    who: &Requester,
+async fn authorize_and_assess(
+    assessor: &Arc<Assessor>,
+    requester: &Requester,
     query: &AssessmentQuery,
     resource: &str,
 ) -> ApiResult<Assessment> {
-    let tenant = scope(&topic.node, who, query.tenant.as_deref(), resource).await?;
-    let topic = Arc::clone(topic);
-    run_blocking(move || topic.assess(tenant.as_deref())).await?
+    let tenant = authorize_scope(&assessor.node, requester, query.tenant.as_deref(), resource).await?;
+    let assessor = Arc::clone(assessor);
+    run_blocking(move || assessor.assess(tenant.as_deref())).await?
 }

@@ -2,8 +2,8 @@
 //!
 //! It writes nothing before the probes are set up.
 
-use super::changes::{self, Snapshot};
-use super::history::{Row, Scope};
+use super::changes::{self, AssessmentSnapshot};
+use super::history::{HistoryRow, HistoryScope};
 use super::plan::PLAN;
 use super::{Assessor, heartbeat};
 use crate::types::MeasureState;
@@ -33,7 +33,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// The number of rows in a transaction. They stay within its size even if each is as large as a value can be.
 const TRANSACTION_ROWS_MAX: usize = 15;
 /// The most transactions in one checkpoint of the lease.
-const REPORT_TRANSACTIONS_MAX: usize = 16;
+const CHECKPOINT_TRANSACTIONS_MAX: usize = 16;
 const STATES: [MeasureState; 6] = [
     MeasureState::Satisfied,
     MeasureState::NoEvidence,
@@ -43,11 +43,11 @@ const STATES: [MeasureState; 6] = [
     MeasureState::RiskAccepted,
 ];
 
-pub fn tasks(topic: &Arc<Assessor>) -> Vec<Arc<dyn LeasedTask>> {
-    vec![Arc::new(Assessing(Arc::clone(topic))) as Arc<dyn LeasedTask>]
+pub fn leased_tasks(assessor: &Arc<Assessor>) -> Vec<Arc<dyn LeasedTask>> {
+    vec![Arc::new(AssessmentTask(Arc::clone(assessor))) as Arc<dyn LeasedTask>]
 }
 
-struct Assessing(Arc<Assessor>);
+struct AssessmentTask(Arc<Assessor>);
 
 /// The reason why an assessment was not stored.
 #[derive(Debug, thiserror::Error)]
@@ -59,24 +59,24 @@ enum AssessError {
 }
 
 /// Removes the gauge when this node stops assessing, so that no old counts stay.
-struct Gauge<'a>(&'a Node);
+struct MeasureGauges<'a>(&'a Node);
 
-impl Drop for Gauge<'_> {
+impl Drop for MeasureGauges<'_> {
     fn drop(&mut self) {
         self.clear();
     }
 }
 
 #[async_trait]
-impl LeasedTask for Assessing {
+impl LeasedTask for AssessmentTask {
     fn name(&self) -> String {
         "controls/status".into()
     }
 
     async fn run(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let gauge = Gauge(&node);
-        let mut known = None;
+        let gauges = MeasureGauges(&node);
+        let mut previous = None;
         loop {
             tokio::time::sleep(node.world.until_next_tick(INTERVAL)).await;
             if !node.has_probes() {
@@ -87,12 +87,12 @@ impl LeasedTask for Assessing {
             }
             if node.serving_regions().first() != Some(&node.region.id) {
                 // Another region assesses, so the marks and counts of this one would grow old.
-                known = None;
-                gauge.clear();
+                previous = None;
+                gauges.clear();
                 continue;
             }
-            match assess(&mut lease, known.take()).await {
-                Ok(snapshot) => gauge.show(known.insert(snapshot)),
+            match assess_and_store(&mut lease, previous.take()).await {
+                Ok(snapshot) => gauges.update(previous.insert(snapshot)),
                 Err(AssessError::LeaseLost) => return LeaseLost,
                 Err(error) => tracing::warn!(%error, "the measures were not assessed; retrying"),
             }
@@ -100,55 +100,58 @@ impl LeasedTask for Assessing {
     }
 }
 
-impl Gauge<'_> {
+impl MeasureGauges<'_> {
     fn clear(&self) {
         self.0.metrics.measures.reset();
         self.0.metrics.measures_in_part.reset();
     }
 
-    fn show(&self, snapshot: &Snapshot) {
-        let Some(scope_marks) = snapshot.scope_marks(Scope::Customers) else { return };
+    fn update(&self, snapshot: &AssessmentSnapshot) {
+        let Some(scope_marks) = snapshot.scope_marks(HistoryScope::Customers) else { return };
         for state in STATES {
-            let count = (0..PLAN.measures.len()).filter(|place| scope_marks.state(*place) == state).count();
+            let count = (0..PLAN.measures.len()).filter(|index| scope_marks.measure_state(*index) == state).count();
             self.0.metrics.measures.with_label_values(&[variant_name(&state).as_str()]).set(count as i64);
         }
-        let lowered = (0..PLAN.measures.len()).filter(|place| PLAN.measures[*place].measure.lowered.is_some());
-        let in_part = lowered.filter(|place| scope_marks.state(*place) == MeasureState::Satisfied).count();
+        let lowered = (0..PLAN.measures.len()).filter(|index| PLAN.measures[*index].measure.lowered.is_some());
+        let in_part = lowered.filter(|index| scope_marks.measure_state(*index) == MeasureState::Satisfied).count();
         self.0.metrics.measures_in_part.with_label_values::<&str>(&[]).set(in_part as i64);
     }
 }
 
 /// Assesses, and stores the changes since the previous snapshot, or else since the stored one. Returns the new
 /// snapshot.
-async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> Result<Snapshot, AssessError> {
+async fn assess_and_store(
+    lease: &mut LeaseHandle,
+    previous: Option<AssessmentSnapshot>,
+) -> Result<AssessmentSnapshot, AssessError> {
     let node = Arc::clone(&lease.node);
-    let reader = Arc::clone(&lease.node);
-    let read = move || -> ApiResult<(Snapshot, Snapshot)> {
-        let before = known.map_or_else(|| Snapshot::stored(&reader), Ok)?;
-        Snapshot::take(&reader, &before).map(|snapshot| (before, snapshot))
+    let task_node = Arc::clone(&lease.node);
+    let read = move || -> ApiResult<(AssessmentSnapshot, AssessmentSnapshot)> {
+        let before = previous.map_or_else(|| AssessmentSnapshot::load(&task_node), Ok)?;
+        AssessmentSnapshot::assess(&task_node, &before).map(|snapshot| (before, snapshot))
     };
     let (mut before, mut snapshot) = run_blocking(read).await??;
     // The entries come before the rows: after a crash between them a break is reported twice, rather than never.
-    for (place, state) in snapshot.broken(&before) {
-        let resource = format!("controls/{}", PLAN.measures[place].measure.id);
+    for (index, state) in snapshot.broken_since(&before) {
+        let resource = format!("controls/{}", PLAN.measures[index].measure.id);
         let user = Some(ACTOR.to_owned());
         let refused = Some(variant_name(&state));
-        let entry = AuditDraft { user, refused, ..entry(&node, audit::Action::ControlBreak, resource) };
+        let entry = AuditDraft { user, refused, ..audit_draft(&node, audit::Action::ControlBreak, resource) };
         node.write_audit(TenantId::PLATFORM, entry).await?;
     }
-    let operations = operations(&node, &mut before, &snapshot)?;
-    let assessed = entry(&node, audit::Action::ControlAssess, "assessments".into());
-    for some in operations.chunks(TRANSACTION_ROWS_MAX * REPORT_TRANSACTIONS_MAX) {
-        let writes = some
+    let operations = history_operations(&node, &mut before, &snapshot)?;
+    let assess_draft = audit_draft(&node, audit::Action::ControlAssess, "assessments".into());
+    for chunk in operations.chunks(TRANSACTION_ROWS_MAX * CHECKPOINT_TRANSACTIONS_MAX) {
+        let writes = chunk
             .chunks(TRANSACTION_ROWS_MAX)
-            .map(|rows| platform_transaction(rows.to_vec(), assessed.clone()))
+            .map(|rows| platform_transaction(rows.to_vec(), assess_draft.clone()))
             .collect();
         lease.checkpoint(Vec::new(), writes).await.map_err(|LeaseLost| AssessError::LeaseLost)?;
     }
     // A deleted tenant keeps its history while it can be restored.
     for (scope, marks) in before.marks {
         if is_erased(&node, scope, &snapshot) {
-            delete(&node, scope).await?;
+            delete_history(&node, scope).await?;
         } else {
             snapshot.marks.entry(scope).or_insert(marks);
         }
@@ -157,49 +160,58 @@ async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> Result<Snap
 }
 
 /// Returns the writes of an assessment: a time without assessments that has ended, the changes, and last the heartbeat.
-fn operations(node: &Node, before: &mut Snapshot, snapshot: &Snapshot) -> ApiResult<Vec<RecordOperation>> {
+fn history_operations(
+    node: &Node,
+    before: &mut AssessmentSnapshot,
+    snapshot: &AssessmentSnapshot,
+) -> ApiResult<Vec<RecordOperation>> {
     let last_ms = heartbeat::last_ms(node)?;
     // A clock that went back must not change the order of the rows.
     let at_ms = node.world.clock.wall_ms().max(last_ms.map_or(0, |last_ms| last_ms + 1));
     let mut rows = Vec::new();
-    if let Some(silence) = last_ms.filter(|last_ms| heartbeat::is_silent(*last_ms, at_ms)).map(Row::silence) {
-        before.marks.entry(Scope::Shared).or_default().apply(&silence);
-        rows.push((changes::key(Scope::Shared, silence.at_ms, 0), silence));
+    if let Some(unassessed) =
+        last_ms.filter(|last_ms| heartbeat::is_stale(*last_ms, at_ms)).map(HistoryRow::unassessed_after)
+    {
+        before.marks.entry(HistoryScope::Shared).or_default().apply(&unassessed);
+        rows.push((changes::row_key(HistoryScope::Shared, unassessed.at_ms, 0), unassessed));
     }
-    rows.extend(snapshot.rows(before, at_ms));
-    if rows.is_empty() && last_ms.is_some_and(|last_ms| at_ms < last_ms + heartbeat::EVERY_MS) {
+    rows.extend(snapshot.rows_since(before, at_ms));
+    if rows.is_empty() && last_ms.is_some_and(|last_ms| at_ms < last_ms + heartbeat::INTERVAL_MS) {
         return Ok(Vec::new());
     }
-    rows.iter().map(|(key, row)| write(key, row)).chain([write(heartbeat::KEY, &at_ms)]).collect()
+    rows.iter()
+        .map(|(key, row)| assessment_operation(key, row))
+        .chain([assessment_operation(heartbeat::KEY, &at_ms)])
+        .collect()
 }
 
-fn write(key: &str, value: &impl Serialize) -> ApiResult<RecordOperation> {
+fn assessment_operation(key: &str, value: &impl Serialize) -> ApiResult<RecordOperation> {
     put_operation(ASSESSMENTS, key.to_owned(), WriteCondition::Always, value, format!("assessments/{key}"))
 }
 
-fn entry(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
+fn audit_draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
     AuditDraft { user: None, ..platform_draft(node, action, resource) }
 }
 
-fn is_erased(node: &Node, scope: Scope, assessed: &Snapshot) -> bool {
-    let Scope::Tenant(tenant) = scope else { return false };
+fn is_erased(node: &Node, scope: HistoryScope, snapshot: &AssessmentSnapshot) -> bool {
+    let HistoryScope::Tenant(tenant) = scope else { return false };
     let control = node.control();
-    let mut of_tenant =
-        control.erasures.values().filter(|one| one.tenant == tenant && one.subject == ErasureScope::Tenant);
-    !assessed.marks.contains_key(&scope) && of_tenant.any(|erasure| erasure.ended_ms.is_some())
+    let mut tenant_erasures =
+        control.erasures.values().filter(|erasure| erasure.tenant == tenant && erasure.subject == ErasureScope::Tenant);
+    !snapshot.marks.contains_key(&scope) && tenant_erasures.any(|erasure| erasure.ended_ms.is_some())
 }
 
-async fn delete(node: &Node, scope: Scope) -> ApiResult<()> {
+async fn delete_history(node: &Node, scope: HistoryScope) -> ApiResult<()> {
     let mut keys = Vec::new();
     node.for_each_record(ASSESSMENTS, &scope.prefix(), |key, _| keys.push(key))?;
-    for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
+    for chunk in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
         let command = Command::Purge(PurgeCommand::Expire(ExpiredRecords {
             tenant: TenantId::PLATFORM,
             table: ASSESSMENTS,
             schema_version: 1,
-            keys: some.to_vec(),
+            keys: chunk.to_vec(),
             before: Hlc::from_bits(u64::MAX),
-            draft: entry(node, audit::Action::RecordExpire, format!("assessments/{}", scope.prefix())),
+            draft: audit_draft(node, audit::Action::RecordExpire, format!("assessments/{}", scope.prefix())),
         }));
         node.propose(node.home_group_id(), &command).await.map_err(submit_problem)?;
     }

@@ -1,7 +1,7 @@
 //! Tests of the catalogue: it has each measure once, and all that its checks name exists.
 
-use super::plan::CONDITIONS;
-use crate::catalogue::{Check, Measure, measures};
+use super::plan::ALL_CONDITIONS;
+use crate::catalogue::{Measure, MeasureCheck, all_measures};
 use crate::probes;
 use crate::registers::kinds;
 use crate::types::MeasureClass;
@@ -20,12 +20,12 @@ const OWNERS: [&str; 8] = ["ciso", "dpo", "cto", "cio", "sre", "soc", "facilitie
 /// The clauses of ISO/IEC 27001:2022 Annex A, each with the number of its controls.
 const ANNEX_A: [(u32, u32); 4] = [(5, 37), (6, 8), (7, 14), (8, 34)];
 
-fn all() -> impl Iterator<Item = &'static Measure> {
-    measures().map(|(_, measure)| measure)
+fn each_measure() -> impl Iterator<Item = &'static Measure> {
+    all_measures().map(|(_, measure)| measure)
 }
 
-fn checks() -> impl Iterator<Item = &'static Check> {
-    all().flat_map(|measure| &measure.checks)
+fn each_check() -> impl Iterator<Item = &'static MeasureCheck> {
+    each_measure().flat_map(|measure| &measure.checks)
 }
 
 /// Asserts that each name is defined once and used, and that no other is used.
@@ -39,19 +39,20 @@ fn assert_same(defined: &[&str], used: &BTreeSet<&str>) {
 }
 
 #[test]
-fn the_catalogue_has_the_134_measures_in_order() {
-    let wanted: Vec<String> = IDS.split_whitespace().map(|id| format!("tom-{id}")).collect();
-    assert_eq!(wanted.iter().collect::<BTreeSet<_>>().len(), 134);
-    assert_eq!(all().map(|measure| measure.id.clone()).collect::<Vec<_>>(), wanted);
+fn catalogue_has_134_measures_in_order() {
+    let expected: Vec<String> = IDS.split_whitespace().map(|id| format!("tom-{id}")).collect();
+    assert_eq!(expected.iter().collect::<BTreeSet<_>>().len(), 134);
+    assert_eq!(each_measure().map(|measure| measure.id.clone()).collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn each_measure_has_words_an_owner_and_controls_of_annex_a() {
+fn measures_have_texts_owner_and_iso_controls() {
     let is_control = |id: &String| {
         ANNEX_A.iter().any(|(clause, count)| (1..=*count).any(|number| *id == format!("A.{clause}.{number}")))
     };
-    let is_article = |id: &String| id.split('(').next().unwrap().parse::<u8>().is_ok_and(|one| (1..=99).contains(&one));
-    for measure in all() {
+    let is_article =
+        |id: &String| id.split('(').next().unwrap().parse::<u8>().is_ok_and(|article| (1..=99).contains(&article));
+    for measure in each_measure() {
         let id = &measure.id;
         assert!([&measure.title, &measure.text, &measure.carried_by].iter().all(|text| !text.is_empty()), "{id}");
         assert!(OWNERS.contains(&measure.owner.as_str()) && measure.freshness_ms > 0, "{id}");
@@ -61,51 +62,51 @@ fn each_measure_has_words_an_owner_and_controls_of_annex_a() {
 }
 
 #[test]
-fn each_measure_has_checks_and_none_is_enforced_by_registers_alone() {
-    for measure in all() {
-        let is_attested_only = measure.checks.iter().all(|check| matches!(check, Check::Register { .. }));
+fn enforced_measures_need_more_than_registers() {
+    for measure in each_measure() {
+        let is_attested_only = measure.checks.iter().all(|check| matches!(check, MeasureCheck::Register { .. }));
         assert!(!measure.checks.is_empty(), "{}", measure.id);
         assert!(measure.class != MeasureClass::Enforced || !is_attested_only, "{}", measure.id);
     }
 }
 
 #[test]
-fn no_measure_needs_evidence_sooner_than_its_deadline_asks_for_it() {
-    for measure in all() {
+fn evidence_is_due_before_measure_goes_stale() {
+    for measure in each_measure() {
         for check in &measure.checks {
-            if let Check::Register { register, topic: Some(topic), .. } = check {
-                let asked_ms = kinds::find(register).unwrap().topic(topic).unwrap().freshness_ms;
-                assert!(asked_ms <= measure.freshness_ms, "{}: {topic}", measure.id);
+            if let MeasureCheck::Register { register, topic: Some(topic), .. } = check {
+                let topic_freshness_ms = kinds::find_kind(register).unwrap().topic(topic).unwrap().freshness_ms;
+                assert!(topic_freshness_ms <= measure.freshness_ms, "{}: {topic}", measure.id);
             }
         }
     }
 }
 
 #[test]
-fn the_conditions_are_those_that_measures_name() {
-    let defined: Vec<&str> = CONDITIONS.into_iter().flatten().map(|condition| condition.name).collect();
-    let used = checks().filter_map(|check| match check {
-        Check::Condition { condition } => Some(condition.as_str()),
+fn conditions_match_catalogue() {
+    let defined: Vec<&str> = ALL_CONDITIONS.into_iter().flatten().map(|condition| condition.name).collect();
+    let used = each_check().filter_map(|check| match check {
+        MeasureCheck::Condition { condition } => Some(condition.as_str()),
         _ => None,
     });
     assert_same(&defined, &used.collect());
 }
 
 #[test]
-fn the_probes_are_those_that_measures_name() {
-    let defined: Vec<&str> = probes::all().iter().map(|probe| probe.name.as_str()).collect();
-    let used = checks().filter_map(|check| match check {
-        Check::Probe { probe } => Some(probe.as_str()),
+fn probes_match_catalogue() {
+    let defined: Vec<&str> = probes::all_probes().iter().map(|probe| probe.name.as_str()).collect();
+    let used = each_check().filter_map(|check| match check {
+        MeasureCheck::Probe { probe } => Some(probe.as_str()),
         _ => None,
     });
     assert_same(&defined, &used.collect());
 }
 
 #[test]
-fn checks_of_registers_name_kinds_fields_and_topics_that_exist() {
-    for check in checks() {
-        let Check::Register { register, only, topic, of_tenants, .. } = check else { continue };
-        let kind = kinds::find(register).unwrap_or_else(|| panic!("there is no such kind: {check:?}"));
+fn register_checks_name_existing_fields_and_topics() {
+    for check in each_check() {
+        let MeasureCheck::Register { register, only, topic, of_tenants, .. } = check else { continue };
+        let kind = kinds::find_kind(register).unwrap_or_else(|| panic!("there is no such kind: {check:?}"));
         assert!(topic.as_ref().is_none_or(|topic| kind.topic(topic).is_some()), "{check:?}");
         assert!(!(*of_tenants && kind.is_platform_only), "{check:?}");
         let is_possible = |(field, value): (&String, &String)| {
@@ -116,19 +117,19 @@ fn checks_of_registers_name_kinds_fields_and_topics_that_exist() {
 }
 
 #[test]
-fn each_enforced_measure_has_a_break_that_one_of_its_checks_must_notice() {
+fn each_enforced_measure_has_planted_break() {
     let table: toml::Table = include_str!("../../../../cluster/controls/sample/breaks.toml").parse().unwrap();
     let mut unbroken: BTreeSet<_> =
-        all().filter(|one| one.class == MeasureClass::Enforced).map(|one| &one.id).collect();
+        each_measure().filter(|measure| measure.class == MeasureClass::Enforced).map(|measure| &measure.id).collect();
     let stages = ["careless", "operator"]
         .into_iter()
         .flat_map(|name| table[name].as_array().unwrap())
         .chain([&table["planted"]]);
     for row in stages.flat_map(|stage| stage.as_array().unwrap()) {
         for id in row["measures"].as_str().unwrap().split(' ') {
-            let measure = crate::catalogue::measure(id).unwrap();
+            let measure = crate::catalogue::find_measure(id).unwrap();
             assert!(
-                measure.checks.iter().any(|check| Some(&*super::plan::name(check)) == row["check"].as_str()),
+                measure.checks.iter().any(|check| Some(&*super::plan::check_name(check)) == row["check"].as_str()),
                 "{id}: {row}"
             );
             unbroken.remove(&measure.id);

@@ -1,7 +1,7 @@
 //! Conditions on the topology: copies, running changes, removed nodes and certificates.
 
-use super::outcome::day;
-use crate::condition::{Condition, Facts, Finding, Test};
+use super::outcome::format_day;
+use crate::condition::{AssessmentContext, Condition, ConditionTest, Finding};
 use model::duration::DAY_MS;
 use model::register::safeguard;
 use model::topology::{KeyDestruction, NodeState, REPLICATION_FACTOR, RegionState};
@@ -13,109 +13,114 @@ const CHANGE_MS_MAX: u64 = DAY_MS;
 /// The time within which the disk of a node that could not destroy its key has to be destroyed.
 const DISPOSAL_MS_MAX: u64 = 30 * DAY_MS;
 
-pub(crate) const ALL: &[Condition] = &[
+pub(crate) const CONDITIONS: &[Condition] = &[
     Condition {
         name: "keys-rotated",
-        holds: "Every node replaces its store key each quarter.",
-        next: "Turn the safeguard `baseline` on; `holdfast keys status` names the nodes that lag.",
-        test: Test::Cluster(keys_rotated),
+        claim: "Every node replaces its store key each quarter.",
+        remedy: "Turn the safeguard `baseline` on; `holdfast keys status` names the nodes that lag.",
+        test: ConditionTest::Cluster(check_keys_rotated),
     },
     Condition {
         name: "copies",
-        holds: "The layout gives each group three copies in each region, in different racks as far as there are any.",
-        next: "Give each region three nodes, and run `holdfast cluster rebalance`.",
-        test: Test::Cluster(|facts| copies(&facts.control.topology)),
+        claim: "The layout gives each group three copies in each region, in different racks as far as there are any.",
+        remedy: "Give each region three nodes, and run `holdfast cluster rebalance`.",
+        test: ConditionTest::Cluster(|ctx| check_copies(&ctx.control.topology)),
     },
     Condition {
         name: "topology-settled",
-        holds: "No change of the topology has run for more than a day, and no region is fenced.",
-        next: "See what `holdfast cluster nodes` waits for, and mend it or cancel the change. Unfence or forget a \
+        claim: "No change of the topology has run for more than a day, and no region is fenced.",
+        remedy: "See what `holdfast cluster nodes` waits for, and mend it or cancel the change. Unfence or forget a \
                fenced region.",
-        test: Test::Cluster(|facts| settled(&facts.control.topology, facts.now_ms)),
+        test: ConditionTest::Cluster(|ctx| check_settled(&ctx.control.topology, ctx.now_ms)),
     },
     Condition {
         name: "removed-nodes",
-        holds: "Every removed node has destroyed its key, or a person has recorded the destruction of its disk.",
-        next: "Destroy the disk, and run `holdfast cluster record-destruction NODE --evidence TEXT`.",
-        test: Test::Cluster(|facts| removed_nodes(&facts.control.topology, facts.now_ms)),
+        claim: "Every removed node has destroyed its key, or a person has recorded the destruction of its disk.",
+        remedy: "Destroy the disk, and run `holdfast cluster record-destruction NODE --evidence TEXT`.",
+        test: ConditionTest::Cluster(|ctx| check_removed_nodes(&ctx.control.topology, ctx.now_ms)),
     },
     Condition {
         name: "certificates-renew",
-        holds: "The cluster has an authority that renews the nodes' certificates, and knows the key of each node.",
-        next: "Run `holdfast cluster adopt`, and start the nodes that are down.",
-        test: Test::Cluster(|facts| renewal(&facts.control.topology)),
+        claim: "The cluster has an authority that renews the nodes' certificates, and knows the key of each node.",
+        remedy: "Run `holdfast cluster adopt`, and start the nodes that are down.",
+        test: ConditionTest::Cluster(|ctx| check_certificate_renewal(&ctx.control.topology)),
     },
     Condition {
         name: "recovery-point",
-        holds: "A tenant that has chosen to enforce its recovery point has two regions that serve, and a limit that \
+        claim: "A tenant that has chosen to enforce its recovery point has two regions that serve, and a limit that \
                 meets the targets of its assets.",
-        next: "Give the tenant another region with `holdfast tenants move`: until then its writes are refused. If the \
+        remedy: "Give the tenant another region with `holdfast tenants move`: until then its writes are refused. If the \
                limit is too high, run `holdfast bia apply FILE` again.",
-        test: Test::Tenant(recovery_point),
+        test: ConditionTest::Tenant(check_recovery_point),
     },
 ];
 
 /// Returns the number of failure domains of some nodes. A node without a rack is one of its own.
-fn domains(topology: &Topology, nodes: &[NodeId]) -> usize {
+fn failure_domain_count(topology: &Topology, nodes: &[NodeId]) -> usize {
     let racks: Vec<&String> = nodes.iter().filter_map(|node| topology.members.get(node)?.rack.as_ref()).collect();
     nodes.len() - racks.len() + racks.iter().collect::<BTreeSet<_>>().len()
 }
 
-fn copies(topology: &Topology) -> Finding {
-    let mut least = None;
-    for ((region, group), voters) in topology.layout.replicas.iter().filter(|((of, _), _)| topology.is_serving(*of)) {
+fn check_copies(topology: &Topology) -> Finding {
+    let mut fewest_copies = None;
+    for ((region, group), voters) in
+        topology.layout.replicas.iter().filter(|((region_id, _), _)| topology.is_serving(*region_id))
+    {
         let mut active = topology.nodes_in(*region);
         active.retain(|node| topology.node_state(*node) == Some(NodeState::Active));
         let name = || format!("group {} of {}", group.get(), topology.region_name(*region));
         if voters.len() < REPLICATION_FACTOR {
             return Finding::failed(format!("copies of {}: {}", name(), voters.len()));
         }
-        if domains(topology, voters) < domains(topology, &active).min(REPLICATION_FACTOR) {
+        if failure_domain_count(topology, voters) < failure_domain_count(topology, &active).min(REPLICATION_FACTOR) {
             return Finding::failed(format!("copies of {} share a rack", name()));
         }
-        least = least.into_iter().chain([voters.len()]).min();
+        fewest_copies = fewest_copies.into_iter().chain([voters.len()]).min();
     }
-    match least {
+    match fewest_copies {
         Some(count) => Finding::passed(format!("copies of each group in each region: at least {count}")),
         None => Finding::missing("no region serves"),
     }
 }
 
-fn settled(topology: &Topology, now_ms: u64) -> Finding {
+fn check_settled(topology: &Topology, now_ms: u64) -> Finding {
     let mut states = topology.regions.iter();
     if let Some((region, _)) = states.find(|(_, state)| matches!(state, RegionState::Fenced { .. })) {
         return Finding::failed(format!("region {} is fenced", topology.region_name(*region)));
     }
     // The title of a change may name a tenant.
     match topology.running.as_ref().filter(|running| now_ms.saturating_sub(running.started_ms) > CHANGE_MS_MAX) {
-        Some(running) => Finding::failed(format!("change {} has run since {}", running.id, day(running.started_ms))),
+        Some(running) => {
+            Finding::failed(format!("change {} has run since {}", running.id, format_day(running.started_ms)))
+        }
         None => Finding::passed("no change is overdue, and no region is fenced"),
     }
 }
 
-fn removed_nodes(topology: &Topology, now_ms: u64) -> Finding {
-    let all = &topology.former_nodes;
-    let readable = all.values().filter(|node| !node.destruction.as_ref().is_some_and(KeyDestruction::is_effective));
+fn check_removed_nodes(topology: &Topology, now_ms: u64) -> Finding {
+    let removed = &topology.former_nodes;
+    let readable = removed.values().filter(|node| !node.destruction.as_ref().is_some_and(KeyDestruction::is_effective));
     let Some(oldest) = readable.min_by_key(|node| node.removed_ms) else {
-        return Finding::passed(format!("removed nodes: {}, none without a record of destruction", all.len()));
+        return Finding::passed(format!("removed nodes: {}, none without a record of destruction", removed.len()));
     };
-    let detail = format!("{} was removed on {}, and its disk may be readable", oldest.name, day(oldest.removed_ms));
+    let detail =
+        format!("{} was removed on {}, and its disk may be readable", oldest.name, format_day(oldest.removed_ms));
     let is_overdue = now_ms.saturating_sub(oldest.removed_ms) > DISPOSAL_MS_MAX;
     if is_overdue { Finding::failed(detail) } else { Finding::missing(detail) }
 }
 
-fn keys_rotated(facts: &Facts<'_>) -> Finding {
-    let Some(due_ms) = facts.control.rotation_due_ms() else { return Finding::missing("no rotation is scheduled") };
-    let pending = facts.control.topology.members.keys().flat_map(|node| facts.control.rotations_due(*node));
+fn check_keys_rotated(ctx: &AssessmentContext<'_>) -> Finding {
+    let Some(due_ms) = ctx.control.rotation_due_ms() else { return Finding::missing("no rotation is scheduled") };
+    let pending = ctx.control.topology.members.keys().flat_map(|node| ctx.control.rotations_due(*node));
     match pending.map(|(_, rotation)| rotation.at_ms).fold(due_ms, u64::min) {
-        since_ms if since_ms + 7 * DAY_MS < facts.now_ms => {
-            Finding::failed(format!("a rotation is due since {}", day(since_ms)))
+        since_ms if since_ms + 7 * DAY_MS < ctx.now_ms => {
+            Finding::failed(format!("a rotation is due since {}", format_day(since_ms)))
         }
-        _ => Finding::passed(format!("the next rotation is on {}", day(due_ms))),
+        _ => Finding::passed(format!("the next rotation is on {}", format_day(due_ms))),
     }
 }
 
-fn renewal(topology: &Topology) -> Finding {
+fn check_certificate_renewal(topology: &Topology) -> Finding {
     let trust = &topology.trust;
     if trust.online.is_empty() {
         return Finding::missing("the cluster has no online authority, so certificates are renewed by hand");
@@ -126,14 +131,14 @@ fn renewal(topology: &Topology) -> Finding {
     }
 }
 
-fn recovery_point(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
-    let Some(choice) = facts.control.safeguard(tenant.id, safeguard::RECOVERY_POINT) else {
+fn check_recovery_point(ctx: &AssessmentContext<'_>, tenant: &Tenant) -> Finding {
+    let Some(choice) = ctx.control.safeguard(tenant.id, safeguard::RECOVERY_POINT) else {
         return Finding::passed("not chosen: writes go on however far the other regions lag");
     };
-    if tenant.allowed_regions.iter().filter(|region| facts.control.topology.is_serving(**region)).count() < 2 {
+    if tenant.allowed_regions.iter().filter(|region| ctx.control.topology.is_serving(**region)).count() < 2 {
         return Finding::failed("no second region serves, so writes are refused");
     }
-    let (limit_ms, target_ms) = crate::continuity::limit_and_target_ms(facts.node, tenant).unwrap_or_default();
+    let (limit_ms, target_ms) = crate::continuity::limit_and_target_ms(ctx.node, tenant).unwrap_or_default();
     if limit_ms > target_ms {
         return Finding::failed(format!("the limit is {limit_ms} ms, but an asset may lose only {target_ms} ms"));
     }
@@ -158,28 +163,28 @@ mod tests {
     }
 
     #[test]
-    fn too_few_copies_fail_and_so_does_a_shared_rack_while_another_is_free() {
+    fn few_copies_or_avoidable_rack_sharing_fail() {
         let state = |racks: [&str; 4], voters: &[u64]| {
             let mut topology = four_nodes();
             for (member, rack) in topology.members.values_mut().zip(racks) {
                 member.rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
             }
             *topology.layout.replicas.values_mut().next().unwrap() = voters.iter().copied().map(NodeId::new).collect();
-            copies(&topology).state
+            check_copies(&topology).state
         };
         assert_eq!([state([""; 4], &[1, 2, 3]), state([""; 4], &[1, 2])], [Passed, Failed]);
-        let three = ["a", "a", "b", "c"];
-        assert_eq!([state(three, &[1, 3, 4]), state(three, &[1, 2, 3])], [Passed, Failed]);
+        let three_racks = ["a", "a", "b", "c"];
+        assert_eq!([state(three_racks, &[1, 3, 4]), state(three_racks, &[1, 2, 3])], [Passed, Failed]);
         assert_eq!(state(["a", "a", "b", "b"], &[1, 2, 3]), Passed);
     }
 
     #[test]
-    fn a_removed_node_needs_a_destroyed_key_or_disk() {
+    fn removed_node_needs_destroyed_key_or_disk() {
         let state = |destruction, now_ms| {
             let mut topology = four_nodes();
             let former = FormerNode { name: "n9".into(), region: "eu".into(), removed_ms: 0, destruction };
             topology.former_nodes.insert(NodeId::new(9), former);
-            removed_nodes(&topology, now_ms).state
+            check_removed_nodes(&topology, now_ms).state
         };
         let reported = |keys: Vec<String>| Some(KeyDestruction::Reported { at_ms: 0, keys });
         assert_eq!([state(None, DAY_MS), state(None, 31 * DAY_MS)], [Missing, Failed]);

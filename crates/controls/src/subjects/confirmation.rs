@@ -15,20 +15,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits until the audit log of a node's control plane has this size.
 #[derive(Serialize, Deserialize)]
-struct Confirm(u64);
+struct ConfirmRequest(u64);
 
-impl Call for Confirm {
+impl Call for ConfirmRequest {
     const NAME: &'static str = "subjects.confirm";
     const TIMEOUT: Duration = Duration::from_secs(3);
     const CROSSES_REGIONS: bool = true;
     type Response = ();
 }
 
-pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, |node, _: Peer, Confirm(size)| async move {
-        let until = Instant::now() + Confirm::TIMEOUT;
+pub(super) fn register_calls(calls: &mut CallRegistry, node: &Arc<Node>) {
+    calls.register(node, |node, _: Peer, ConfirmRequest(size)| async move {
+        let deadline = Instant::now() + ConfirmRequest::TIMEOUT;
         while node.control.machine.audit_head().0 < size {
-            (Instant::now() < until).then_some(())?;
+            (Instant::now() < deadline).then_some(())?;
             sleep(POLL_INTERVAL).await;
         }
         Some(())
@@ -38,14 +38,14 @@ pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
 /// Returns the regions in which no majority has this node's control plane. A minority serves nothing by itself.
 pub(super) async fn lagging_regions(node: &Node, tenant: &Tenant) -> Vec<String> {
     let cluster = node.cluster();
-    let request = Confirm(node.control.machine.audit_head().0);
+    let request = ConfirmRequest(node.control.machine.audit_head().0);
     let regions = cluster.regions.iter().filter(|region| tenant.allows_region(region.id));
-    let asked: Vec<_> = regions.map(|region| lagging(node, region, &request)).collect();
-    join_all(asked).await.into_iter().flatten().collect()
+    let pending: Vec<_> = regions.map(|region| name_if_lagging(node, region, &request)).collect();
+    join_all(pending).await.into_iter().flatten().collect()
 }
 
-async fn lagging(node: &Node, region: &Region, request: &Confirm) -> Option<String> {
-    let asked: Vec<_> = region.nodes.iter().map(|one| node.call(one.id, request)).collect();
-    let confirmed = join_all(asked).await.into_iter().flatten().count();
+async fn name_if_lagging(node: &Node, region: &Region, request: &ConfirmRequest) -> Option<String> {
+    let pending: Vec<_> = region.nodes.iter().map(|member| node.call(member.id, request)).collect();
+    let confirmed = join_all(pending).await.into_iter().flatten().count();
     (2 * confirmed <= region.nodes.len()).then(|| region.name.clone())
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a search replaces only its own result; it never changes which records people have added or removed.
 
-use crate::types::{MatchState, SubjectAct};
+use crate::types::{MatchState, SubjectStepInput};
 use api::ApiResult;
 use api::problem::Problem;
 use machine::control::ControlState;
@@ -17,21 +17,21 @@ use store::types::{MatchPlace, MatchReason};
 use tokio::time::Instant;
 
 /// The field of the entry. It has the key of the hashes, so no route shows it.
-const FIELD: &str = "search";
+const SEARCH_FIELD: &str = "search";
 
 /// The searches that wait on this node for their step to be sent again, by tenant and request.
-pub(super) type Searches = Mutex<BTreeMap<(TenantId, String), Running>>;
+pub(super) type PausedSearches = Mutex<BTreeMap<(TenantId, String), PausedSearch>>;
 
-pub(super) struct Running {
+pub(super) struct PausedSearch {
     /// The step, and the version of the request that it changes.
-    pub step: (SubjectAct, u64),
-    pub matches: Matches,
+    pub step: (SubjectStepInput, u64),
+    pub matches: RequestMatches,
     pub search: PersonSearch,
-    pub paused: Instant,
+    pub paused_at: Instant,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Match {
+pub(super) struct RecordMatch {
     pub table: TableId,
     pub key: String,
     pub field: String,
@@ -42,7 +42,7 @@ pub(super) struct Match {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Matches {
+pub(super) struct RequestMatches {
     pub person: Fingerprints,
     pub searched_ms: u64,
     /// The records that people have added and removed. A search changes neither.
@@ -50,71 +50,72 @@ pub(super) struct Matches {
     pub removed: KeysByTable,
     /// The keys that the request has erased. Other records may still refer to them.
     pub erased: KeysByTable,
-    pub found: Vec<Match>,
+    pub found: Vec<RecordMatch>,
     pub remains: Vec<ResidualData>,
     pub unsearched: BTreeSet<String>,
 }
 
-impl Matches {
-    pub fn of(request: &RegisterEntry) -> Self {
+impl RequestMatches {
+    pub fn from_request(request: &RegisterEntry) -> Self {
         let added = || serde_json::from_str(request.field("records")).unwrap_or_default();
-        serde_json::from_str(request.field(FIELD)).unwrap_or_else(|_| Self { added: added(), ..Self::default() })
+        serde_json::from_str(request.field(SEARCH_FIELD)).unwrap_or_else(|_| Self { added: added(), ..Self::default() })
     }
 
     /// Returns a request's content with these matches.
-    pub fn stored_in(&self, request: &RegisterEntry) -> EntryContent {
+    pub fn to_content(&self, request: &RegisterEntry) -> EntryContent {
         let mut content = request.content.clone();
-        content.fields.insert("records".into(), serde_json::json!(self.included()).to_string());
-        content.fields.remove(FIELD);
+        content.fields.insert("records".into(), serde_json::json!(self.included_keys()).to_string());
+        content.fields.remove(SEARCH_FIELD);
         if self.person.has_values || !self.removed.is_empty() {
-            content.fields.insert(FIELD.into(), serde_json::to_string(self).expect("map keys are table ids"));
+            content.fields.insert(SEARCH_FIELD.into(), serde_json::to_string(self).expect("map keys are table ids"));
         }
         content
     }
 
-    pub fn id(&self, one: &Match) -> String {
-        format!("{:010x}", terms::name_hash(&self.person, one.table, &one.key) >> 88)
+    pub fn match_id(&self, record_match: &RecordMatch) -> String {
+        format!("{:010x}", terms::name_hash(&self.person, record_match.table, &record_match.key) >> 88)
     }
 
-    pub fn included(&self) -> KeysByTable {
-        let mut all = self.added.clone();
-        for one in self.found.iter().filter(|one| one.state == MatchState::Included) {
-            insert_key(&mut all, one.table, &one.key);
+    pub fn included_keys(&self) -> KeysByTable {
+        let mut result = self.added.clone();
+        for record_match in self.found.iter().filter(|record_match| record_match.state == MatchState::Included) {
+            insert_key(&mut result, record_match.table, &record_match.key);
         }
-        all
+        result
     }
 
     /// Returns the included keys in all copies and restores of their tables too, dropped or not.
-    pub fn covered(&self, control: &ControlState, tenant: TenantId) -> KeysByTable {
-        let included = self.included();
-        let mut all = KeysByTable::new();
-        let source =
-            |table: &TableId| control.table_sources.get(&(tenant, *table)).map(|of| of.table).filter(|of| of < table);
+    pub fn covered_keys(&self, control: &ControlState, tenant: TenantId) -> KeysByTable {
+        let included = self.included_keys();
+        let mut result = KeysByTable::new();
+        let source = |table: &TableId| {
+            control.table_sources.get(&(tenant, *table)).map(|origin| origin.table).filter(|origin| origin < table)
+        };
         for (table, key) in iter_keys(&included) {
             for related in control.related_tables(tenant, table) {
                 // A copy that was made after the search follows the decision about its source.
-                let mut lineage =
-                    std::iter::successors(Some(related), source).take_while(|of| !contains_key(&included, *of, key));
-                if !lineage.any(|of| contains_key(&self.removed, of, key)) {
-                    insert_key(&mut all, related, key);
+                let mut lineage = std::iter::successors(Some(related), source)
+                    .take_while(|origin| !contains_key(&included, *origin, key));
+                if !lineage.any(|origin| contains_key(&self.removed, origin, key)) {
+                    insert_key(&mut result, related, key);
                 }
             }
         }
-        all
+        result
     }
 
     /// Returns the records from which a search starts.
-    pub fn seeds(&self) -> KeysByTable {
-        let mut all = self.added.clone();
+    pub fn seed_keys(&self) -> KeysByTable {
+        let mut result = self.added.clone();
         for (table, key) in iter_keys(&self.erased).filter(|(table, key)| !contains_key(&self.removed, *table, key)) {
-            insert_key(&mut all, table, key);
+            insert_key(&mut result, table, key);
         }
-        all
+        result
     }
 
     /// Records an erasure. A record that gets one of its keys later is another one, about which nobody has decided.
-    pub fn note_erased(&mut self) {
-        for (table, keys) in self.included() {
+    pub fn mark_erased(&mut self) {
+        for (table, keys) in self.included_keys() {
             self.erased.entry(table).or_default().extend(keys);
         }
         self.added.clear();
@@ -129,21 +130,21 @@ impl Matches {
     }
 
     /// Replaces the result. Removed matches stay listed, so that they can be added again.
-    pub fn take(&mut self, PersonSearchResult { hits, remains, unsearched, .. }: PersonSearchResult) {
-        self.found.retain(|one| contains_key(&self.removed, one.table, &one.key));
-        self.found.iter_mut().for_each(|one| one.state = MatchState::Removed);
+    pub fn replace_result(&mut self, PersonSearchResult { hits, remains, unsearched, .. }: PersonSearchResult) {
+        self.found.retain(|record_match| contains_key(&self.removed, record_match.table, &record_match.key));
+        self.found.iter_mut().for_each(|record_match| record_match.state = MatchState::Removed);
         for ((table, key), hit) in hits {
             let exists = hit.exists;
-            let seen = hit.evidence;
-            let is_reused = seen.reason == MatchReason::Named && seen.field == "key" && exists;
-            let is_open = (seen.is_doubtful || is_reused) && !contains_key(&self.added, table, &key);
-            let state = if is_open { MatchState::Undecided } else { MatchState::Included };
-            self.found.push(Match {
+            let evidence = hit.evidence;
+            let is_reused = evidence.reason == MatchReason::Named && evidence.field == "key" && exists;
+            let is_undecided = (evidence.is_doubtful || is_reused) && !contains_key(&self.added, table, &key);
+            let state = if is_undecided { MatchState::Undecided } else { MatchState::Included };
+            self.found.push(RecordMatch {
                 table,
                 key,
-                field: seen.field,
-                place: seen.place,
-                reason: seen.reason,
+                field: evidence.field,
+                place: evidence.place,
+                reason: evidence.reason,
                 state,
                 exists,
             });
@@ -152,19 +153,19 @@ impl Matches {
         self.unsearched = unsearched;
     }
 
-    pub fn undecided(&self) -> usize {
-        self.found.iter().filter(|one| one.state == MatchState::Undecided).count()
+    pub fn undecided_count(&self) -> usize {
+        self.found.iter().filter(|record_match| record_match.state == MatchState::Undecided).count()
     }
 
     pub fn require_searched(&self) -> ApiResult<()> {
-        let Some(place) = self.unsearched.first() else { return Ok(()) };
-        Err(Problem::conflict(format!("the search has left out {place}; repeat `holdfast subjects find`")))
+        let Some(location) = self.unsearched.first() else { return Ok(()) };
+        Err(Problem::conflict(format!("the search has left out {location}; repeat `holdfast subjects find`")))
     }
 
     /// Refuses a step whose result would look complete, and not be.
     pub fn require_complete(&self) -> ApiResult<()> {
         self.require_searched()?;
-        match self.undecided() {
+        match self.undecided_count() {
             0 => Ok(()),
             count => Err(Problem::conflict(format!(
                 "{count} matches are undecided: `holdfast subjects find` lists them, and `add` or `remove` decides; \

@@ -20,9 +20,9 @@ use store::records::Records;
 use store::retention::Retention;
 
 /// Registers the handlers of the requests of other nodes.
-pub fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    confirmation::register(calls, node);
-    readers::register(calls, node);
+pub fn register_calls(calls: &mut CallRegistry, node: &Arc<Node>) {
+    confirmation::register_calls(calls, node);
+    readers::register_calls(calls, node);
 }
 
 /// The handlers of data subjects' requests.
@@ -30,11 +30,11 @@ pub struct Subjects {
     node: Arc<Node>,
     records: Arc<Records>,
     retention: Arc<Retention>,
-    searches: matches::Searches,
+    paused_searches: matches::PausedSearches,
 }
 
 impl Subjects {
     pub fn new(node: Arc<Node>, records: Arc<Records>, retention: Arc<Retention>) -> Self {
-        Self { node, records, retention, searches: Default::default() }
+        Self { node, records, retention, paused_searches: Default::default() }
     }
 }

@@ -3,9 +3,9 @@
 //! Entries stay in the log that got them, so each group that has ever had the tenant is searched, a page at a time.
 
 mod search;
-mod sought;
+mod targets;
 
-pub(super) use search::register;
+pub(super) use search::register_calls;
 
 use super::{Subjects, entry};
 use crate::types::{SubjectReader, SubjectReaders, UnsearchedLog};
@@ -24,21 +24,21 @@ use model::{GroupId, RegionId, Tenant};
 use replica::Node;
 use replica::release::ReleaseGate;
 use replica::release::entries::can_read_all_tables;
-use search::Search;
+use search::ReaderSearch;
 use serde::Deserialize;
-use sought::Sought;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use targets::SearchTargets;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// The time after which a region counts as unreachable, whichever of its nodes are still to be tried.
-const REGION_TIME_MAX: Duration = Duration::from_secs(20);
+const REGION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The logs that remain to be searched, each with its next entry.
-type Positions = Vec<(RegionId, GroupId, u64)>;
+type LogPositions = Vec<(RegionId, GroupId, u64)>;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Subjects>> {
     OpenApiRouter::new().routes(routes!(subject_readers))
@@ -60,74 +60,88 @@ struct ReadersQuery {
 #[utoipa::path(get, path = "/v1/subject-requests/{id}/readers", tag = "controls", params(IdDoc, ReadersQuery),
     responses((status = 200, body = SubjectReaders)))]
 async fn subject_readers(
-    topic: State<Subjects>,
-    who: Requester,
+    subjects: State<Subjects>,
+    requester: Requester,
     id: IdPath,
     Query(query): Query<ReadersQuery>,
 ) -> ApiResult<Response> {
     if query.page_token.as_ref().is_some_and(|token| token.len() > api::limit::PAGE_TOKEN_BYTES_MAX) {
         return Err(Problem::invalid("page_token", "it is too long"));
     }
-    json(StatusCode::OK, &topic.readers(&who, &id.0, query.page_token.as_deref()).await?)
+    json(StatusCode::OK, &subjects.list_readers(&requester, &id.0, query.page_token.as_deref()).await?)
 }
 
 impl Subjects {
     /// Returns a page of the readers of a request's records.
-    pub async fn readers(&self, who: &Requester, id: &str, page_token: Option<&str>) -> ApiResult<SubjectReaders> {
+    pub async fn list_readers(
+        &self,
+        requester: &Requester,
+        id: &str,
+        page_token: Option<&str>,
+    ) -> ApiResult<SubjectReaders> {
         let node = &*self.node;
-        let gate = ReleaseGate::open(&self.node, who);
-        let (tenant, request) = permitted(node, who, id).await?;
-        let keys = entry::keys(&request);
+        let gate = ReleaseGate::open(&self.node, requester);
+        let (tenant, request) = authorize_request(node, requester, id).await?;
+        let keys = entry::record_keys(&request);
         if keys.values().all(BTreeSet::is_empty) {
             return Err(Problem::conflict("the request has no records: `holdfast subjects find` adds them"));
         }
         // Earlier pages say nothing about records that were added since.
         let parameters = [Some(id), Some(&request.version.to_string())];
-        let seal = PageSealer::new(node.page_secrets(), &who.session, "readers", &parameters);
+        let sealer = PageSealer::new(node.page_secrets(), &requester.session, "readers", &parameters);
         let mut page = SubjectReaders::default();
-        let positions = match seal.open(page_token)? {
+        let positions = match sealer.open(page_token)? {
             Some(text) => serde_json::from_str(&text).map_err(|_| Problem::invalid("page_token", "invalid token"))?,
-            None => beginning(node, &tenant, &mut page.unsearched),
+            None => initial_positions(node, &tenant, &mut page.unsearched),
         };
-        let rest = search_all(node, &Sought::of(node, &tenant, keys).await?, positions, &mut page).await;
-        page.next_page_token = (!rest.is_empty()).then(|| seal.seal(&serde_json::json!(rest).to_string()));
+        let rest = search_all(node, &SearchTargets::for_keys(node, &tenant, keys).await?, positions, &mut page).await;
+        page.next_page_token = (!rest.is_empty()).then(|| sealer.seal(&serde_json::json!(rest).to_string()));
         gate.confirm().await?;
         Ok(page)
     }
 }
 
 /// Returns a request if the session may see its readers, and audits that.
-async fn permitted(node: &Node, who: &Requester, id: &str) -> ApiResult<(Arc<Tenant>, Arc<RegisterEntry>)> {
-    let own = who.session.tenant();
+async fn authorize_request(
+    node: &Node,
+    requester: &Requester,
+    id: &str,
+) -> ApiResult<(Arc<Tenant>, Arc<RegisterEntry>)> {
+    let session_tenant = requester.session.tenant();
     let resource = format!("subject-requests/{id}/readers");
-    let tenant = node.authorize_tenant(who, &node.tenant_name(own).unwrap_or_default()).await?;
-    let request = node.control().register(own).get(entry::KIND, id).cloned();
-    if request.as_ref().is_none_or(|request| request.content.owner != who.session.account().login.as_str()) {
-        let action = if can_read_all_tables(node, &who.session) { Action::AuditRead } else { Action::TableManage };
-        node.authorize(who, action, own, &resource).await?;
+    let tenant = node.authorize_tenant(requester, &node.tenant_name(session_tenant).unwrap_or_default()).await?;
+    let request = node.control().register(session_tenant).get(entry::KIND, id).cloned();
+    if request.as_ref().is_none_or(|request| request.content.owner != requester.session.account().login.as_str()) {
+        let action =
+            if can_read_all_tables(node, &requester.session) { Action::AuditRead } else { Action::TableManage };
+        node.authorize(requester, action, session_tenant, &resource).await?;
     }
     let request = request.ok_or(Problem::not_found("request"))?;
     node.check_residency(&tenant)?;
-    node.audit_view(who, &resource).await?;
+    node.audit_view(requester, &resource).await?;
     Ok((tenant, request))
 }
 
 /// Returns the start of each log that may have entries of a tenant, and notes those that are lost.
-fn beginning(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> Positions {
+fn initial_positions(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> LogPositions {
     let control = node.control();
     let topology = node.topology();
-    let former = topology.residences.get(&tenant.id).into_iter().flat_map(|of| of.former.union(&of.leaving));
+    let former = topology
+        .residences
+        .get(&tenant.id)
+        .into_iter()
+        .flat_map(|residence| residence.former.union(&residence.leaving));
     let regions: BTreeSet<RegionId> = former.chain(&tenant.allowed_regions).copied().collect();
-    let mut positions = Positions::new();
+    let mut positions = LogPositions::new();
     for region in regions {
         if let Some(removed) = topology.former_regions.get(&region) {
-            lost.push(unsearched(node, region, "it was removed with its logs", Some(removed.removed_ms)));
+            lost.push(unsearched_log(node, region, "it was removed with its logs", Some(removed.removed_ms)));
             continue;
         }
         if control.incarnations.get(&region).is_some_and(|incarnation| *incarnation > 0) {
             let reason =
                 "it has lost its disks or was restored, and lacks the earlier reads that no backup brought back";
-            lost.push(unsearched(node, region, reason, None));
+            lost.push(unsearched_log(node, region, reason, None));
         }
         // The tenant may have been in any group.
         positions.extend(node.data_groups.keys().map(|group| (region, *group, 0)));
@@ -136,29 +150,34 @@ fn beginning(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> Pos
 }
 
 /// Adds the next part of each log to a page. Returns the logs that have more.
-async fn search_all(node: &Node, sought: &Sought, positions: Positions, page: &mut SubjectReaders) -> Positions {
-    let ask = |(region, group, next)| async move {
-        let search = Search { sought: sought.clone(), group, next };
-        let found = tokio::time::timeout(REGION_TIME_MAX, node.call_region(region, group, &search)).await;
-        (region, group, found.ok().flatten())
+async fn search_all(
+    node: &Node,
+    targets: &SearchTargets,
+    positions: LogPositions,
+    page: &mut SubjectReaders,
+) -> LogPositions {
+    let search_log = |(region, group, next)| async move {
+        let search = ReaderSearch { targets: targets.clone(), group, next };
+        let result = tokio::time::timeout(REGION_TIMEOUT, node.call_region(region, group, &search)).await;
+        (region, group, result.ok().flatten())
     };
-    let mut rest = Positions::new();
-    for (region, group, found) in join_all(positions.into_iter().map(ask)).await {
-        let Some(found) = found else {
-            page.unsearched.push(unsearched(node, region, "it does not respond", None));
+    let mut rest = LogPositions::new();
+    for (region, group, result) in join_all(positions.into_iter().map(search_log)).await {
+        let Some(result) = result else {
+            page.unsearched.push(unsearched_log(node, region, "it does not respond", None));
             continue;
         };
-        if found.purged_until_ms.is_some() {
-            page.unsearched.push(unsearched(node, region, "its entries have expired", found.purged_until_ms));
+        if result.purged_until_ms.is_some() {
+            page.unsearched.push(unsearched_log(node, region, "its entries have expired", result.purged_until_ms));
         }
-        page.readers.extend(found.readers);
-        rest.extend(found.next.map(|next| (region, group, next)));
+        page.readers.extend(result.readers);
+        rest.extend(result.next.map(|next| (region, group, next)));
     }
     SubjectReader::merge(&mut page.readers);
     page.unsearched.dedup();
     rest
 }
 
-fn unsearched(node: &Node, region: RegionId, reason: &str, until_ms: Option<u64>) -> UnsearchedLog {
+fn unsearched_log(node: &Node, region: RegionId, reason: &str, until_ms: Option<u64>) -> UnsearchedLog {
     UnsearchedLog { region: node.topology().region_name(region), reason: reason.into(), until_ms }
 }

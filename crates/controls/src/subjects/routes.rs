@@ -1,7 +1,7 @@
 //! Routes for the requests of data subjects.
 
 use super::Subjects;
-use crate::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList};
+use crate::types::{NewSubjectRequest, SubjectRequest, SubjectRequestList, SubjectStepInput};
 use api::ApiResult;
 use api::extract::{IdPath, Json, NoQuery, State};
 use api::openapi::parameters::IdDoc;
@@ -22,32 +22,32 @@ pub fn router() -> OpenApiRouter<Arc<Subjects>> {
 /// List the requests of one's own tenant's data subjects
 #[utoipa::path(get, path = "/v1/subject-requests", tag = "controls",
     responses((status = 200, body = SubjectRequestList)))]
-async fn subject_requests(topic: State<Subjects>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.list(&who).await?)
+async fn subject_requests(subjects: State<Subjects>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &subjects.list(&requester).await?)
 }
 
 /// Register the request of a data subject
 #[utoipa::path(post, path = "/v1/subject-requests", tag = "controls", request_body = NewSubjectRequest,
     responses((status = 201, body = SubjectRequest)))]
 async fn open_subject_request(
-    topic: State<Subjects>,
-    who: Requester,
+    subjects: State<Subjects>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewSubjectRequest>,
 ) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.open(&who, request.value).await?)
+    json(StatusCode::CREATED, &subjects.open(&requester, request.value).await?)
 }
 
 /// Find, add, remove, export, restrict or erase the records of a data subject, or close the request
-#[utoipa::path(post, path = "/v1/subject-requests/{id}", tag = "controls", request_body = SubjectAct, params(IdDoc),
+#[utoipa::path(post, path = "/v1/subject-requests/{id}", tag = "controls", request_body = SubjectStepInput, params(IdDoc),
     responses((status = 200, body = SubjectRequest)))]
 async fn act_on_subject_request(
-    topic: State<Subjects>,
-    who: Requester,
+    subjects: State<Subjects>,
+    requester: Requester,
     id: IdPath,
     _: NoQuery,
-    request: Json<SubjectAct>,
+    request: Json<SubjectStepInput>,
 ) -> ApiResult<Response> {
     check_reason_size(request.value.text.as_ref())?;
-    json(StatusCode::OK, &topic.act(&who, &id.0, request.value).await?)
+    json(StatusCode::OK, &subjects.handle_step(&requester, &id.0, request.value).await?)
 }

@@ -29,7 +29,7 @@ pub struct InboxItem {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct InboxSignature {
     /// The act.
-    pub act: InboxAct,
+    pub act: InboxAction,
     /// The id of the policy or site, the number of the request, grant or proposal, or the name of the log.
     pub id: String,
     /// The region of a log.
@@ -39,7 +39,8 @@ pub struct InboxSignature {
 /// The kinds of signatures, in the order in which they are best given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum InboxAct {
+#[schema(as = InboxAct)]
+pub enum InboxAction {
     /// Acknowledge a policy.
     AcknowledgePolicy,
     /// Approve a request for access.

@@ -120,7 +120,7 @@ impl ProcessingRecord {
         "differences",
     ];
     /// The general description of the measures of article 32(1).
-    const MEASURES: &'static str = "those of the statement of applicability";
+    const SECURITY_MEASURES: &'static str = "those of the statement of applicability";
 
     /// Returns a row for each activity. The cells are users' text, not escaped.
     pub fn rows(&self) -> Vec<Vec<String>> {
@@ -143,11 +143,12 @@ impl ProcessingRecord {
                 activity.safeguard.clone(),
                 activity.first_day.clone(),
                 activity.last_day.clone(),
-                Self::MEASURES.to_owned(),
+                Self::SECURITY_MEASURES.to_owned(),
                 activity.differences.join("; "),
             ]
         };
-        let all = self.tenants.iter().flat_map(|tenant| tenant.activities.iter().map(move |one| (tenant, one)));
-        all.map(|(tenant, activity)| row(tenant, activity)).collect()
+        let activities =
+            self.tenants.iter().flat_map(|tenant| tenant.activities.iter().map(move |activity| (tenant, activity)));
+        activities.map(|(tenant, activity)| row(tenant, activity)).collect()
     }
 }

@@ -63,14 +63,14 @@ pub struct UnsearchedLog {
 
 impl SubjectReader {
     /// Sorts readers, and adds up those that differ only in their numbers and times.
-    pub fn merge(all: &mut Vec<Self>) {
-        all.sort_by(|one, other| one.identity().cmp(&other.identity()));
-        all.dedup_by(|next, kept| {
-            let is_same = next.identity() == kept.identity();
+    pub fn merge(readers: &mut Vec<Self>) {
+        readers.sort_by(|left, right| left.identity().cmp(&right.identity()));
+        readers.dedup_by(|next, merged| {
+            let is_same = next.identity() == merged.identity();
             if is_same {
-                kept.reads += next.reads;
-                kept.first_ms = kept.first_ms.min(next.first_ms);
-                kept.last_ms = kept.last_ms.max(next.last_ms);
+                merged.reads += next.reads;
+                merged.first_ms = merged.first_ms.min(next.first_ms);
+                merged.last_ms = merged.last_ms.max(next.last_ms);
             }
             is_same
         });

@@ -186,7 +186,8 @@ pub struct RegisterDueList {
 
 /// The result of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RegisterImported {
+#[schema(as = RegisterImported)]
+pub struct RegisterImportResult {
     /// The number of new entries.
     pub created: u32,
     /// The number of entries that were changed or reopened.

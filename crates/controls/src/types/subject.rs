@@ -66,7 +66,8 @@ pub enum SubjectStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"step": "add", "records": {"contacts": ["c-9"]}}))]
-pub struct SubjectAct {
+#[schema(as = SubjectAct)]
+pub struct SubjectStepInput {
     /// The step.
     pub step: SubjectStep,
     /// The keys of records by table, and the names of recordings by bucket. Only the ids of their versions are stored.

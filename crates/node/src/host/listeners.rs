@@ -79,7 +79,7 @@ pub(crate) async fn run(
 ) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if !continuity::is_wanted(&node) {
+        if !continuity::needs_node_reports(&node) {
             continue;
         }
         let real = tokio::task::spawn_blocking(listening).await.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -88,7 +88,7 @@ pub(crate) async fn run(
         let finding = match real {
             Ok(real) => {
                 // The next round repeats a write that has failed.
-                let _ = continuity::publish(&node, named(&configured, &real), &backups.objectives()).await;
+                let _ = continuity::publish_node_report(&node, named(&configured, &real), &backups.objectives()).await;
                 compare(&configured, &real, is_strict)
             }
             Err(error) => Err(format!("the sockets cannot be read from /proc/self: {error}")),

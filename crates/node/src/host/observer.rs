@@ -176,7 +176,7 @@ impl Observer {
             Check::Kernel => machine::kernel("/proc/sys".as_ref()),
             Check::Sensors => blocking(|| machine::sensors("/sys/class/hwmon".as_ref())).await?,
             Check::Ports => {
-                let Some(bia) = controls::continuity::analysis(&self.node) else { return Ok(false) };
+                let Some(bia) = controls::continuity::applied_analysis(&self.node) else { return Ok(false) };
                 let allowed = bia::open_ports(&bia, &self.node.local);
                 blocking(move || listeners::of_machine(&allowed)).await??
             }

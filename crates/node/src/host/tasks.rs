@@ -59,7 +59,7 @@ pub(crate) async fn notify(node: Arc<Node>, sinks: NotificationSinks) {
     loop {
         let notifying = async {
             let of_access = notifications::run(Arc::clone(&node), sinks.current());
-            futures::future::join(of_access, reminders::notify(Arc::clone(&node), sinks.current())).await;
+            futures::future::join(of_access, reminders::run_notifications(Arc::clone(&node), sinks.current())).await;
             std::future::pending::<()>().await;
         };
         tokio::select! {

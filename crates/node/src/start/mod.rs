@@ -180,7 +180,9 @@ impl Running {
         });
         let topics = Topics::new(&node, &start.settings);
         let weak = std::sync::Weak::clone(router.topics.get_or_init(|| Arc::downgrade(&topics)));
-        topics.prober.connect(move || weak.upgrade().map(|topics| crate::http::router(&topics, Default::default()).0));
+        topics.prober.set_router_factory(move || {
+            weak.upgrade().map(|topics| crate::http::router(&topics, Default::default()).0)
+        });
         tasks.spawn(groups.follow(Arc::clone(&node)));
         tasks.spawn(router.observe_zones(Arc::clone(&node)));
         if may_be_rolled_back {
@@ -225,8 +227,8 @@ impl Running {
         self.tasks.spawn(retention::task::run(Arc::clone(&self.topics.retention)));
         self.tasks.spawn(erasure::follow_up::run(Arc::clone(&self.topics.retention)));
         self.tasks.spawn(erasure::task::run(Arc::clone(&self.topics.retention)));
-        self.tasks.spawn(controls::deadlines::reminders::run(Arc::clone(node)));
-        self.tasks.spawn(controls::processing::upkeep::run(Arc::clone(node)));
+        self.tasks.spawn(controls::deadlines::reminders::run_audit_reminders(Arc::clone(node)));
+        self.tasks.spawn(controls::processing::maintenance::run(Arc::clone(node)));
         self.tasks.spawn(controls::reports::countersign::run(Arc::clone(node)));
         let (tasks, following) = Arc::clone(&self.topics).follow_leased_tasks(settings);
         self.tasks.spawn(following);

@@ -11,8 +11,8 @@ use api::extract::{NoQuery, State};
 use api::response::json;
 use api::types::Requester;
 use axum::response::Response;
-use controls::deadlines::view::{self as deadlines, Line};
-use controls::status::routes::own_assessment;
+use controls::deadlines::view::{self as deadlines, DeadlineLine};
+use controls::status::routes::session_assessment;
 use controls::types::{Assessment, MeasureState};
 use futures::future::{join_all, join3};
 use http::StatusCode;
@@ -48,13 +48,13 @@ pub fn router() -> OpenApiRouter<Arc<Examiner>> {
 async fn status_report(topic: State<Examiner>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     let node = &topic.node;
     let mut found = Findings::about(None);
-    let mut scope = if deadlines::sees_tenant(node, &who) { StatusScope::Tenant } else { StatusScope::Own };
+    let mut scope = if deadlines::sees_all_deadlines(node, &who) { StatusScope::Tenant } else { StatusScope::Own };
     let lines = if node.capability(&who.session).check_tenant(Action::ClusterRead, TenantId::PLATFORM).is_ok() {
         node.authorize(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
         scope = StatusScope::Cluster;
         // A region without a quorum cannot audit the read, and its state is needed most then.
-        let assessment = own_assessment(&topic.assessor, &who);
-        let lines = deadlines::lines(node, &who);
+        let assessment = session_assessment(&topic.assessor, &who);
+        let lines = deadlines::deadline_lines(node, &who);
         let ((), assessment, lines) = join3(examine(&topic, &mut found), assessment, lines).await;
         measures(&mut found, assessment);
         lines
@@ -66,20 +66,22 @@ async fn status_report(topic: State<Examiner>, who: Requester, _: NoQuery) -> Ap
         let whose = if scope == StatusScope::Tenant { "your tenant's" } else { "your own" };
         let text = format!("only {whose} deadlines: this login may not examine the cluster");
         found.add(level, "scope", text, "for the cluster, use a login with the role platform-admin, soc or auditor");
-        deadlines::lines(node, &who).await?
+        deadlines::deadline_lines(node, &who).await?
     };
     if lines.is_empty() {
         found.otherwise_well(DEADLINES, format!("nothing is due within {} days", deadlines::WARNING_DAYS));
     }
     let mut findings = merge(found.all);
-    findings.extend(lines.into_iter().map(|Line { kind, text, due_ms, is_urgent, next }| StatusFinding {
-        level: if is_urgent { Warning } else { StatusLevel::Ok },
-        area: DEADLINES.into(),
-        places: Vec::new(),
-        text,
-        next,
-        due_ms: Some(due_ms),
-        kind: Some(kind.into()),
+    findings.extend(lines.into_iter().map(|DeadlineLine { kind, text, due_ms, is_urgent, command: next }| {
+        StatusFinding {
+            level: if is_urgent { Warning } else { StatusLevel::Ok },
+            area: DEADLINES.into(),
+            places: Vec::new(),
+            text,
+            next,
+            due_ms: Some(due_ms),
+            kind: Some(kind.into()),
+        }
     }));
     findings.sort_by_key(|one| one.level);
     let level = findings.first().map_or(Unknown, |worst| worst.level);

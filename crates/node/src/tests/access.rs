@@ -72,7 +72,7 @@ async fn a_deadline_reaches_its_person_once() {
     let mail = Scripted::file();
     let fixture = Fixture::start(vec![mail.clone()]).await;
     let mut tasks = JoinSet::new();
-    tasks.spawn(controls::deadlines::reminders::notify(Arc::clone(&fixture.node), vec![mail.clone()]));
+    tasks.spawn(controls::deadlines::reminders::run_notifications(Arc::clone(&fixture.node), vec![mail.clone()]));
     fixture.organise().await;
     let sent = || {
         let all = mail.taken(Topic::Access).into_iter().filter(|one| one.to == ["carol@example.org"]);

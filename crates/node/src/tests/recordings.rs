@@ -10,7 +10,7 @@ use super::shop::draft;
 use crate::start::{Running, Start};
 use api::types::{Caller, Requester};
 use blobs::files::{Files, MemoryFiles};
-use controls::types::{NewSubjectRequest, SubjectAct, SubjectRight, SubjectStep};
+use controls::types::{NewSubjectRequest, SubjectRight, SubjectStep, SubjectStepInput};
 use futures::TryStreamExt as _;
 use iam::types::Login;
 use identity::{Account, Action, Role};
@@ -462,7 +462,7 @@ async fn the_request_of_a_data_subject_names_restricts_and_erases_recordings() {
         .open(&admin, NewSubjectRequest { id, right: SubjectRight::Erasure, received_ms: None, owner })
         .await
         .unwrap();
-    let act = |step| SubjectAct {
+    let act = |step| SubjectStepInput {
         step,
         records: [].into(),
         subjects: ["c-9".to_owned()].into(),
@@ -472,13 +472,14 @@ async fn the_request_of_a_data_subject_names_restricts_and_erases_recordings() {
         dry_run: false,
         unerased: false,
     };
-    subjects.act(&pbx.agents[0], "ticket", act(SubjectStep::Add)).await.unwrap();
-    subjects.act(&admin, "ticket", act(SubjectStep::Restrict)).await.unwrap();
+    subjects.handle_step(&pbx.agents[0], "ticket", act(SubjectStep::Add)).await.unwrap();
+    subjects.handle_step(&admin, "ticket", act(SubjectStep::Restrict)).await.unwrap();
     assert!(matches!(pbx.get(0, "own-call").await, Err(Error::Problem(_))));
     assert!(matches!(pbx.purge(0, &version).await, Err(Error::Locked(_))));
-    let exported = subjects.act(&pbx.agents[0], "ticket", act(SubjectStep::Export)).await.unwrap().exported.unwrap();
+    let exported =
+        subjects.handle_step(&pbx.agents[0], "ticket", act(SubjectStep::Export)).await.unwrap().exported.unwrap();
     assert!(exported[AUDIO].len() == 1 && exported[AUDIO][0].fields["name"] == "own-call", "{exported:?}");
-    subjects.act(&admin, "ticket", act(SubjectStep::Erase)).await.unwrap();
+    subjects.handle_step(&admin, "ticket", act(SubjectStep::Erase)).await.unwrap();
     assert_eq!(pbx.versions(0).await, ["other-call"]);
     assert!(!contains(&*pbx.node(0).control.machine.read_store(), keys::DATA, "own-call"));
     pbx.stop().await;

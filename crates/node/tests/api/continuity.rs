@@ -30,7 +30,9 @@ async fn publish(client: &Client) {
     let listener =
         |(service, port): (&str, &str)| Listener { service: service.into(), port: port.to_owned().try_into().unwrap() };
     let listeners = [("link", "udp/1"), ("api", "tcp/2"), ("metrics", "tcp/3"), ("s3", "tcp/4")].map(listener).to_vec();
-    controls::continuity::publish(&client.node, listeners, &client.topics.backups.objectives()).await.unwrap();
+    controls::continuity::publish_node_report(&client.node, listeners, &client.topics.backups.objectives())
+        .await
+        .unwrap();
 }
 
 async fn differences(client: &Client) -> Vec<String> {

@@ -33,7 +33,7 @@ impl Globex {
     /// Returns the reminders in the audit log for which the rules raise more than a low alert.
     fn alarms(&self) -> Vec<String> {
         let node = &self.client.node;
-        let drafts = reminders::drafts(&node.control(), node.local.id, node.now_ms()).into_iter();
+        let drafts = reminders::reminder_drafts(&node.control(), node.local.id, node.now_ms()).into_iter();
         drafts
             .filter(|one| one.fields != ["soon"])
             .map(|one| format!("{} {}", one.action, one.resource.unwrap()))
@@ -228,7 +228,7 @@ async fn the_end_of_the_last_administrator_is_told_early_and_is_an_alarm_only_in
     }
     let alarm = || globex.alarms().contains(&"deadline.near deadlines/administrator".to_owned());
     let notified = |login: &str| {
-        let all = reminders::notices(&globex.client.node).unwrap().into_iter();
+        let all = reminders::due_notifications(&globex.client.node).unwrap().into_iter();
         Vec::from_iter(
             all.filter(|one| one.to == [login] && one.key.contains("/grant/")).map(|one| (one.key, one.body)),
         )

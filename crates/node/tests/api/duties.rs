@@ -198,7 +198,7 @@ async fn the_copy_of_a_recording_has_the_category_and_the_age_of_its_source() {
 #[tokio::test(start_paused = true)]
 async fn the_record_of_processing_has_the_period_of_every_place() {
     let alice = instructed().await;
-    let record = alice.topics.processing.record(None, 0..u64::MAX).unwrap();
+    let record = alice.topics.processing.processing_record(None, 0..u64::MAX).unwrap();
     let kept = record.tenants[0].activities.iter().filter_map(|one| Some((one.operation.strip_prefix("keep:")?, one)));
     let kept: BTreeMap<_, _> = kept.map(|(place, one)| (place, (&*one.retention, one.differences.len()))).collect();
     assert_eq!(kept.len(), Place::ALL.len() - 3);

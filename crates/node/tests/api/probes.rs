@@ -2,7 +2,7 @@
 
 use crate::fixture::{Client, until};
 use crate::globex::{GIVEN, accepted, assert_refused};
-use controls::probes::{Prober, all, find};
+use controls::probes::{Prober, all_probes, find_probe};
 use controls::types::{CheckState, ProbeResult, ProbeRun};
 use identity::strict::StrictChange;
 use identity::{Grant, Role};
@@ -49,7 +49,7 @@ async fn assert_pass(client: &Client, names: &[&str]) {
     let unpassed = results.iter().filter(|result| result.state != CheckState::Passed);
     let unpassed: Vec<_> = unpassed.map(|one| format!("{} is {:?}: {}", one.name, one.state, one.detail)).collect();
     assert!(unpassed.is_empty(), "\n{}", unpassed.join("\n"));
-    assert_eq!(results.len(), if names.is_empty() { all().len() } else { names.len() });
+    assert_eq!(results.len(), if names.is_empty() { all_probes().len() } else { names.len() });
 }
 
 fn tenant(client: &Client) -> TenantId {
@@ -80,7 +80,7 @@ async fn all_probes_pass_twice_and_only_a_real_attack_on_their_accounts_raises_a
     let before = sizes(&client);
     assert_pass(&client, &[]).await;
     assert_eq!(sizes(&client), before);
-    assert!(all().iter().all(|probe| stored(&client, &probe.name) == Some(true)));
+    assert!(all_probes().iter().all(|probe| stored(&client, &probe.name) == Some(true)));
 
     for _ in 0..5 {
         let login = json!({"login": "probe-candidate", "password": GIVEN});
@@ -130,7 +130,7 @@ async fn a_probe_fails_without_the_state_that_guards_and_passes_once_the_tenant_
         (close(kind::SAFEGUARD, safeguard::DEVICES), "read-on-unencrypted-device"),
     ] {
         client.node.propose_control(&command).await.unwrap();
-        let finding = client.topics.prober.attempt(find(probe).unwrap()).await.unwrap();
+        let finding = client.topics.prober.attempt(find_probe(probe).unwrap()).await.unwrap();
         assert_eq!(finding.state, CheckState::Failed, "{probe}: {}", finding.detail);
         assert_pass(&client, &[probe]).await;
     }
@@ -160,8 +160,8 @@ async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_ro
 
     let topic = ::recordings::Recordings::new(Arc::clone(&client.node), None, false);
     let keyless = Prober::new(Arc::clone(&client.node), Arc::new(topic));
-    keyless.connect(|| Some(api::Router::new()));
-    let finding = keyless.attempt(find(&result.name).unwrap()).await.unwrap();
+    keyless.set_router_factory(|| Some(api::Router::new()));
+    let finding = keyless.attempt(find_probe(&result.name).unwrap()).await.unwrap();
     assert_eq!(finding.state, CheckState::Failed);
     assert!(finding.detail.contains("has no root key"), "{}", finding.detail);
 }
@@ -169,7 +169,7 @@ async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_ro
 #[tokio::test(start_paused = true)]
 async fn probes_do_not_lock_their_accounts_and_have_no_result_while_somebody_else_has() {
     let client = start(PlantedDefect::NONE).await;
-    let attempt = async || client.topics.prober.attempt(find("wrong-password").unwrap()).await.unwrap().state;
+    let attempt = async || client.topics.prober.attempt(find_probe("wrong-password").unwrap()).await.unwrap().state;
     for _ in 0..11 {
         assert_eq!(attempt().await, CheckState::Passed);
     }

@@ -3,7 +3,7 @@
 use crate::fixture::{Answer, Client, until};
 use audit::checkpoint::CosignerKey;
 use audit::evidence::{BundleVerifyError, verify};
-use controls::reports::countersign::round;
+use controls::reports::countersign::run_round;
 use machine::command::WriteCondition;
 use machine::control::ControlCommand;
 use machine::control::platform::COUNTERSIGNATURES;
@@ -50,7 +50,7 @@ async fn settle(eu: &Client, us: &Client) {
     let sizes = || [eu, us].map(|client| client.node.home_group().machine.audit_head().0);
     until(async || {
         let before = sizes();
-        let findings = [round(&eu.node, 0).await, round(&us.node, 0).await];
+        let findings = [run_round(&eu.node, 0).await, run_round(&us.node, 0).await];
         (findings.iter().all(|finding| matches!(finding, Some(Ok(_)))) && sizes() == before).then_some(())
     })
     .await;
@@ -114,7 +114,7 @@ async fn evidence_is_countersigned_once_the_other_region_is_reachable() {
     let ([eu, us], keys) = two_regions(&network).await;
     let bundle = export(&eu, "evidence").await.bytes;
     let verdict = verify(&bundle, &keys);
-    let (report, _) = controls::reports::of_bundle(&bundle, &verdict).unwrap();
+    let (report, _) = controls::reports::render_bundle(&bundle, &verdict).unwrap();
     assert!(report.contains(&hex::encode(keyring::mac::sha256(&bundle))) && report.contains("or 0 % of the period"));
     assert!(!report.contains("holdfast ") && !report.contains("GET /"));
     assert_eq!(verdict.errors, []);
@@ -124,7 +124,7 @@ async fn evidence_is_countersigned_once_the_other_region_is_reachable() {
     let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
     assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
     network.heal_all();
-    let finding = until(async || round(&eu.node, 0).await).await;
+    let finding = until(async || run_round(&eu.node, 0).await).await;
     assert_eq!(finding, Ok("its audit logs are countersigned by us".to_owned()));
 }
 
@@ -150,11 +150,11 @@ async fn a_fork_is_refused_and_reported_once_unless_the_region_has_begun_anew() 
     us.node.store_json(COUNTERSIGNATURES, "eu-0/us".into(), WriteCondition::Always, &signed, draft()).await.unwrap();
     let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
     assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
-    assert!(until(async || round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));
+    assert!(until(async || run_round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));
     let alerts = us.get("/v1/audit/entries?action=audit.verify").await.json();
     assert_eq!(alerts["entries"].as_array().unwrap().len(), 1, "{alerts}");
     assert_eq!(alerts["entries"][0]["event"]["outcome"], "failure");
     let anew = ControlCommand::StartIncarnation { region: eu.node.region.id, configured: 0, draft: draft() };
     eu.node.propose_control(&anew).await.unwrap();
-    until(async || round(&eu.node, 0).await?.ok()).await;
+    until(async || run_round(&eu.node, 0).await?.ok()).await;
 }

@@ -115,7 +115,7 @@ async fn the_record_has_what_was_observed_and_flags_the_differences() {
     assert_eq!(export(&alice, RECORD, "printer").await.status, 403);
     alice.node.flush_ledger().await.unwrap();
     let lines = |period_ms| {
-        let record = alice.topics.processing.record(None, period_ms).unwrap();
+        let record = alice.topics.processing.processing_record(None, period_ms).unwrap();
         assert!(record.rows().iter().all(|row| row.len() == controls::types::ProcessingRecord::COLUMNS.len()));
         let line = |one: &controls::types::ProcessingActivity| {
             let categories = one.categories.join(",");

@@ -60,7 +60,7 @@ pub(super) fn configure_backups(folder: &Path, config: &Path) -> Result<()> {
 pub(super) async fn file(operator: &Shell<'_>) -> Result<()> {
     operator.run_on("apply --yes", "company.toml", &registers(&template::text("company.toml"))?).await?;
     operator.run_on("controls attest", "evidence.csv", &evidence(&template::text("evidence.csv"))).await?;
-    let today = controls::registers::dates::day(crate::terminal::show::now_ms());
+    let today = controls::registers::dates::format_day(crate::terminal::show::now_ms());
     let import = format!("registers import --sample --dated {today} --server eu-1 vulnerability");
     operator.run_on(&import, "scan.sarif", &template::text("scan.sarif")).await?;
     let events = in_europe(&template::text("events.ndjson"));

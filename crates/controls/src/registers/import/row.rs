@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 pub const ROWS_MAX: usize = 5_000;
 
 /// A line of the file, from 1, with its content or the reason why it cannot be read.
-pub type Line<T> = (u64, Result<T, String>);
+pub type ParsedLine<T> = (u64, Result<T, String>);
 
 /// The statements of a row about one entry. The entry keeps everything that the row does not mention.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Row {
+pub struct ImportRow {
     pub id: String,
     /// Whether it creates or changes the entry. Otherwise the entry must exist.
     pub is_entry: bool,

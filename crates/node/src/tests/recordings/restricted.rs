@@ -19,7 +19,7 @@ impl Exchange {
     }
 
     pub(super) async fn take_step(&self, who: &Requester, step: Value) {
-        self.nodes[0].topics.subjects.act(who, "ticket", serde_json::from_value(step).unwrap()).await.unwrap();
+        self.nodes[0].topics.subjects.handle_step(who, "ticket", serde_json::from_value(step).unwrap()).await.unwrap();
     }
 
     async fn overwrite(&self, at: usize, name: &str) -> Result<Version, Error> {
@@ -126,7 +126,7 @@ async fn subjects_readers_and_restrictions_follow_a_recording_that_is_moved() {
     pbx.get(0, "first").await.unwrap();
     let second = pbx.move_in_parts(&first, of_subject("c-1", named("second"))).await;
     let admin = pbx.request_for("second").await;
-    let readers = pbx.nodes[0].topics.subjects.readers(&admin, "ticket", None).await.unwrap().readers;
+    let readers = pbx.nodes[0].topics.subjects.list_readers(&admin, "ticket", None).await.unwrap().readers;
     assert!(readers.iter().any(|one| one.route == "listen" && one.account == "ann"), "{readers:?}");
     let third = pbx.move_in_parts(&second, named("third")).await;
     assert!(third.content().unwrap().metadata.subjects().eq(["c-1", "c-9"]));

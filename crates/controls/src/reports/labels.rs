@@ -1,12 +1,12 @@
 //! The labels of states and kinds of checks, and the formats of times, which all documents share.
 
-pub(super) use crate::registers::dates::day;
+pub(super) use crate::registers::dates::format_day;
 use crate::types::{Assessment, CheckKind, CheckState, MeasureClass, MeasureState, MeasureView};
 
 /// The mark of documents that rest on a sample company.
-pub(super) const SAMPLE: &str = "SAMPLE COMPANY: made-up entries, no evidence about a real one";
+pub(super) const SAMPLE_MARK: &str = "SAMPLE COMPANY: made-up entries, no evidence about a real one";
 
-pub(super) const fn state(state: MeasureState) -> &'static str {
+pub(super) const fn state_label(state: MeasureState) -> &'static str {
     match state {
         MeasureState::Satisfied => "satisfied",
         MeasureState::NoEvidence => "no evidence",
@@ -19,11 +19,11 @@ pub(super) const fn state(state: MeasureState) -> &'static str {
 
 pub(super) const IN_PART: &str = "satisfied in part";
 
-pub(super) const fn verdict(measure: &MeasureView) -> &'static str {
-    if measure.in_part { IN_PART } else { state(measure.state) }
+pub(super) const fn verdict_label(measure: &MeasureView) -> &'static str {
+    if measure.in_part { IN_PART } else { state_label(measure.state) }
 }
 
-pub(super) const fn result(state: CheckState) -> &'static str {
+pub(super) const fn result_label(state: CheckState) -> &'static str {
     match state {
         CheckState::Passed => "passed",
         CheckState::Missing => "no result",
@@ -31,7 +31,7 @@ pub(super) const fn result(state: CheckState) -> &'static str {
     }
 }
 
-pub(super) const fn method(kind: CheckKind) -> &'static str {
+pub(super) const fn method_label(kind: CheckKind) -> &'static str {
     match kind {
         CheckKind::Probe => "violation tried",
         CheckKind::Observation => "observed",
@@ -40,7 +40,7 @@ pub(super) const fn method(kind: CheckKind) -> &'static str {
 }
 
 /// Returns the way in which a measure is carried. One that has only attestations is never called enforced.
-pub(super) fn class(measure: &MeasureView) -> &'static str {
+pub(super) fn class_label(measure: &MeasureView) -> &'static str {
     match measure.class {
         MeasureClass::Organisational => "organisational",
         MeasureClass::Evidenced => "evidenced",
@@ -51,7 +51,7 @@ pub(super) fn class(measure: &MeasureView) -> &'static str {
 }
 
 /// Returns the tenant or the cluster that an assessment is about.
-pub(super) fn scope(assessment: &Assessment) -> String {
+pub(super) fn scope_label(assessment: &Assessment) -> String {
     match &assessment.tenant {
         Some(tenant) => format!("tenant {tenant} of cluster {}", assessment.cluster),
         None => format!("cluster {}", assessment.cluster),
@@ -59,18 +59,18 @@ pub(super) fn scope(assessment: &Assessment) -> String {
 }
 
 /// Formats Unix milliseconds as RFC 3339, to the second. A time out of range becomes the end of the year 9999.
-pub(super) fn instant(ms: u64) -> String {
+pub(super) fn format_rfc3339(ms: u64) -> String {
     let time = jiff::Timestamp::from_second((ms / 1_000).cast_signed());
     time.map_or_else(|_| "9999-12-31T23:59:59Z".to_owned(), |time| time.to_string())
 }
 
 /// Formats Unix milliseconds as `2026-03-02 09:00`, in UTC.
-pub(super) fn minute(ms: u64) -> String {
-    instant(ms).replace('T', " ").chars().take("2026-03-02 09:00".len()).collect()
+pub(super) fn format_minute(ms: u64) -> String {
+    format_rfc3339(ms).replace('T', " ").chars().take("2026-03-02 09:00".len()).collect()
 }
 
 /// Formats a duration in its largest unit.
-pub(super) fn span(ms: u64) -> String {
+pub(super) fn format_duration(ms: u64) -> String {
     match ms / 1_000 {
         _ if ms == 0 => "none".to_owned(),
         seconds @ ..60 => format!("{} s", seconds.max(1)),
@@ -82,14 +82,14 @@ pub(super) fn span(ms: u64) -> String {
 
 /// Returns a text for readers who are not operators: without backticks, and with each sentence cut before its first
 /// command.
-pub(super) fn plain(text: &str) -> String {
-    let kept = text.split_inclusive(". ").filter_map(|sentence| {
+pub(super) fn strip_commands(text: &str) -> String {
+    let retained = text.split_inclusive(". ").filter_map(|sentence| {
         let Some(command) = ["`holdfast ", "`GET /"].iter().filter_map(|start| sentence.find(start)).min() else {
             return Some(sentence.to_owned());
         };
         let end = [": ", "; ", ", "].iter().filter_map(|stop| sentence[..command].rfind(stop)).max()?;
-        let kept = &sentence[..end];
-        Some(format!("{kept}{}. ", if kept.rfind('(') > kept.rfind(')') { ")" } else { "" }))
+        let retained = &sentence[..end];
+        Some(format!("{retained}{}. ", if retained.rfind('(') > retained.rfind(')') { ")" } else { "" }))
     });
-    kept.collect::<String>().trim_end().replace('`', "")
+    retained.collect::<String>().trim_end().replace('`', "")
 }

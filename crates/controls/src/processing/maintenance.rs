@@ -20,43 +20,43 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The time for which a record of the ledger is retained after its last change: three years.
-const KEPT_MS: u64 = 1_096 * DAY_MS;
+const RETENTION_MS: u64 = 1_096 * DAY_MS;
 /// The same for the tenant of the probes, which make new ones every day.
-const PROBES_KEPT_MS: u64 = 7 * DAY_MS;
+const PROBES_RETENTION_MS: u64 = 7 * DAY_MS;
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
-    let mut swept_day = None;
+    let mut last_sweep_day = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if let Err(problem) = round(&node, &mut swept_day).await {
-            tracing::warn!(%problem, "cannot store deliveries and uses; retrying in a minute");
+        if let Err(error) = run_once(&node, &mut last_sweep_day).await {
+            tracing::warn!(%error, "cannot store deliveries and uses; retrying in a minute");
         }
     }
 }
 
-async fn round(node: &Node, swept_day: &mut Option<u64>) -> ApiResult<()> {
+async fn run_once(node: &Node, last_sweep_day: &mut Option<u64>) -> ApiResult<()> {
     node.flush_ledger().await?;
     let sinks = node.ledger.sinks.lock().clone();
     if let Some(sinks) = sinks.filter(|_| node.has_probes()) {
-        let finding = of_sinks(&node.control(), &sinks, node.world.clock.wall_ms());
+        let finding = check_sinks(&node.control(), &sinks, node.world.clock.wall_ms());
         node.store_observation("sinks", &node.local.name, finding).await?;
     }
     let today = Some(node.world.clock.wall_ms() / DAY_MS);
-    if *swept_day != today && node.home_group().group.is_leader() {
+    if *last_sweep_day != today && node.home_group().group.is_leader() {
         sweep(node, DELIVERIES).await?;
         sweep(node, PROCESSING).await?;
-        *swept_day = today;
+        *last_sweep_day = today;
     }
     Ok(())
 }
 
 /// Lists the types of the sinks, or says that the recipient of one may get no events. Tenants read observations, so
 /// it leaves out the names, which may be those of other tenants.
-fn of_sinks(control: &ControlState, sinks: &[SinkSummary], now_ms: u64) -> Result<String, String> {
-    let may_get = |id: &str| control.check_transfer(TenantId::PLATFORM, id, &[SECURITY_EVENTS], now_ms).is_ok();
+fn check_sinks(control: &ControlState, sinks: &[SinkSummary], now_ms: u64) -> Result<String, String> {
+    let may_receive = |id: &str| control.check_transfer(TenantId::PLATFORM, id, &[SECURITY_EVENTS], now_ms).is_ok();
     let kinds: Vec<&str> = sinks.iter().map(|sink| sink.kind).collect();
-    match sinks.iter().find(|sink| !sink.recipient.as_deref().is_some_and(may_get)) {
+    match sinks.iter().find(|sink| !sink.recipient.as_deref().is_some_and(may_receive)) {
         Some(sink) => {
             Err(format!("a sink of the type {} names no recipient that may get {SECURITY_EVENTS}", sink.kind))
         }
@@ -72,16 +72,17 @@ async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
         let select =
             RecordSelection::Range { from: String::new(), to: None, after, limit: TRANSACTION_OPERATIONS_MAX as u32 };
         let page = node.platform_records(table, &select)?;
-        let due = |now_ms: u64| {
+        let expired_keys = |now_ms: u64| {
             let control = node.control();
-            let due = page.records.iter().filter(|(key, record)| is_due(&control, key, record.version().hlc, now_ms));
-            due.map(|(key, _)| key.clone()).collect::<Vec<_>>()
+            let expired_keys =
+                page.records.iter().filter(|(key, record)| is_expired(&control, key, record.version().hlc, now_ms));
+            expired_keys.map(|(key, _)| key.clone()).collect::<Vec<_>>()
         };
         // Deleting needs a majority to confirm the time, and that this node knows every legal hold.
-        if !due(node.world.clock.wall_ms()).is_empty()
+        if !expired_keys(node.world.clock.wall_ms()).is_empty()
             && let Some(now_ms) = node.confirmed_now_ms().await
         {
-            expire(node, table, due(now_ms), now_ms).await?;
+            expire(node, table, expired_keys(now_ms), now_ms).await?;
         }
         after = page.next_cursor;
         if after.is_none() {
@@ -91,12 +92,12 @@ async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
     }
 }
 
-fn is_due(control: &ControlState, key: &str, changed: Hlc, now_ms: u64) -> bool {
+fn is_expired(control: &ControlState, key: &str, changed_at: Hlc, now_ms: u64) -> bool {
     let Some(tenant) = key.split('/').next().and_then(|id| id.parse().ok()).map(TenantId::new) else { return false };
-    let kept_ms = if control.probe_tenant == Some(tenant) { PROBES_KEPT_MS } else { KEPT_MS };
-    let is_over =
-        changed.wall_ms().saturating_add(kept_ms) < now_ms || control.is_destroyed(DiscardedData::Tenant(tenant));
-    is_over && !control.retention.holds.contains_key(&tenant)
+    let retention_ms = if control.probe_tenant == Some(tenant) { PROBES_RETENTION_MS } else { RETENTION_MS };
+    let is_obsolete = changed_at.wall_ms().saturating_add(retention_ms) < now_ms
+        || control.is_destroyed(DiscardedData::Tenant(tenant));
+    is_obsolete && !control.retention.holds.contains_key(&tenant)
 }
 
 async fn expire(node: &Node, table: TableId, keys: Vec<String>, now_ms: u64) -> ApiResult<()> {

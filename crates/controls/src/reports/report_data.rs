@@ -1,6 +1,6 @@
 //! The facts about a period that the report, the assessment results and the evidence have in common.
 
-use super::overview::Overview;
+use super::overview::DataOverview;
 use super::reviews::{self, MissedReview};
 use crate::status::Assessor;
 use crate::types::{Assessment, MeasureGap};
@@ -34,19 +34,19 @@ pub(super) struct ThirdParty {
 
 /// The data of a report. It is also the content of an evidence bundle, which has the period in its subject.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Dossier {
+pub(super) struct ReportData {
     #[serde(default)]
     pub parties: Parties,
     /// Bundles of earlier releases have none.
     #[serde(default)]
-    pub overview: Option<Overview>,
+    pub overview: Option<DataOverview>,
     /// The state at the time of the export.
     pub assessment: Assessment,
     #[serde(skip)]
     pub period_ms: Range<u64>,
     /// Whether the cluster records changes of the measures' states. Without that, no gap is known.
     #[serde(rename = "gaps_are_recorded")]
-    pub is_recorded: bool,
+    pub gaps_are_recorded: bool,
     pub gaps: Vec<MeasureGap>,
     /// The time of the first assessment in Unix milliseconds, or without one the end of the period.
     #[serde(default)]
@@ -57,8 +57,8 @@ pub(super) struct Dossier {
     pub certificates: Vec<ThirdParty>,
 }
 
-impl Dossier {
-    pub(super) fn gather(
+impl ReportData {
+    pub(super) fn collect(
         node: &Node,
         assessor: &Assessor,
         tenant: Option<&Tenant>,
@@ -68,19 +68,19 @@ impl Dossier {
         let mut assessment = assessor.assess(tenant)?;
         let of_kind = |kind: &str| {
             let owners = [TenantId::PLATFORM].into_iter().chain(tenant.map(|tenant| tenant.id));
-            let mut found = Vec::new();
+            let mut entries = Vec::new();
             for entry in owners.flat_map(|owner| control.register(owner).entries_of_kind(kind)) {
                 if entry.created_ms < period_ms.end && entry.closed_ms.is_none_or(|at_ms| at_ms >= period_ms.start) {
-                    found.push(Arc::clone(entry));
+                    entries.push(Arc::clone(entry));
                 }
             }
-            found
+            entries
         };
         let mut sub_processors = of_kind(kind::RECIPIENT);
         let certificates = of_kind("certificate");
         sub_processors.retain(|recipient| recipient.field("role") == "sub-processor");
         assessment.sample |= sub_processors.iter().chain(&certificates).any(|entry| entry.content.is_sample);
-        let shown = |entries: Vec<Arc<RegisterEntry>>, names: &[&str]| {
+        let to_third_parties = |entries: Vec<Arc<RegisterEntry>>, names: &[&str]| {
             Vec::from_iter(entries.iter().map(|entry| ThirdParty {
                 title: entry.content.title.clone(),
                 fields: names.iter().map(|name| ((*name).to_owned(), entry.field(name).to_owned())).collect(),
@@ -92,7 +92,7 @@ impl Dossier {
         // The history can be a minute behind the assessment.
         let mut gaps = assessor.gaps(tenant, period_ms.clone())?;
         for gap in gaps.iter_mut().filter(|gap| gap.detail != crate::status::NOT_ASSESSED) {
-            if assessment.measures.iter().any(|one| one.id == gap.id && one.state != gap.state) {
+            if assessment.measures.iter().any(|item| item.id == gap.id && item.state != gap.state) {
                 gap.until_ms.get_or_insert(period_ms.end);
             }
         }
@@ -101,20 +101,20 @@ impl Dossier {
             provider: provider.map(|entry| entry.content.title.clone()).unwrap_or_default(),
             customer: tenant
                 .and_then(|tenant| control.agreement(tenant.id))
-                .map_or("", |one| one.field("controller"))
+                .map_or("", |item| item.field("controller"))
                 .to_owned(),
             environment: replica::platform::variant_name(&node.cluster().environment),
         };
         Ok(Self {
             assessment,
             parties,
-            overview: Some(Overview::gather(node, &control, tenant)),
-            is_recorded: node.has_probes(),
-            assessed_from_ms: assessor.first_ms(tenant)?.unwrap_or(period_ms.end),
+            overview: Some(DataOverview::collect(node, &control, tenant)),
+            gaps_are_recorded: node.has_probes(),
+            assessed_from_ms: assessor.first_assessment_ms(tenant)?.unwrap_or(period_ms.end),
             gaps,
-            missed_reviews: reviews::missed(node, tenant, &period_ms)?,
-            sub_processors: shown(sub_processors, &["purpose", "categories", "country", "transfer_tool"]),
-            certificates: shown(certificates, &["standard", "issuer"]),
+            missed_reviews: reviews::missed_reviews(node, tenant, &period_ms)?,
+            sub_processors: to_third_parties(sub_processors, &["purpose", "categories", "country", "transfer_tool"]),
+            certificates: to_third_parties(certificates, &["standard", "issuer"]),
             period_ms,
         })
     }
@@ -122,17 +122,17 @@ impl Dossier {
 
 /// Returns whether an open entry of a sample company is in the registers of the platform, and of a tenant or of all.
 pub(super) fn has_samples(control: &ControlState, tenant: Option<&Tenant>) -> bool {
-    let counts = |owner: TenantId| match tenant {
+    let is_in_scope = |owner: TenantId| match tenant {
         Some(tenant) => owner == tenant.id || owner == TenantId::PLATFORM,
         None => Some(owner) != control.probe_tenant,
     };
-    let mut registers = control.registers.iter().filter(|(owner, _)| counts(**owner));
+    let mut registers = control.registers.iter().filter(|(owner, _)| is_in_scope(**owner));
     registers.any(|(_, register)| register.entries().any(|entry| entry.is_open() && entry.content.is_sample))
 }
 
 /// Returns report data with one measure, in which every user-written text is `text`.
 #[cfg(test)]
-pub(super) fn sample(text: &str) -> Dossier {
+pub(super) fn sample_data(text: &str) -> ReportData {
     let check = serde_json::json!({"name": "site", "kind": "attestation", "holds": text, "state": "failed",
         "detail": text, "at_ms": 0, "next": text, "sample": true});
     let measure = serde_json::json!({"id": "tom-1.5", "section": "Sites", "title": text, "text": text,
@@ -145,11 +145,11 @@ pub(super) fn sample(text: &str) -> Dossier {
     let tenant = text.to_owned();
     let subject = text.to_owned();
     let detail = text.to_owned();
-    Dossier {
+    ReportData {
         assessment: serde_json::from_value(assessment).unwrap(),
         period_ms: 0..180_000,
-        overview: Some(Overview { readers: vec![[text.into(), text.into()]], ..Overview::default() }),
-        is_recorded: true,
+        overview: Some(DataOverview { readers: vec![[text.into(), text.into()]], ..DataOverview::default() }),
+        gaps_are_recorded: true,
         assessed_from_ms: 0,
         gaps: vec![serde_json::from_value(gap).unwrap()],
         missed_reviews: vec![MissedReview { tenant, subject, from_ms: 0, until_ms: 1, is_open: true, detail }],
