@@ -18,8 +18,8 @@ use machine::draft::AuditDraft;
 use model::cluster::Cluster;
 use model::duration::{DAY_MS, HOUR_MS};
 use model::{FieldId, TableId, TenantId, UserId};
-use node::Settings;
-use node::start::{Disk, Running, Start};
+use node::TopicSettings;
+use node::start::{DiskState, RunningNode, StartParams};
 use replica::Node;
 use replica::audit_log::journal::MemoryJournalStore;
 use replica::world::{SystemClock, SystemEntropy, World};
@@ -50,47 +50,54 @@ nodes = [{ id = 1, name = "eu-1", link = "127.0.0.1:1", api = "127.0.0.1:2", met
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let running = start(folder.path()).await?;
+    let running = start_node(folder.path()).await?;
     let node = &running.node;
     node.control.machine.subscribe().wait_for(|_| node.session_keys().is_some()).await?;
-    let anybody = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
+    let anonymous = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
     let log_in = || {
-        running.topics.accounts.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None })
+        running
+            .topics
+            .accounts
+            .login(&anonymous, Login { login: "carol".into(), password: PASSWORD.into(), totp: None })
     };
-    let caller = Caller { bearer: Some(log_in().await?.token), ..anybody.clone() };
+    let caller = Caller { bearer: Some(log_in().await?.token), ..anonymous.clone() };
     let session = node.verify_session(&caller).await?;
     let policy = Arc::new(Policy::builtin());
 
-    let check = cost_us(1_000, async || Ok(node.authenticate(caller.clone()).await?)).await?;
-    println!("session check: {check:.1} µs");
+    let check_us = cost_us(1_000, async || Ok(node.authenticate(caller.clone()).await?)).await?;
+    println!("session check: {check_us:.1} µs");
     let decide = async || Ok(node.capability(&session).check_tenant(Action::IncidentRead, TenantId::PLATFORM)?);
     println!("decision: {:.1} µs", cost_us(1_000, decide).await?);
-    let member = strict_member(node, session.account()).await?;
-    let both = async || {
-        let who = node.authenticate(member.clone()).await?;
-        anyhow::Ok(node.capability(&who.session).check_table(Action::RecordRead, TABLE)?)
+    let member = create_strict_member(node, session.account()).await?;
+    let check_and_decide = async || {
+        let requester = node.authenticate(member.clone()).await?;
+        anyhow::Ok(node.capability(&requester.session).check_table(Action::RecordRead, TABLE)?)
     };
-    println!("session check and decision, strict tenant, two grants: {:.1} µs", cost_us(1_000, both).await?);
-    let fresh = || Capability::new(&policy, session.subject());
-    let first = cost_us(100, async || Ok(fresh().check_tenant(Action::IncidentRead, TenantId::PLATFORM)?)).await?;
-    println!("first decision about an action and a pair of roles: {first:.0} µs");
+    println!(
+        "session check and decision, strict tenant, two grants: {:.1} µs",
+        cost_us(1_000, check_and_decide).await?
+    );
+    let new_capability = || Capability::new(&policy, session.subject());
+    let first_us =
+        cost_us(100, async || Ok(new_capability().check_tenant(Action::IncidentRead, TenantId::PLATFORM)?)).await?;
+    println!("first decision about an action and a pair of roles: {first_us:.0} µs");
     let hash = Some(&session.account().password);
-    let hashing = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, HashCost::Cheap))).await?;
-    let note = Command::Audit(AuditDraft::new(audit::Action::Login));
-    let commit = || node.propose(node.home_group_id(), &note);
+    let hashing_us = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, HashCost::Cheap))).await?;
+    let audit_command = Command::Audit(AuditDraft::new(audit::Action::Login));
+    let commit = || node.propose(node.home_group_id(), &audit_command);
     for count in [1, 4, 16] {
-        let all = cost_us(500, async || Ok(try_join_all((0..count).map(|_| log_in())).await?)).await?;
-        let entries = cost_us(500, async || Ok(try_join_all((0..count).map(|_| commit())).await?)).await?;
-        let login = all / f64::from(count) - hashing;
-        let entry = entries / f64::from(count);
-        println!("{count} at once: login without hashing {login:.0} µs, an empty audit log entry {entry:.0} µs");
+        let logins_us = cost_us(500, async || Ok(try_join_all((0..count).map(|_| log_in())).await?)).await?;
+        let entries_us = cost_us(500, async || Ok(try_join_all((0..count).map(|_| commit())).await?)).await?;
+        let login_us = logins_us / f64::from(count) - hashing_us;
+        let entry_us = entries_us / f64::from(count);
+        println!("{count} at once: login without hashing {login_us:.0} µs, an empty audit log entry {entry_us:.0} µs");
     }
     Ok(())
 }
 
 /// Creates a strict tenant whose policy has attestations and separations, and returns a caller who is in two of its
 /// groups. All its people are copies of `template`.
-async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
+async fn create_strict_member(node: &Node, template: &Account) -> Result<Caller> {
     let draft = || AuditDraft::new(audit::Action::AccessPolicy);
     let name = "acme".to_owned();
     let allowed_regions = vec![node.region.id];
@@ -111,8 +118,12 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
         people.push(node.control().user(name).context("the user is missing")?.id);
     }
     let [superior, cto, owner, member] = [people[0], people[1], people[2], people[3]];
-    node.propose_control(&ControlCommand::SetAccessPolicy { tenant, policy: policy(cto, owner), draft: draft() })
-        .await?;
+    node.propose_control(&ControlCommand::SetAccessPolicy {
+        tenant,
+        policy: access_policy(cto, owner),
+        draft: draft(),
+    })
+    .await?;
 
     for group in ["billing", "support"] {
         let until_ms = node.now_ms() + DAY_MS;
@@ -120,7 +131,7 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
             Some(AccessRequest { group: group.into(), purpose: "work".into(), why: "work".into(), until_ms });
         let mut id = None;
         let mut seen = None;
-        for (by, act) in [
+        for (actor, action) in [
             (member, WorkflowAction::Request),
             (superior, WorkflowAction::Approve),
             (cto, WorkflowAction::Approve),
@@ -130,17 +141,17 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
                 tenant,
                 id,
                 request: request.take(),
-                act,
-                actor: by,
+                act: action,
+                actor,
                 is_manager: false,
                 reviewed_hash: seen,
                 reason: None,
             };
             let outcome =
                 node.propose_control(&ControlCommand::Access { access_command: order, draft: draft() }).await?;
-            let ControlOutcome::Access(access) = outcome else { anyhow::bail!("access is refused: {outcome:?}") };
-            id = Some(access.id);
-            seen = access.steps.last().map(|step| step.hash);
+            let ControlOutcome::Access(grant) = outcome else { anyhow::bail!("access is refused: {outcome:?}") };
+            id = Some(grant.id);
+            seen = grant.steps.last().map(|step| step.hash);
         }
     }
     let now_ms = node.world.clock.wall_ms();
@@ -153,7 +164,7 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
 }
 
 /// Returns a policy with two groups, each for three fields of a table, two attestations and two separations.
-fn policy(cto: UserId, owner: UserId) -> AccessPolicy {
+fn access_policy(cto: UserId, owner: UserId) -> AccessPolicy {
     let group = |role: Role, table: TableId| {
         let tables = BTreeMap::from([(table, Some((1..=3).map(FieldId::new).collect()))]);
         let grant = Grant { tables: Some(tables), ..Grant::unrestricted(role) };
@@ -190,7 +201,7 @@ async fn cost_us<T>(rounds: usize, work: impl AsyncFn() -> Result<T>) -> Result<
     Ok(times[rounds / 2] as f64 / 1_000.0)
 }
 
-async fn start(folder: &Path) -> Result<Running> {
+async fn start_node(folder: &Path) -> Result<RunningNode> {
     let cluster = Arc::new(Cluster::parse(CLUSTER)?);
     let (region, member) = cluster.nodes().next().context("the cluster has no node")?;
     let options = RocksOptions { cipher: encryption::testing::file_cipher(1), ..RocksOptions::default() };
@@ -216,14 +227,14 @@ async fn start(folder: &Path) -> Result<Running> {
         disabled: false,
         epoch: 1,
     };
-    let start = Start {
+    let params = StartParams {
         topology: Arc::clone(&cluster).into(),
         name: member.name.clone(),
         cluster,
         world,
         timing: consensus::Timing::default(),
         audit_key: keyring::SigningKey::generate(&SystemEntropy),
-        settings: Settings {
+        settings: TopicSettings {
             session_ms: 3_600_000,
             password_cost: HashCost::Cheap,
             rules: tokio::sync::watch::channel(RuleSnapshot::new(detection::rules::RuleSet::default())).1,
@@ -232,13 +243,13 @@ async fn start(folder: &Path) -> Result<Running> {
             backup: None,
             blobs: None,
             has_root_key: false,
-            folder: None,
+            data_dir: None,
         },
         journals: Arc::new(MemoryJournalStore::default()),
-        disk: Disk::New,
+        disk: DiskState::New,
         bootstrap: Some((SessionKey::generate(KeyId::FIRST, &SystemEntropy), account)),
         defect: model::PlantedDefect::NONE,
         sizes: machine::ChunkSizes::default(),
     };
-    Ok(Running::start(start).await?)
+    Ok(RunningNode::start(params).await?)
 }

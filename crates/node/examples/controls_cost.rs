@@ -20,10 +20,10 @@ use rustix::time::{ClockId, clock_gettime};
 use serde_json::json;
 
 const TENANTS: usize = 10_000;
-const TENANTS_AT_ONCE: usize = 250;
+const CONCURRENT_TENANTS: usize = 250;
 /// The number of batches of reads for each tenant, and of reads in a batch.
 const BATCHES: usize = 201;
-const READS: u32 = 100;
+const READS_PER_BATCH: u32 = 100;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -32,15 +32,16 @@ async fn main() -> Result<()> {
     compare_reads(&client, "colt", "payment").await?;
     client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let alice = client.node.control().user("alice").cloned().context("alice is missing from the fixture")?;
-    for first in (0..TENANTS).step_by(TENANTS_AT_ONCE) {
-        try_join_all((first..first + TENANTS_AT_ONCE).map(|number| customer(&client.node, number, &alice))).await?;
+    for first in (0..TENANTS).step_by(CONCURRENT_TENANTS) {
+        try_join_all((first..first + CONCURRENT_TENANTS).map(|number| create_customer(&client.node, number, &alice)))
+            .await?;
     }
     time_status(&client, "/v1/controls", "the cluster").await?;
     time_status(&client, "/v1/controls?tenant=customer-0", "one tenant").await?;
     let tenant = TenantId::PLATFORM;
     let change = StrictChange::Enable;
     client.node.propose_control(&ControlCommand::Strict { tenant, change, draft: draft() }).await?;
-    time_status(&client.of("paula"), "/v1/controls", "the cluster in strict mode").await
+    time_status(&client.as_user("paula"), "/v1/controls", "the cluster in strict mode").await
 }
 
 /// Reads the same record of a tenant without an agreement and of one with it, in alternating batches. `category` is
@@ -54,34 +55,34 @@ async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<(
     ensure!(admin.post(&tables, json!({"name": "calls", "fields": fields})).await.status == 201);
     carol.add_user(&agent, tenant, Grant::unrestricted(Role::Agent)).await;
     let tenant_id = carol.node.control().tenant(tenant).context("the tenant is missing")?.id;
-    instruct(&carol.node, tenant_id, &agent, category).await?;
+    register_agreement(&carol.node, tenant_id, &agent, category).await?;
     let record = |tables: &str| format!("{tables}/calls/records/{tenant}");
-    let readers = [(carol.of("bob"), record("/v1/tenants/acme/tables")), (carol.of(&agent), record(&tables))];
+    let readers = [(carol.as_user("bob"), record("/v1/tenants/acme/tables")), (carol.as_user(&agent), record(&tables))];
     for (reader, path) in &readers {
-        ensure!(reader.put(path, &[]).await.status == 201, "{path} cannot be written");
+        ensure!(reader.put_record(path, &[]).await.status == 201, "{path} cannot be written");
     }
     let mut costs_us = [Vec::new(), Vec::new()];
     for batch in 0..BATCHES {
         for side in [batch % 2, 1 - batch % 2] {
             let (reader, path) = &readers[side];
             let before_us = now_us(ClockId::ProcessCPUTime);
-            for _ in 0..READS {
+            for _ in 0..READS_PER_BATCH {
                 ensure!(reader.get(path).await.status == 200, "{path} cannot be read");
             }
-            costs_us[side].push((now_us(ClockId::ProcessCPUTime) - before_us) / f64::from(READS));
+            costs_us[side].push((now_us(ClockId::ProcessCPUTime) - before_us) / f64::from(READS_PER_BATCH));
         }
     }
-    let [without, with] = costs_us.map(median);
-    let percent = (with / without - 1.0) * 100.0;
+    let [without_us, with_us] = costs_us.map(median);
+    let percent = (with_us / without_us - 1.0) * 100.0;
     let hidden = if category == "traffic" { "no field" } else { "a field" };
     println!(
-        "read without an agreement: {without:.1} µs, with one that hides {hidden}: {with:.1} µs ({percent:+.1} %)"
+        "read without an agreement: {without_us:.1} µs, with one that hides {hidden}: {with_us:.1} µs ({percent:+.1} %)"
     );
     Ok(())
 }
 
 /// Creates a tenant with an administrator, who is a copy of `template`, and an agreement.
-async fn customer(node: &Node, number: usize, template: &Account) -> Result<()> {
+async fn create_customer(node: &Node, number: usize, template: &Account) -> Result<()> {
     let name = format!("customer-{number}");
     let allowed_regions = vec![node.region.id];
     let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 3, draft: draft() };
@@ -91,11 +92,11 @@ async fn customer(node: &Node, number: usize, template: &Account) -> Result<()> 
         Account { login: Login::parse(&login)?, person: login.clone(), tenant: tenant.id, ..template.clone() };
     let created = node.propose_control(&ControlCommand::CreateUser { account, draft: draft() }).await?;
     ensure!(matches!(created, ControlOutcome::User(_)), "{login}: {created:?}");
-    instruct(node, tenant.id, &login, "traffic").await
+    register_agreement(node, tenant.id, &login, "traffic").await
 }
 
 /// Registers an agreement, the categories of the table `calls`, and the purpose of an account.
-async fn instruct(node: &Node, tenant: TenantId, login: &str, category: &str) -> Result<()> {
+async fn register_agreement(node: &Node, tenant: TenantId, login: &str, category: &str) -> Result<()> {
     let put = |kind: &str, id: &str, fields: &[(&str, &str)]| {
         let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let expires_ms = Some(node.now_ms() + 365 * DAY_MS);
@@ -125,9 +126,9 @@ async fn time_status(client: &Client, path: &str, subject: &str) -> Result<()> {
     let mut times_us = Vec::new();
     for _ in 0..5 {
         let before_us = now_us(ClockId::Monotonic);
-        let answer = client.get(path).await;
+        let response = client.get(path).await;
         times_us.push(now_us(ClockId::Monotonic) - before_us);
-        ensure!(answer.status == 200, "{}", answer.text());
+        ensure!(response.status == 200, "{}", response.text());
     }
     println!("status of {subject}, with {TENANTS} tenants: {:.0} ms", median(times_us) / 1_000.0);
     Ok(())

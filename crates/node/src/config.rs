@@ -23,7 +23,7 @@ const NOTICE_MS_MAX: u64 = 10 * 60 * 1_000;
 /// The upper bound of `s3.link_minutes`: a week, as in S3.
 const LINK_MINUTES_MAX: u32 = 7 * 24 * 60;
 /// The range of `storage.cache_bytes`. Below it, the filters and indexes of the files would displace all rows.
-const CACHE_BYTES: RangeInclusive<usize> = 16 << 20..=1 << 40;
+const CACHE_BYTES_RANGE: RangeInclusive<usize> = 16 << 20..=1 << 40;
 const STALL_SECONDS_MAX: u32 = 3_600;
 
 /// The configuration file. Paths are relative to its folder.
@@ -51,9 +51,9 @@ pub struct Config {
     pub readable: Vec<PathBuf>,
     /// The addresses that this node listens on, if they differ from those in the cluster's description.
     #[serde(default)]
-    pub listen: Listen,
-    pub tls: Tls,
-    pub keys: Keys,
+    pub listen: ListenConfig,
+    pub tls: TlsConfig,
+    pub keys: KeysConfig,
     /// Raft timing inside a region.
     #[serde(default)]
     pub raft: RaftTiming,
@@ -67,32 +67,32 @@ pub struct Config {
     /// The object store to which old recordings move. Without this section they stay on the disks.
     pub object_storage: Option<TierConfig>,
     #[serde(default)]
-    pub telemetry: Telemetry,
+    pub telemetry: TelemetryConfig,
     #[serde(default)]
-    pub metrics: Metrics,
+    pub metrics: MetricsConfig,
     /// Sessions and logins.
     #[serde(default)]
     pub sessions: SessionsConfig,
     /// Access to the API from web pages and through proxies.
     #[serde(default)]
-    pub api: Api,
+    pub api: ApiConfig,
     /// The S3 endpoint. Without this section the node has none, and still keeps its copies of recordings.
-    pub s3: Option<S3>,
+    pub s3: Option<S3Config>,
     /// The port for clients of PostgreSQL. Without this section it is closed.
-    pub postgres: Option<Postgres>,
+    pub postgres: Option<PostgresConfig>,
     #[serde(default)]
-    pub recordings: Recordings,
+    pub recordings: RecordingsConfig,
     #[serde(default)]
-    pub storage: Storage,
+    pub storage: StorageConfig,
     #[serde(default)]
-    pub stop: Stop,
+    pub stop: StopConfig,
 }
 
 /// The addresses that a node listens on. The default is its address in the cluster's description. If the description
 /// has a host name instead of an IP address, the default is the described port on all addresses of this machine.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [listen]")]
-pub struct Listen {
+pub struct ListenConfig {
     /// The address for other nodes (QUIC over UDP).
     pub link: Option<SocketAddr>,
     /// The address for clients (HTTPS).
@@ -103,7 +103,7 @@ pub struct Listen {
 
 /// The addresses that a node listens on, with defaults applied.
 #[derive(Clone, Copy, Debug)]
-pub struct Sockets {
+pub struct ListenAddresses {
     /// The address for other nodes (UDP).
     pub link: SocketAddr,
     /// The address for clients (TCP).
@@ -119,7 +119,7 @@ pub struct Sockets {
 /// Paths of certificates and keys (PEM).
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [tls]")]
-pub struct Tls {
+pub struct TlsConfig {
     /// The certificate of the cluster's CA, or several while the CA is replaced.
     pub authority: PathBuf,
     /// This node's certificate for connections between nodes.
@@ -135,7 +135,7 @@ pub struct Tls {
 /// Keys other than those of TLS.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [keys]")]
-pub struct Keys {
+pub struct KeysConfig {
     /// The file with the key that signs this region's audit checkpoints; the same on all its nodes.
     pub audit: PathBuf,
     /// The root key that encrypts this node's data: a file, or a command that prints the key, such as
@@ -145,7 +145,7 @@ pub struct Keys {
 
 /// Raft timing inside a region. The control group, which spans regions, uses four times these values.
 #[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(from = "GivenTiming")]
+#[serde(from = "PartialRaftTiming")]
 pub struct RaftTiming {
     /// The time between two heartbeats of a leader: at least 10, and less than 0.6 of `election_min_ms`.
     pub heartbeat_ms: u64,
@@ -164,22 +164,22 @@ impl Default for RaftTiming {
 /// The keys of `[raft]` that a file has.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [raft]")]
-struct GivenTiming {
+struct PartialRaftTiming {
     heartbeat_ms: Option<u64>,
     election_min_ms: Option<u64>,
     election_max_ms: Option<u64>,
 }
 
-impl From<GivenTiming> for RaftTiming {
-    fn from(given: GivenTiming) -> Self {
-        let defaults = match given.election_min_ms {
+impl From<PartialRaftTiming> for RaftTiming {
+    fn from(partial: PartialRaftTiming) -> Self {
+        let defaults = match partial.election_min_ms {
             // A file that sets only this value chose it to fit the other two defaults of the first release.
             Some(election_min_ms) => Self { heartbeat_ms: 150, election_min_ms, election_max_ms: 550 },
             None => Self::default(),
         };
         Self {
-            heartbeat_ms: given.heartbeat_ms.unwrap_or(defaults.heartbeat_ms),
-            election_max_ms: given.election_max_ms.unwrap_or(defaults.election_max_ms),
+            heartbeat_ms: partial.heartbeat_ms.unwrap_or(defaults.heartbeat_ms),
+            election_max_ms: partial.election_max_ms.unwrap_or(defaults.election_max_ms),
             ..defaults
         }
     }
@@ -188,7 +188,7 @@ impl From<GivenTiming> for RaftTiming {
 /// Logs and traces.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [telemetry]")]
-pub struct Telemetry {
+pub struct TelemetryConfig {
     /// The log level `error`, `warn`, `info` or `debug`, or a filter such as `info,consensus=debug`. Messages of the
     /// Raft library are left out unless the filter names `openraft`.
     pub log: String,
@@ -202,33 +202,33 @@ pub struct Telemetry {
     pub trace_ratio: f64,
 }
 
-impl Default for Telemetry {
+impl Default for TelemetryConfig {
     fn default() -> Self {
         let otlp_tls = ClientTls::default();
         Self { log: "info".into(), otlp: None, otlp_authorization: None, otlp_tls, trace_ratio: 1.0 }
     }
 }
 
-impl Telemetry {
+impl TelemetryConfig {
     pub(crate) fn has_tls(&self) -> bool {
         self.otlp.as_deref().is_some_and(|url| url.to_ascii_lowercase().starts_with("https://"))
     }
 
-    fn leaves_machine(&self) -> bool {
+    fn is_remote(&self) -> bool {
         self.otlp.as_deref().is_some_and(|url| !is_local_url(url) && !url.starts_with("unix:"))
     }
 
     /// Returns whether traces go to another machine without TLS or without credentials.
     pub(crate) fn is_exposed(&self) -> bool {
         let has_credentials = self.otlp_authorization.is_some() || self.otlp_tls.certificate.is_some();
-        self.leaves_machine() && !(self.has_tls() && has_credentials)
+        self.is_remote() && !(self.has_tls() && has_credentials)
     }
 
-    fn check(&self) -> Result<(), String> {
-        if let Some(problem) = self.otlp_tls.validate() {
-            return Err(format!("telemetry.otlp_tls: {}", problem.advice));
+    fn validate(&self) -> Result<(), String> {
+        if let Some(error) = self.otlp_tls.validate() {
+            return Err(format!("telemetry.otlp_tls: {}", error.advice));
         }
-        if self.otlp_authorization.is_some() && self.leaves_machine() && !self.has_tls() {
+        if self.otlp_authorization.is_some() && self.is_remote() && !self.has_tls() {
             return Err("telemetry.otlp_authorization must not be sent in the clear: write https://… in otlp".into());
         }
         Ok(())
@@ -238,13 +238,13 @@ impl Telemetry {
 /// Access to `/metrics`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [metrics]")]
-pub struct Metrics {
+pub struct MetricsConfig {
     /// The file with a token of at least 16 bytes, which scrapers send over HTTPS as `Authorization: Bearer …`. Without
     /// it, everybody who reaches the port can read the metrics.
     pub token: Option<PathBuf>,
 }
 
-impl Metrics {
+impl MetricsConfig {
     /// Returns whether other machines can read the metrics at this address without authentication.
     pub(crate) fn is_exposed(&self, address: SocketAddr) -> bool {
         self.token.is_none() && !is_local(address)
@@ -253,7 +253,7 @@ impl Metrics {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Api {
+pub struct ApiConfig {
     /// The origins of web pages that may call the API, such as `https://app.example.com`. Without any, browsers block
     /// all pages.
     pub origins: Vec<String>,
@@ -267,7 +267,7 @@ pub struct Api {
 /// The port for clients of PostgreSQL. It has the certificate and the proxies of the API.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [postgres]")]
-pub struct Postgres {
+pub struct PostgresConfig {
     /// The address, such as `0.0.0.0:5432`.
     pub listen: SocketAddr,
 }
@@ -275,7 +275,7 @@ pub struct Postgres {
 /// The S3 endpoint. It has the certificate and the proxies of the API.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [s3]")]
-pub struct S3 {
+pub struct S3Config {
     /// The address for clients of S3 (HTTPS), such as `0.0.0.0:7403`.
     pub listen: SocketAddr,
     /// The URL that clients are told. The default is the API's host with the port of `listen`.
@@ -284,18 +284,18 @@ pub struct S3 {
     /// 15 in a cluster that came directly from the third or an earlier release.
     pub link_minutes: Option<u32>,
     /// The time after which a transfer that makes no progress is ended; at most an hour.
-    #[serde(default = "S3::default_stall_seconds")]
+    #[serde(default = "S3Config::default_stall_seconds")]
     pub stall_seconds: u32,
     /// The time that transfers get to finish when the node stops.
-    #[serde(default = "S3::default_drain_seconds")]
+    #[serde(default = "S3Config::default_drain_seconds")]
     pub drain_seconds: u32,
     /// All further names under which clients reach the endpoint, and `BUCKET.NAME` a bucket.
     pub domains: Option<Vec<String>>,
 }
 
-impl S3 {
+impl S3Config {
     /// Returns the default settings for an address.
-    pub const fn on(listen: SocketAddr) -> Self {
+    pub const fn new(listen: SocketAddr) -> Self {
         Self {
             listen,
             url: None,
@@ -314,7 +314,7 @@ impl S3 {
         30
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), String> {
         // Clients sign the path, so the endpoint cannot be below one.
         let is_origin = |url: &str| {
             let host = url.strip_prefix("https://").unwrap_or_default();
@@ -344,7 +344,7 @@ impl S3 {
 /// This node's copies of recordings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [recordings]")]
-pub struct Recordings {
+pub struct RecordingsConfig {
     /// The room that recordings leave free. The default is a tenth of their disk, at least 2 GiB and at most half.
     pub reserve_mib: Option<u32>,
     /// The Unix socket of a ClamAV daemon, which every upload has to pass.
@@ -354,12 +354,12 @@ pub struct Recordings {
 /// The memory of the storage engine.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [storage]")]
-pub struct Storage {
+pub struct StorageConfig {
     /// The size of the cache of decrypted and unpacked blocks: at least 16 MiB, and 64 MiB by default.
     pub cache_bytes: usize,
 }
 
-impl Default for Storage {
+impl Default for StorageConfig {
     fn default() -> Self {
         Self { cache_bytes: storage::rocks::RocksOptions::default().cache_bytes }
     }
@@ -368,13 +368,13 @@ impl Default for Storage {
 /// The behaviour when the node stops.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [stop]")]
-pub struct Stop {
+pub struct StopConfig {
     /// The time for which a stopping node still accepts requests while `/readyz` says `503`; at most 10 minutes. Make
     /// it a little longer than the load balancer's check interval.
     pub notice_ms: u64,
 }
 
-impl Default for Stop {
+impl Default for StopConfig {
     fn default() -> Self {
         Self { notice_ms: 2_000 }
     }
@@ -410,29 +410,31 @@ impl Config {
     }
 
     /// Returns the addresses to listen on. `member` is the node's entry in the cluster's description.
-    pub fn sockets(&self, member: &Node) -> Sockets {
+    pub fn listen_addresses(&self, member: &Node) -> ListenAddresses {
         use std::net::{IpAddr, Ipv6Addr, UdpSocket};
         let any_v4 = IpAddr::from(Ipv4Addr::UNSPECIFIED);
         let any_v6 = IpAddr::from(Ipv6Addr::UNSPECIFIED);
         let can_bind = |ip: Ipv6Addr| UdpSocket::bind((ip, 0)).is_ok();
         // `holdfast init` writes `[::]` without knowing whether the machine has IPv6.
-        let usable = |socket: SocketAddr| {
+        let with_v4_fallback = |socket: SocketAddr| {
             let lacks_v6 = socket.ip() == any_v6 && !can_bind(Ipv6Addr::LOCALHOST);
             if lacks_v6 { SocketAddr::new(any_v4, socket.port()) } else { socket }
         };
         // A name may be of either family. `[::]` takes both, unless `bindv6only` is set, which refuses this address.
-        let any = || if can_bind(Ipv4Addr::LOCALHOST.to_ipv6_mapped()) { any_v6 } else { any_v4 };
-        let or_described = |given: Option<SocketAddr>, described: &Address| {
-            usable(
-                given.or_else(|| described.socket_address()).unwrap_or_else(|| SocketAddr::new(any(), described.port)),
+        let any_address = || if can_bind(Ipv4Addr::LOCALHOST.to_ipv6_mapped()) { any_v6 } else { any_v4 };
+        let or_described = |configured: Option<SocketAddr>, described: &Address| {
+            with_v4_fallback(
+                configured
+                    .or_else(|| described.socket_address())
+                    .unwrap_or_else(|| SocketAddr::new(any_address(), described.port)),
             )
         };
-        Sockets {
+        ListenAddresses {
             link: or_described(self.listen.link, &member.link),
             api: or_described(self.listen.api, &member.api),
             metrics: or_described(self.listen.metrics, &member.metrics),
-            s3: self.s3.as_ref().map(|s3| usable(s3.listen)),
-            postgres: self.postgres.map(|postgres| usable(postgres.listen)),
+            s3: self.s3.as_ref().map(|s3| with_v4_fallback(s3.listen)),
+            postgres: self.postgres.map(|postgres| with_v4_fallback(postgres.listen)),
         }
     }
 
@@ -449,28 +451,28 @@ impl Config {
     }
 
     /// Loads the detection rules that this file names. Also returns the errors of those left out.
-    pub(crate) fn rules(&self) -> Result<(RuleSnapshot, Vec<RuleError>), RuleError> {
+    pub(crate) fn load_rules(&self) -> Result<(RuleSnapshot, Vec<RuleError>), RuleError> {
         RuleSnapshot::load(self.rule_pack, &self.detection, Vec::new())
     }
 
     /// Reads and checks the configuration file and the cluster's description that it names.
     pub fn load(path: &Path) -> Result<(Self, Cluster), ConfigError> {
-        let text = read(path)?;
-        let mut config: Self = toml::from_str(&text).map_err(|error| invalid(path, &error))?;
-        config.path = std::path::absolute(path).map_err(|error| invalid(path, &error))?;
-        config.resolve(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")));
-        config.check().map_err(|reason| invalid(path, &reason))?;
-        let cluster_text = read(&config.cluster)?;
-        let cluster = Cluster::parse(&cluster_text).map_err(|error| invalid(&config.cluster, &error))?;
+        let text = read_file(path)?;
+        let mut config: Self = toml::from_str(&text).map_err(|error| invalid_file(path, &error))?;
+        config.path = std::path::absolute(path).map_err(|error| invalid_file(path, &error))?;
+        config.resolve_paths(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")));
+        config.validate().map_err(|reason| invalid_file(path, &reason))?;
+        let cluster_text = read_file(&config.cluster)?;
+        let cluster = Cluster::parse(&cluster_text).map_err(|error| invalid_file(&config.cluster, &error))?;
         if cluster.node_by_name(&config.node).is_none() {
             let names: Vec<&str> = cluster.nodes().map(|(_, node)| node.name.as_str()).collect();
             let reason = format!("node '{}' is not in the cluster; it has {}", config.node, names.join(", "));
-            return Err(invalid(path, &reason));
+            return Err(invalid_file(path, &reason));
         }
         Ok((config, cluster))
     }
 
-    fn resolve(&mut self, folder: &Path) {
+    fn resolve_paths(&mut self, folder: &Path) {
         let paths = [
             &mut self.cluster,
             &mut self.data,
@@ -505,7 +507,7 @@ impl Config {
         }
     }
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         let RaftTiming { heartbeat_ms, election_min_ms, election_max_ms } = self.raft;
         if heartbeat_ms < 10 || heartbeat_ms * 5 >= election_min_ms * 3 {
             return Err(format!(
@@ -520,26 +522,26 @@ impl Config {
         if !(0.0..=1.0).contains(&self.telemetry.trace_ratio) {
             return Err(format!("telemetry.trace_ratio = {}: between 0 and 1", self.telemetry.trace_ratio));
         }
-        self.telemetry.check()?;
-        self.s3.as_ref().map_or(Ok(()), S3::check)?;
+        self.telemetry.validate()?;
+        self.s3.as_ref().map_or(Ok(()), S3Config::validate)?;
         if !(1..=24 * 60).contains(&self.sessions.lifetime_minutes) {
             return Err(format!("sessions.lifetime_minutes = {}: between 1 and 1440", self.sessions.lifetime_minutes));
         }
         if self.stop.notice_ms > NOTICE_MS_MAX {
             return Err(format!("stop.notice_ms = {}: at most {NOTICE_MS_MAX}", self.stop.notice_ms));
         }
-        if !CACHE_BYTES.contains(&self.storage.cache_bytes) {
-            let found = self.storage.cache_bytes;
-            let least = CACHE_BYTES.start();
-            let most = CACHE_BYTES.end();
-            return Err(format!("storage.cache_bytes = {found}: between {least} and {most}"));
+        if !CACHE_BYTES_RANGE.contains(&self.storage.cache_bytes) {
+            let cache_bytes = self.storage.cache_bytes;
+            let min = CACHE_BYTES_RANGE.start();
+            let max = CACHE_BYTES_RANGE.end();
+            return Err(format!("storage.cache_bytes = {cache_bytes}: between {min} and {max}"));
         }
         let detection = &self.detection;
-        let has_keys = detection.syslog_udp.is_some()
+        let has_inline_pipeline = detection.syslog_udp.is_some()
             || detection.syslog_tcp.is_some()
             || detection.file.is_some()
             || detection.webhook.is_some();
-        if detection.pipeline.is_some() && has_keys {
+        if detection.pipeline.is_some() && has_inline_pipeline {
             return Err("detection.pipeline: describe syslog_udp, syslog_tcp, file and webhook in that file".into());
         }
         api::AllowedOrigins::parse(&self.api.origins).map_err(|reason| format!("api.origins: {reason}"))?;
@@ -559,11 +561,11 @@ impl Config {
 }
 
 /// Reads a text file. Errors name the file.
-pub fn read(path: &Path) -> Result<String, ConfigError> {
+pub fn read_file(path: &Path) -> Result<String, ConfigError> {
     std::fs::read_to_string(path).map_err(|error| ConfigError::Unreadable { path: path.to_owned(), error })
 }
 
-pub fn invalid(path: &Path, reason: &impl ToString) -> ConfigError {
+pub fn invalid_file(path: &Path, reason: &impl ToString) -> ConfigError {
     ConfigError::Invalid { path: path.to_owned(), reason: reason.to_string() }
 }
 
@@ -598,16 +600,17 @@ mod tests {
     use siem::config::DetectionWebhook;
 
     #[test]
-    fn a_mistake_in_the_section_of_s3_is_named() {
-        let check = |more: &str| toml::from_str::<S3>(&format!("listen = '[::]:7403'\n{more}")).unwrap().check();
+    fn s3_error_names_invalid_key() {
+        let check =
+            |extra: &str| toml::from_str::<S3Config>(&format!("listen = '[::]:7403'\n{extra}")).unwrap().validate();
         assert_eq!(check("url = 'https://s3.example.com'"), Ok(()));
-        for wrong in ["url = 'http://a'", "url = 'https://a/s3'", "link_minutes = 0", "stall_seconds = 3601"] {
-            assert!(check(wrong).unwrap_err().starts_with(&format!("s3.{wrong}: ")), "{wrong}");
+        for setting in ["url = 'http://a'", "url = 'https://a/s3'", "link_minutes = 0", "stall_seconds = 3601"] {
+            assert!(check(setting).unwrap_err().starts_with(&format!("s3.{setting}: ")), "{setting}");
         }
     }
 
     #[test]
-    fn a_webhook_in_plain_text_is_on_this_machine() {
+    fn http_webhook_must_be_loopback() {
         let is_private =
             |url: &str| DetectionWebhook { url: url.into(), secret: PathBuf::new(), recipient: None }.is_private();
         assert!(["https://example.org/a", "http://127.0.0.1", "http://127.0.0.1:80/a"].into_iter().all(is_private));

@@ -12,7 +12,7 @@ use http::header::{CONTENT_SECURITY_POLICY, REFERRER_POLICY};
 use http::{HeaderValue, StatusCode};
 
 /// Allows this node's files and API only. Trusted types make the browser refuse any text that is inserted as HTML.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -30,15 +30,15 @@ pub(crate) fn router() -> Router {
     // Browsers would remember a permanent redirect, and a proxy may serve something else at `/` later.
     router = router.route("/", get(|| async { Redirect::temporary("/console") }));
     for (path, content_type, content) in FILES {
-        router = router.route(path, get(move || async move { file(content_type, content) }));
+        router = router.route(path, get(move || async move { file_response(content_type, content) }));
     }
     router
 }
 
-fn file(content_type: &'static str, content: &'static [u8]) -> Response {
+fn file_response(content_type: &'static str, content: &'static [u8]) -> Response {
     let mut response = raw(StatusCode::OK, content_type, Bytes::from_static(content));
     let headers = response.headers_mut();
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(CSP));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     headers.insert("cross-origin-opener-policy", HeaderValue::from_static("same-origin"));
     response

@@ -15,31 +15,31 @@ impl Call for ReadHealth {
     const NAME: &'static str = "health";
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
-    type Response = Report;
+    type Response = HealthReport;
 }
 
 /// The health of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct HealthReport {
     /// The reason why the node takes no requests, if it does not.
     pub not_ready: Option<String>,
     /// The groups that the node leads. Only a leader knows the state of all members.
-    pub leads: Vec<GroupStatus>,
+    pub led_groups: Vec<GroupStatus>,
     /// The links to other regions, for the groups that the node leads.
     pub links: Vec<(GroupId, RegionId, LinkView)>,
 }
 
-impl Report {
+impl HealthReport {
     /// Returns the report of a node that is still starting.
     pub fn starting() -> Self {
         Self { not_ready: Some("it is starting, or copying its data from the other nodes".into()), ..Self::default() }
     }
 
-    pub fn own(node: &Node, links: &ReplicationLinks) -> Self {
-        let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
+    pub fn local(node: &Node, links: &ReplicationLinks) -> Self {
+        let groups = node.data_groups.values().map(|data_group| &data_group.group).chain([&node.control.group]);
         Self {
             not_ready: node.readiness().err().map(|problem| problem.to_string()),
-            leads: groups.filter(|group| group.is_leader()).map(|group| group.status()).collect(),
+            led_groups: groups.filter(|group| group.is_leader()).map(|group| group.status()).collect(),
             links: links.views.lock().iter().map(|((group, region), link)| (*group, *region, *link)).collect(),
         }
     }

@@ -12,33 +12,33 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use transport::Peer;
 
-pub(crate) struct Holders {
+pub(crate) struct HoldingsService {
     pub(crate) backups: Arc<BackupScheduler>,
     pub(crate) ingestion: Arc<Ingestion>,
     pub(crate) search: Arc<siem::search::Search>,
     pub(crate) incidents: Arc<Incidents>,
-    pub(crate) folder: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
-impl Holders {
+impl HoldingsService {
     pub(crate) fn register(self, calls: &mut CallRegistry) {
-        calls.register(&Arc::new(self), |holders, _: Peer, HoldingsRequest(with_disk)| async move {
-            run_blocking(move || holders.list(with_disk).map_err(|error| format!("{error:#}"))).await.ok()
+        calls.register(&Arc::new(self), |service, _: Peer, HoldingsRequest(with_disk)| async move {
+            run_blocking(move || service.list(with_disk).map_err(|error| format!("{error:#}"))).await.ok()
         });
     }
 
     fn list(&self, with_disk: bool) -> anyhow::Result<NodeHoldings> {
-        let folder = self.folder.as_deref().filter(|_| with_disk);
+        let data_dir = self.data_dir.as_deref().filter(|_| with_disk);
         // A node that is still joining has never received an event.
         let has_pipeline =
-            folder.is_some_and(|data| pipeline::runtime::dead_letters_folder(&data.join("pipeline")).exists());
+            data_dir.is_some_and(|path| pipeline::runtime::dead_letters_folder(&path.join("pipeline")).exists());
         Ok(NodeHoldings {
             has_backups: self.backups.is_configured(),
             has_archive: self.search.archive_worker().is_some_and(|worker| worker.local().is_some()),
             has_buffers: self.ingestion.has_buffers(),
             events: has_pipeline.then(|| self.ingestion.held_events()).transpose()?.unwrap_or_default(),
             notifications: self.incidents.undelivered_counts()?,
-            unknown_folders: folder.map(folders::unknown).transpose()?.unwrap_or_default(),
+            unknown_folders: data_dir.map(folders::unknown_folders).transpose()?.unwrap_or_default(),
         })
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tracing::Span;
 
 /// The number of request ids that are generated with one system call.
-const ID_BATCH: usize = 32;
+const ID_BATCH_SIZE: usize = 32;
 
 pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
     Routes::<Topics>::default()
@@ -55,31 +55,31 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
 
 /// Returns the router of a node, which web pages of `origins` may call too, and its gateway.
 pub fn router(topics: &Topics, origins: AllowedOrigins) -> (Router, Arc<dyn api::Gateway>) {
-    let gateway = Arc::new(Gateway {
+    let gateway = Arc::new(NodeGateway {
         search: Arc::clone(&topics.search),
         overview: Arc::clone(&topics.overview),
         node: Arc::clone(&topics.node),
         request_ids: Mutex::default(),
-        pace: Backpressure::default(),
+        backpressure: Backpressure::default(),
     });
     let router = ROUTES.router(topics, Arc::clone(&gateway) as _, origins);
-    topics.relays.open(&router);
+    topics.relay_receiver.set_router(&router);
     (router, gateway)
 }
 
-struct Gateway {
+struct NodeGateway {
     search: Arc<siem::search::Search>,
-    overview: Arc<cluster::Overview>,
+    overview: Arc<cluster::ClusterOverview>,
     node: Arc<Node>,
     request_ids: Mutex<Vec<u128>>,
-    pace: Backpressure,
+    backpressure: Backpressure,
 }
 
 #[async_trait::async_trait]
-impl api::Gateway for Gateway {
+impl api::Gateway for NodeGateway {
     async fn authenticate(&self, caller: Caller) -> ApiResult<Requester> {
         // Before the session is verified, because it may end meanwhile.
-        let wait = self.pace.delay(&self.node, caller.credential().unwrap_or_default());
+        let wait = self.backpressure.delay(&self.node, caller.credential().unwrap_or_default());
         if !wait.is_zero() {
             self.node.metrics.backpressure_seconds.inc_by(wait.as_secs_f64());
             tokio::time::sleep(wait).await;
@@ -94,7 +94,7 @@ impl api::Gateway for Gateway {
     fn request_id(&self) -> u128 {
         let mut ids = self.request_ids.lock();
         if ids.is_empty() {
-            let mut random = [[0; 16]; ID_BATCH];
+            let mut random = [[0; 16]; ID_BATCH_SIZE];
             self.node.world.entropy.fill(random.as_flattened_mut());
             ids.extend(random.map(u128::from_be_bytes));
         }
@@ -102,12 +102,12 @@ impl api::Gateway for Gateway {
     }
 
     fn record_metrics(&self, method: &'static str, route: &str, status: u16, elapsed: Duration) {
-        self.node.metrics.requests.with_label_values(&[method, route, status_name(status)]).inc();
+        self.node.metrics.requests.with_label_values(&[method, route, status_label(status)]).inc();
         self.node.metrics.request_seconds.with_label_values(&[method, route]).observe(elapsed.as_secs_f64());
     }
 
     fn record_slow_request(&self, slow: &api::SlowRequestInfo<'_>) {
-        self.overview.note_slow(slow);
+        self.overview.record_slow_request(slow);
     }
 
     fn record_traffic(&self, tenant: TenantId, bytes: u64) {
@@ -173,17 +173,17 @@ impl api::Gateway for Gateway {
 
     async fn relay(&self, tenant: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayError> {
         if tenant == api::relay::ARCHIVE_TENANT {
-            let keeper = self.search.relay_target().await.ok_or(RelayError::NotExecuted)?;
-            return crate::relay::send_to(&self.node, keeper, request).await;
+            let archive_node = self.search.relay_target().await.ok_or(RelayError::NotExecuted)?;
+            return crate::relay::send_to(&self.node, archive_node, request).await;
         }
         let tenant = self.node.control().tenant_ids.get(tenant).copied().ok_or(RelayError::NotExecuted)?;
-        crate::relay::send(&self.node, tenant, request).await
+        crate::relay::send_to_holder(&self.node, tenant, request).await
     }
 
     async fn find_job(&self, request: &RelayedRequest) -> Result<Option<RelayedResponse>, RelayError> {
-        let (others, mut is_complete) = self.search.other_searchers().await;
-        for other in others {
-            match crate::relay::send_to(&self.node, other, request).await {
+        let (searchers, mut is_complete) = self.search.other_searchers().await;
+        for searcher in searchers {
+            match crate::relay::send_to(&self.node, searcher, request).await {
                 Ok(response) if matches!(response.status(), 200..300 | 403) => return Ok(Some(response)),
                 Ok(response) if response.status() == 404 => {}
                 _ => is_complete = false,
@@ -194,7 +194,7 @@ impl api::Gateway for Gateway {
 }
 
 /// Returns a status as a metric label. Constant strings avoid an allocation for each request.
-const fn status_name(status: u16) -> &'static str {
+const fn status_label(status: u16) -> &'static str {
     match status {
         200 => "200",
         201 => "201",

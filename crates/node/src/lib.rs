@@ -3,20 +3,20 @@
 //! Read first:
 //!
 //! - [`Topics`]: everything that a node consists of;
-//! - [`Running::start`]: starts a node in any environment, for the binary and for the simulator;
+//! - [`RunningNode::start`]: starts a node in any environment, for the binary and for the simulator;
 //! - [`host::run`]: opens disk, network and signals by the [`config::Config`], and starts a node there.
 
 pub mod bootstrap;
 pub mod cluster;
 pub mod config;
 mod console;
+mod copy_check;
 mod health;
 mod holdings;
 pub mod host;
 pub mod http;
 pub mod keys;
 mod peers;
-mod proof;
 pub mod rejoin;
 mod relay;
 pub mod settings;
@@ -28,5 +28,5 @@ mod topics;
 pub mod types;
 mod zones;
 
-pub use start::{Running, Start, StartFailed};
-pub use topics::{Settings, Topics};
+pub use start::{NodeStartError, RunningNode, StartParams};
+pub use topics::{TopicSettings, Topics};

@@ -14,16 +14,16 @@ use std::time::Duration;
 use transport::{Peer, Service};
 
 /// The longest time that a request waits until this node has applied as much of a group as its sender.
-const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
-struct Relay {
+struct RelayCall {
     request: RelayedRequest,
     /// The indices that the sender has applied of the control group and of the home group.
     applied: (Option<u64>, Option<u64>),
 }
 
-impl Call for Relay {
+impl Call for RelayCall {
     const NAME: &'static str = "request";
     const TIMEOUT: Duration = api::limit::REQUEST_TIME_MAX;
     const SERVICE: Service = Service::Forward;
@@ -32,30 +32,30 @@ impl Call for Relay {
 
 /// The receiving side. It refuses requests until the node serves clients.
 #[derive(Default)]
-pub struct Relays {
+pub struct RelayReceiver {
     router: OnceLock<api::Router>,
     remainders: Arc<Remainders>,
 }
 
-impl Relays {
-    pub(crate) fn open(&self, router: &api::Router) {
+impl RelayReceiver {
+    pub(crate) fn set_router(&self, router: &api::Router) {
         self.router.get_or_init(|| router.clone());
     }
 }
 
-pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>, relays: &Arc<Relays>) {
-    let both = Arc::new((Arc::clone(node), Arc::clone(relays)));
-    calls.register(&both, |both, _: Peer, relay: Relay| async move {
-        let node = &both.0;
-        let relays = &both.1;
-        let router = relays.router.get()?.clone();
-        let (control, home) = relay.applied;
-        futures::join!(catch_up(&node.control.group, control), catch_up(&node.home_group().group, home));
-        let id = relay.request.id();
-        let response = relay.request.serve(router).await?;
-        Some(relays.remainders.cut(node, id, response))
+pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>, receiver: &Arc<RelayReceiver>) {
+    let state = Arc::new((Arc::clone(node), Arc::clone(receiver)));
+    calls.register(&state, |state, _: Peer, call: RelayCall| async move {
+        let node = &state.0;
+        let receiver = &state.1;
+        let router = receiver.router.get()?.clone();
+        let (control_index, home_index) = call.applied;
+        futures::join!(catch_up(&node.control.group, control_index), catch_up(&node.home_group().group, home_index));
+        let id = call.request.id();
+        let response = call.request.serve(router).await?;
+        Some(receiver.remainders.split(node, id, response))
     });
-    remainder::register(calls, &relays.remainders);
+    remainder::register(calls, &receiver.remainders);
 }
 
 /// Waits for an entry that the sender has applied, such as a table's new version or a revocation. The request is served
@@ -72,10 +72,10 @@ async fn catch_up(group: &RaftGroup, index: Option<u64>) {
             }
         }
     };
-    let _ = tokio::time::timeout(CATCH_UP_WAIT, applied).await;
+    let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await;
 }
 
-pub(crate) async fn send(
+pub(crate) async fn send_to_holder(
     node: &Node,
     tenant: TenantId,
     request: &RelayedRequest,
@@ -85,8 +85,9 @@ pub(crate) async fn send(
     if node.holds(group) {
         return Err(RelayError::NotExecuted);
     }
-    let response = node.call_other_holder(group, &relay(node, request)).await.map_err(|error| failure(&error))?;
-    remainder::complete(node, request.id(), response).await
+    let response =
+        node.call_other_holder(group, &relay_call(node, request)).await.map_err(|error| to_relay_error(&error))?;
+    remainder::fetch_remainder(node, request.id(), response).await
 }
 
 pub(crate) async fn send_to(
@@ -94,17 +95,17 @@ pub(crate) async fn send_to(
     to: model::NodeId,
     request: &RelayedRequest,
 ) -> Result<RelayedResponse, RelayError> {
-    let response = node.call(to, &relay(node, request)).await.map_err(|error| failure(&error))?;
-    remainder::complete(node, request.id(), response).await
+    let response = node.call(to, &relay_call(node, request)).await.map_err(|error| to_relay_error(&error))?;
+    remainder::fetch_remainder(node, request.id(), response).await
 }
 
-fn relay(node: &Node, request: &RelayedRequest) -> Relay {
-    Relay {
+fn relay_call(node: &Node, request: &RelayedRequest) -> RelayCall {
+    RelayCall {
         request: request.clone(),
         applied: (node.control.group.applied_index(), node.home_group().group.applied_index()),
     }
 }
 
-const fn failure(error: &transport::LinkError) -> RelayError {
+const fn to_relay_error(error: &transport::LinkError) -> RelayError {
     if is_not_executed(error) { RelayError::NotExecuted } else { RelayError::OutcomeUnknown }
 }

@@ -1,11 +1,11 @@
 //! The topics of a node. Each gets the other topics that it uses, and no more.
 
-use crate::cluster::Overview;
-use crate::holdings::Holders;
-use crate::keys::Rotations;
-use crate::settings::StoredSettings;
-use crate::settings::install::Area;
-use crate::status::Examiner;
+use crate::cluster::ClusterOverview;
+use crate::holdings::HoldingsService;
+use crate::keys::KeyRotations;
+use crate::settings::SettingsService;
+use crate::settings::install::SettingsArea;
+use crate::status::StatusChecker;
 use backup::schedule::BackupScheduler;
 use backup::schedule::destination::Destination;
 use controls::continuity::Continuity;
@@ -48,7 +48,7 @@ use tokio::sync::watch;
 
 /// The settings of the topics.
 #[derive(Clone)]
-pub struct Settings {
+pub struct TopicSettings {
     /// The lifetime of sessions in milliseconds.
     pub session_ms: u64,
     pub password_cost: identity::password::HashCost,
@@ -65,7 +65,7 @@ pub struct Settings {
     /// Whether the node encrypts its state. Otherwise it keeps no recordings.
     pub has_root_key: bool,
     /// The data folder. A simulated node has none.
-    pub folder: Option<std::path::PathBuf>,
+    pub data_dir: Option<std::path::PathBuf>,
 }
 
 /// A node's Raft groups, and the topics on them.
@@ -86,8 +86,8 @@ pub struct Topics {
     pub incidents: Arc<Incidents>,
     pub blocks: Arc<Blocks>,
     pub backups: Arc<BackupScheduler>,
-    pub overview: Arc<Overview>,
-    pub rotations: Arc<Rotations>,
+    pub overview: Arc<ClusterOverview>,
+    pub rotations: Arc<KeyRotations>,
     pub registers: Arc<Registers>,
     pub prober: Arc<Prober>,
     pub assessor: Arc<Assessor>,
@@ -97,46 +97,47 @@ pub struct Topics {
     pub releases: Arc<Releases>,
     pub continuity: Arc<Continuity>,
     pub reports: Arc<Reports>,
-    pub settings: Arc<StoredSettings>,
-    pub status: Arc<Examiner>,
+    pub settings: Arc<SettingsService>,
+    pub status: Arc<StatusChecker>,
     pub topology: Arc<topology::TopologyService>,
     /// The handlers of the requests of other nodes.
     pub(crate) calls: Arc<CallRegistry>,
-    pub(crate) relays: Arc<crate::relay::Relays>,
+    pub(crate) relay_receiver: Arc<crate::relay::RelayReceiver>,
 }
 
 impl Topics {
-    pub(crate) fn new(node: &Arc<Node>, settings: &Settings) -> Arc<Self> {
-        let mut topics = Self::connect(node, settings);
-        topics.calls = Arc::new(topics.handlers(settings));
+    pub(crate) fn new(node: &Arc<Node>, settings: &TopicSettings) -> Arc<Self> {
+        let mut topics = Self::wire(node, settings);
+        topics.calls = Arc::new(topics.register_handlers(settings));
         node.calls.get_or_init(|| Arc::downgrade(&topics.calls));
         Arc::new(topics)
     }
 
-    fn handlers(&self, settings: &Settings) -> CallRegistry {
+    fn register_handlers(&self, settings: &TopicSettings) -> CallRegistry {
         let mut calls = CallRegistry::new(self.node.region.id);
         replica::call_routing::register(&mut calls, &self.node);
         replica::release::budget::register(&mut calls, &self.node);
         replica::audit_log::holder::register(&mut calls, &self.node);
         crate::cluster::groups::register(&mut calls, &self.node);
-        crate::cluster::replicas::register(&mut calls, &self.overview);
+        crate::cluster::replica_check::register(&mut calls, &self.overview);
         store::replication::lineage::register(&mut calls, &self.node);
         store::retention::erasure::register(&mut calls, &self.retention);
         store::retention::lagging::register(&mut calls, &self.node);
         self.recordings.register(&mut calls);
         self.search.register(&mut calls);
         self.accounts.register_calls(&mut calls);
-        crate::proof::register(&mut calls, &self.recordings);
+        crate::copy_check::register(&mut calls, &self.recordings);
         self.backups.register(&mut calls);
-        crate::relay::register(&mut calls, &self.node, &self.relays);
+        crate::relay::register(&mut calls, &self.node, &self.relay_receiver);
         controls::status::register_calls(&mut calls, &self.node);
         controls::subjects::register_calls(&mut calls, &self.node);
         let backups = Arc::clone(&self.backups);
         let ingestion = Arc::clone(&self.ingestion);
         let incidents = Arc::clone(&self.incidents);
-        let folder = settings.folder.clone();
-        Holders { backups, ingestion, search: Arc::clone(&self.search), incidents, folder }.register(&mut calls);
-        crate::settings::nodes::register(&mut calls, &self.settings);
+        let data_dir = settings.data_dir.clone();
+        HoldingsService { backups, ingestion, search: Arc::clone(&self.search), incidents, data_dir }
+            .register(&mut calls);
+        crate::settings::calls::register(&mut calls, &self.settings);
         self.status.register(&mut calls);
         self.node.clocks.register(&mut calls);
         self.ingestion.sources.register(&mut calls);
@@ -147,8 +148,8 @@ impl Topics {
         calls
     }
 
-    fn connect(node: &Arc<Node>, settings: &Settings) -> Self {
-        let Settings { session_ms, password_cost, rules, addresses, sinks, backup, blobs, .. } = settings.clone();
+    fn wire(node: &Arc<Node>, settings: &TopicSettings) -> Self {
+        let TopicSettings { session_ms, password_cost, rules, addresses, sinks, backup, blobs, .. } = settings.clone();
         let node = || Arc::clone(node);
         let links = Arc::new(ReplicationLinks::default());
         let auditor = Arc::new(Auditor::new(node()));
@@ -156,25 +157,30 @@ impl Topics {
         let recordings = Arc::new(Recordings::new(node(), blobs, settings.has_root_key));
         let search = Arc::new(Search::new(Arc::clone(&recordings), rules.clone(), addresses));
         let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));
-        let needs = SiemConsumers { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
-        let kept_ms = backup.as_ref().map(|to| to.retention_ms());
+        let consumers = SiemConsumers { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
+        let backup_retention_ms = backup.as_ref().map(|destination| destination.retention_ms());
         let last_backup_ms =
-            |node: &Node| backup::schedule::status::BackupStatus::load(node).map_or(0, |last| last.timestamp_ms);
-        let retention =
-            Arc::new(Retention::new(node(), Arc::new(needs), kept_ms, last_backup_ms, Arc::clone(&recordings) as _));
+            |node: &Node| backup::schedule::status::BackupStatus::load(node).map_or(0, |status| status.timestamp_ms);
+        let retention = Arc::new(Retention::new(
+            node(),
+            Arc::new(consumers),
+            backup_retention_ms,
+            last_backup_ms,
+            Arc::clone(&recordings) as _,
+        ));
         let backups = Arc::new(BackupScheduler::new(node(), backup, Arc::clone(&recordings)));
         recordings.repair.set_backups(Box::new(backup::schedule::SecondCopy(Arc::downgrade(&backups))));
         let ingestion = Arc::new(Ingestion::new(node(), settings.rules.clone()));
-        let overview = Overview {
+        let overview = ClusterOverview {
             ingestion: Arc::clone(&ingestion),
             node: node(),
             links: Arc::clone(&links),
             backups: Arc::clone(&backups),
             recordings: Arc::clone(&recordings),
             history: Default::default(),
-            slow: Default::default(),
-            differences: Default::default(),
-            confirmed: Default::default(),
+            slow_requests: Default::default(),
+            replica_differences: Default::default(),
+            replicas_matched_at: Default::default(),
         };
         let records = Arc::new(Records::new(node()));
         let processing = Arc::new(Processing::new(node()));
@@ -184,27 +190,34 @@ impl Topics {
         let assessor =
             Arc::new(Assessor::new(node(), Arc::clone(&backups), Arc::clone(&detection), Arc::clone(&incidents)));
         let overview = Arc::new(overview);
-        let (own, applied, offers, reconfigured) = Default::default();
-        let stored = Arc::new(StoredSettings {
-            is_simulated: settings.folder.is_none(),
+        let (local_config, applied, offers, reconfigured) = Default::default();
+        let settings_service = Arc::new(SettingsService {
+            is_simulated: settings.data_dir.is_none(),
             node: node(),
             ingestion: Arc::clone(&ingestion),
-            own,
+            local_config,
             applied,
             offers,
             reconfigured,
         });
         Self {
             node: node(),
-            status: Arc::new(Examiner::new(&overview, &stored, &detection, &incidents, &search, &assessor)),
-            settings: stored,
+            status: Arc::new(StatusChecker::new(
+                &overview,
+                &settings_service,
+                &detection,
+                &incidents,
+                &search,
+                &assessor,
+            )),
+            settings: settings_service,
             catalog: Arc::new(Catalog::new(node())),
 
             accounts: Arc::new(Accounts::new(node(), Arc::clone(&workflow), session_ms, password_cost)),
             ingestion,
 
             overview,
-            rotations: Arc::new(Rotations { node: node() }),
+            rotations: Arc::new(KeyRotations { node: node() }),
             blocks: Arc::new(Blocks::new(node(), settings.rules.clone())),
             registers: Arc::new(Registers::new(node())),
             prober: Arc::new(Prober::new(node(), Arc::clone(&recordings))),
@@ -215,7 +228,7 @@ impl Topics {
             reports: Arc::new(Reports::new(node(), Arc::clone(&assessor), Arc::clone(&processing))),
             topology: Arc::new(topology::TopologyService::new(node(), Arc::clone(&links))),
             calls: Arc::new(CallRegistry::new(node().region.id)),
-            relays: Arc::default(),
+            relay_receiver: Arc::default(),
             records,
             recordings,
             bucket_feed,
@@ -237,9 +250,9 @@ impl Topics {
         &self,
         config: &ArchiveConfig,
         folders: Option<ArchiveFolders<'_>>,
-        pace: ArchiveTiming,
+        timing: ArchiveTiming,
     ) -> anyhow::Result<()> {
-        self.search.open(config, folders, pace).await?;
+        self.search.open(config, folders, timing).await?;
         let search = Arc::clone(&self.search);
         self.backups.archive_exporter.get_or_init(|| Some(Arc::new(move || search.export())));
         self.settings.reconfigured.notify_one();
@@ -247,10 +260,13 @@ impl Topics {
     }
 
     /// Returns the leased tasks, and the future that updates them after each change of the pipeline or the settings.
-    pub(crate) fn follow_leased_tasks(self: Arc<Self>, settings: Settings) -> (LeasedTasks, impl Future<Output = ()>) {
+    pub(crate) fn follow_leased_tasks(
+        self: Arc<Self>,
+        settings: TopicSettings,
+    ) -> (LeasedTasks, impl Future<Output = ()>) {
         let mut reloads = self.incidents.sinks.changes();
         let (sender, tasks) = watch::channel(self.leased_tasks(settings.clone()));
-        let following = async move {
+        let updater = async move {
             loop {
                 tokio::select! {
                     biased;
@@ -260,24 +276,27 @@ impl Topics {
                 sender.send_replace(self.leased_tasks(settings.clone()));
             }
         };
-        (tasks, following)
+        (tasks, updater)
     }
 
     /// Returns the tasks that one node of the region runs at a time. A real node has none before it knows its settings.
-    pub(crate) fn leased_tasks(&self, settings: Settings) -> Vec<Arc<dyn LeasedTask>> {
-        let Settings { rules, addresses, folder, .. } = settings;
-        if folder.is_some() && self.settings.applied.lock().is_none() {
+    pub(crate) fn leased_tasks(&self, settings: TopicSettings) -> Vec<Arc<dyn LeasedTask>> {
+        let TopicSettings { rules, addresses, data_dir, .. } = settings;
+        if data_dir.is_some() && self.settings.applied.lock().is_none() {
             return Vec::new();
         }
-        let of = self.node.cluster().detection_shards;
-        let shard = |number| Shard { number, shard_count: of, rules: rules.clone(), addresses: addresses.clone() };
-        let needs = [
-            (Some(Area::Pipeline), self.incidents.tasks()),
-            (Some(Area::Rules), (0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>).collect()),
-            (Some(Area::Pipeline), self.ingestion.tasks()),
+        let shard_count = self.node.cluster().detection_shards;
+        let shard = |number| Shard { number, shard_count, rules: rules.clone(), addresses: addresses.clone() };
+        let tasks_by_area = [
+            (Some(SettingsArea::Pipeline), self.incidents.tasks()),
+            (
+                Some(SettingsArea::Rules),
+                (0..shard_count).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>).collect(),
+            ),
+            (Some(SettingsArea::Pipeline), self.ingestion.tasks()),
             (None, siem::sources::region::tasks(&self.ingestion.sources)),
-            (Some(Area::Rules), siem::blocks::task::tasks(&self.blocks)),
-            (Some(Area::Backup), backup::schedule::task::leased_tasks(&self.backups)),
+            (Some(SettingsArea::Rules), siem::blocks::task::tasks(&self.blocks)),
+            (Some(SettingsArea::Backup), backup::schedule::task::leased_tasks(&self.backups)),
             (None, siem::search::writer::tasks(&self.search)),
             (None, controls::probes::leased_tasks(&self.prober)),
             (None, controls::status::task::leased_tasks(&self.assessor)),
@@ -285,8 +304,8 @@ impl Topics {
         ];
         if let Some(applied) = &mut *self.settings.applied.lock() {
             applied.tasks =
-                needs.iter().flat_map(|(area, tasks)| tasks.iter().map(|one| (one.name(), *area))).collect();
+                tasks_by_area.iter().flat_map(|(area, tasks)| tasks.iter().map(|task| (task.name(), *area))).collect();
         }
-        needs.into_iter().flat_map(|(_, tasks)| tasks).collect()
+        tasks_by_area.into_iter().flat_map(|(_, tasks)| tasks).collect()
     }
 }

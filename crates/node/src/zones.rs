@@ -17,7 +17,7 @@ use std::time::Duration;
 use transport::{LinkHandler, Peer, Service};
 
 /// The zone from which a node tests its own services. No certificate can have it, because it is not a valid name.
-pub(crate) const TRIAL_ZONE: &str = "(trial)";
+pub(crate) const SELF_TEST_ZONE: &str = "(trial)";
 const SERVICES: [Service; 8] = [
     Service::Raft,
     Service::Snapshot,
@@ -32,13 +32,13 @@ const SERVICES: [Service; 8] = [
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Admits only peers of the protected zones.
-pub(crate) struct Zones {
+pub(crate) struct ZoneGuard {
     protected: BTreeSet<String>,
     refusals: AtomicU64,
 }
 
-impl Zones {
-    pub(crate) fn of(cluster: &Cluster) -> Self {
+impl ZoneGuard {
+    pub(crate) fn new(cluster: &Cluster) -> Self {
         let protected = cluster.nodes().map(|(_, node)| node.zone.clone()).chain([PROTECTED_ZONE.to_owned()]);
         Self { protected: protected.collect(), refusals: AtomicU64::new(0) }
     }
@@ -54,8 +54,8 @@ impl Zones {
 
     /// Calls each service of a handler as a peer of another zone. A service also refuses an empty request, so only a
     /// refusal that was counted here shows that the zone was the reason.
-    pub(crate) async fn trial(&self, node: &Node, handler: &dyn LinkHandler) -> Result<String, String> {
-        let peer = Peer { node: node.local.id, region: node.region.id, zone: TRIAL_ZONE.to_owned() };
+    pub(crate) async fn self_test(&self, node: &Node, handler: &dyn LinkHandler) -> Result<String, String> {
+        let peer = Peer { node: node.local.id, region: node.region.id, zone: SELF_TEST_ZONE.to_owned() };
         let has_blobs = replica::backlog::has_blobs(&node.control());
         let services: Vec<Service> = SERVICES.into_iter().chain(has_blobs.then_some(Service::Blob)).collect();
         for &service in &services {
@@ -74,7 +74,7 @@ impl Zones {
         loop {
             tokio::time::sleep(pause).await;
             if node.has_probes() {
-                let finding = self.trial(node, handler).await;
+                let finding = self.self_test(node, handler).await;
                 let is_stored = node.store_observation("zones", &node.local.name, finding).await.is_ok();
                 pause = if is_stored { Duration::from_millis(REFRESH_INTERVAL_MS) } else { POLL_INTERVAL };
             }
@@ -84,7 +84,7 @@ impl Zones {
 
 /// Audits that a peer was refused a service, or the connection if `service` is `None`. Repeats within a minute are
 /// counted.
-pub(crate) async fn record(node: &Node, peer: &Peer, service: Option<Service>, address: Option<IpAddr>) {
+pub(crate) async fn audit_denial(node: &Node, peer: &Peer, service: Option<Service>, address: Option<IpAddr>) {
     let service = service.map_or_else(|| "link".to_owned(), |service| format!("{service:?}").to_lowercase());
     let draft = AuditDraft {
         user: None,

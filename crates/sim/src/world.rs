@@ -35,7 +35,7 @@ use machine::state::known_topology::KnownTopology;
 use model::RegionId;
 use model::cluster::Cluster;
 use model::{GroupId, NodeId, Topology};
-use node::{Running, Settings, Start, Topics, start};
+use node::{RunningNode, StartParams, TopicSettings, Topics, start};
 use parking_lot::Mutex;
 use replica::Node;
 use replica::audit_log::journal::MemoryJournalStore;
@@ -76,7 +76,7 @@ pub type NodeHandles = Arc<Mutex<BTreeMap<NodeId, NodeHandle>>>;
 /// A running node: everything that a crash destroys.
 struct Process {
     /// None if the node was new at its start: one of `tasks` then has it, to wait for its admission.
-    running: Option<Running>,
+    running: Option<RunningNode>,
     node: Arc<Node>,
     /// Whether the node must leave the cluster, and is ready to.
     is_due: Arc<AtomicBool>,
@@ -245,8 +245,9 @@ impl World {
             self.machines.remove(&id);
             return;
         }
-        let (start, engine, tasks) = self.prepare(id, if is_new { start::Disk::New } else { start::Disk::Kept });
-        match logging::on(id, Running::start(start)).await {
+        let (start, engine, tasks) =
+            self.prepare(id, if is_new { start::DiskState::New } else { start::DiskState::Intact });
+        match logging::on(id, RunningNode::start(start)).await {
             Ok(running) => self.serve(running, engine, tasks),
             Err(error) => {
                 self.trace.finding(format!("restart: {id} does not start again: {error}"));
@@ -261,18 +262,18 @@ impl World {
         self.lost_disks += 1;
         nodes.iter().for_each(|id| self.machine(*id).disk = None);
         nodes.iter().for_each(|id| self.machine(*id).lose_blobs());
-        self.rejoin(nodes.iter().map(|id| (*id, start::Disk::Lost(Box::new(|_| Ok(())), None))).collect()).await;
+        self.rejoin(nodes.iter().map(|id| (*id, start::DiskState::Lost(Box::new(|_| Ok(())), None))).collect()).await;
     }
 
     /// Starts nodes that have lost their disks or were restored, and waits until they have come back.
-    async fn rejoin(&mut self, disks: Vec<(NodeId, start::Disk)>) {
+    async fn rejoin(&mut self, disks: Vec<(NodeId, start::DiskState)>) {
         let nodes: Vec<NodeId> = disks.iter().map(|(id, _)| *id).collect();
         let mut returning = JoinSet::new();
         for (id, disk) in disks {
             self.machine(id).journals.clear();
             let (start, engine, tasks) = self.prepare(id, disk);
             returning.spawn(tokio::time::timeout(BACK_WITHIN, async move {
-                let mut running = logging::on(id, Running::start(start)).await?;
+                let mut running = logging::on(id, RunningNode::start(start)).await?;
                 logging::on(id, running.finish_rejoin()).await;
                 anyhow::Ok((running, engine, tasks))
             }));
@@ -292,7 +293,7 @@ impl World {
     }
 
     /// Connects a node's disk and link, and returns the parameters of its start.
-    fn prepare(&mut self, id: NodeId, disk: start::Disk) -> (Start, MemoryEngine, JoinSet<()>) {
+    fn prepare(&mut self, id: NodeId, disk: start::DiskState) -> (StartParams, MemoryEngine, JoinSet<()>) {
         let machine = self.machines.get_mut(&id).expect("unknown machine");
         machine.boots += 1;
         let (cluster, known) = machine.recall(id, &self.cluster);
@@ -330,15 +331,15 @@ impl World {
             background: tokio::runtime::Handle::current(),
             detection: tokio::runtime::Handle::current(),
         };
-        let is_founder = matches!(disk, start::Disk::New) && !known.get().is_adopted();
-        let start = Start {
+        let is_founder = matches!(disk, start::DiskState::New) && !known.get().is_adopted();
+        let start = StartParams {
             cluster: Arc::clone(&cluster),
             topology: known,
             name: member.name.clone(),
             world: interfaces,
             timing: Timing::default(),
             audit_key: audit_key(self.seed),
-            settings: Settings {
+            settings: TopicSettings {
                 session_ms: 3_600_000,
                 password_cost: identity::password::HashCost::Cheap,
                 rules: watch::channel(self.shape.rules.clone()).1,
@@ -348,7 +349,7 @@ impl World {
                     .then(|| destination(&self.vault)),
                 blobs: Some(Arc::clone(&machine.blobs) as _),
                 has_root_key: true,
-                folder: None,
+                data_dir: None,
             },
             journals: Arc::new(machine.journals.clone()),
             bootstrap: is_founder.then(|| self.shape.bootstrap.clone()),
@@ -360,7 +361,7 @@ impl World {
     }
 
     /// Registers a started node. Clients reach it once it is admitted and has recovered, as in the real binary.
-    fn serve(&mut self, mut running: Running, engine: MemoryEngine, mut tasks: JoinSet<()>) {
+    fn serve(&mut self, mut running: RunningNode, engine: MemoryEngine, mut tasks: JoinSet<()>) {
         let topics = Arc::clone(&running.topics);
         let handles = Arc::clone(&self.handles);
         let own = Arc::clone(&running.node);
@@ -379,7 +380,7 @@ impl World {
             tasks.spawn(logging::on(id, Arc::clone(&topics.settings).exchange_offers()));
         }
         let opening = async move {
-            tokio::join!(biased; node::host::recover(&topics.node), node::host::compare_past(&topics.node));
+            tokio::join!(biased; node::host::wait_recovered(&topics.node), node::host::wait_rollback_check(&topics.node));
             if topics.node.divergence().is_some() {
                 return;
             }

@@ -163,12 +163,12 @@ pub(crate) struct Handover {
 
 /// Returns whether a configuration names a zone.
 pub fn is_zone(path: &Path) -> bool {
-    let table = config::read(path).ok().and_then(|text| toml::from_str::<toml::Table>(&text).ok());
+    let table = config::read_file(path).ok().and_then(|text| toml::from_str::<toml::Table>(&text).ok());
     table.is_some_and(|table| table.contains_key("zone"))
 }
 
 pub(super) fn read_identities(path: &Path) -> Result<Arc<Identities>> {
-    Ok(Arc::new(Identities::parse(&config::read(path)?).with_context(|| path.display().to_string())?))
+    Ok(Arc::new(Identities::parse(&config::read_file(path)?).with_context(|| path.display().to_string())?))
 }
 
 impl Backups {
@@ -222,7 +222,7 @@ impl Backups {
                 let path = section.and_then(|section| section.signing_key).unwrap_or(config.keys.audit);
                 let signer = match &self.signer {
                     Some(given) => VerifyingKey::from_base64(given).context("--signer")?,
-                    None => SigningKey::from_base64(config::read(&path)?.trim())
+                    None => SigningKey::from_base64(config::read_file(&path)?.trim())
                         .with_context(|| path.display().to_string())?
                         .verifying_key(),
                 };

@@ -14,7 +14,7 @@ use backup::restore::{RestoreSource, scratch};
 use backup::{Recipients, format_time};
 use clap::Subcommand;
 use iam::types::StrictView;
-use node::host::restore::Job;
+use node::host::restore::RegionRestore;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use tokio::task::block_in_place;
@@ -233,10 +233,11 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial:
     let source = opening.source(backups)?;
     backups.check_time(&source)?;
     let chain = source.region_chain()?;
-    let job = Job { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key, is_trial };
+    let job =
+        RegionRestore { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key, is_trial };
     let bar = bar("restoring", chain.size_bytes())?;
     let progress = |size_bytes| advance(&bar, size_bytes);
-    let restored = if dry_run { job.rehearse(opening.scratch(), &progress) } else { job.run(&progress) };
+    let restored = if dry_run { job.test_restore(opening.scratch(), &progress) } else { job.run(&progress) };
     bar.finish_and_clear();
     let restored = restored?;
     let region = format!("{}/{}", cluster.name, source.catalog.region);

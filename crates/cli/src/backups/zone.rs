@@ -50,7 +50,8 @@ struct Zone {
 impl Zone {
     /// Reads the file, and returns it with its interval in milliseconds.
     fn load(path: &Path) -> Result<(Self, u64)> {
-        let mut zone: Self = toml::from_str(&node::config::read(path)?).with_context(|| path.display().to_string())?;
+        let mut zone: Self =
+            toml::from_str(&node::config::read_file(path)?).with_context(|| path.display().to_string())?;
         ensure!(zone.zone == "backup", "zone: only \"backup\" is known; nodes of a region have no such key");
         ensure!(!zone.regions.is_empty(), "regions: at least one, like \"main/eu\" = \"KEY\"");
         let folder = path.parent().unwrap_or(Path::new(""));

@@ -3,7 +3,7 @@
 //! The archive, backups and recordings have a low priority, so the kernel gives them all the time that requests leave,
 //! and little else. Detection has to keep up, so its threads get the same share as those that serve requests.
 
-use node::host::Threads;
+use node::host::NodeRuntimes;
 use std::io;
 use tokio::runtime::{Builder, Runtime};
 
@@ -29,9 +29,9 @@ impl Runtimes {
         })
     }
 
-    pub fn threads(&self) -> Threads {
+    pub fn threads(&self) -> NodeRuntimes {
         let [background, detection, s3] = [&self.background, &self.detection, &self.s3].map(|one| one.handle().clone());
-        Threads { background, detection, s3 }
+        NodeRuntimes { background, detection, s3 }
     }
 }
 

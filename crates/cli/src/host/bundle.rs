@@ -102,7 +102,7 @@ impl Bundle {
 }
 
 fn settings(path: &Path, allowed: &str) -> Result<String> {
-    let table: toml::Table = toml::from_str(&node::config::read(path)?)?;
+    let table: toml::Table = toml::from_str(&node::config::read_file(path)?)?;
     Ok(pretty(&documents::filter(&serde_json::to_value(table)?, allowed)))
 }
 

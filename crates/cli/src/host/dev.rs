@@ -18,10 +18,10 @@ use clap::Args;
 use company::{CUSTOMERS, PROVIDER};
 use iam::types::{NewUser, S3Credentials};
 use identity::totp::{STEP_SECONDS, TotpSecret};
-use node::bootstrap::Bootstrap;
+use node::bootstrap::BootstrapFile;
 use node::config::Config;
 use node::host::data_folder::StartFlags;
-use node::host::prepared::Prepared;
+use node::host::prepared::PreparedStart;
 use node::host::{self, telemetry};
 use node::types::{SettingsChange, SettingsFiles};
 use papers::Shell;
@@ -121,7 +121,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         let secrets = folder.join("bootstrap.toml");
         let flags =
             StartFlags { first: is_new, rejoin: false, rescue: false, secrets: is_new.then_some(secrets.as_path()) };
-        let prepared = Prepared::read(config, cluster, flags)?;
+        let prepared = PreparedStart::read(config, cluster, flags)?;
         let mut node = std::pin::pin!(host::run(prepared, gate, runtimes.threads()));
         let set_up = async {
             wait_until_ready(&ready).await?;
@@ -131,13 +131,13 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         let (session, samples) = tokio::select! {
             biased;
             ended = &mut node => return ended,
-            stopped = host::signal() => return Ok(stopped?),
+            stopped = host::wait_for_signal() => return Ok(stopped?),
             announced = set_up => announced?,
         };
         tokio::select! {
             biased;
             ended = &mut node => return ended,
-            stopped = host::signal() => stopped?,
+            stopped = host::wait_for_signal() => stopped?,
             // The node is still useful without its samples.
             Err(error) = carry_on(dev, &folder, &session, samples) => eprintln!("holdfast: the sample: {error:#}"),
         }
@@ -258,7 +258,7 @@ async fn wait_until_ready(url: &str) -> anyhow::Result<()> {
 /// Creates a tenant, a table, records and the people. Returns also the sessions of the developer and the operator.
 async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(Access, Client, Client)> {
     let text = std::fs::read_to_string(folder.join("bootstrap.toml"))?;
-    let first: Bootstrap = toml::from_str(&text)?;
+    let first: BootstrapFile = toml::from_str(&text)?;
     let admin = client.login(&first.login, &first.password, Some(&codes(&first.totp).await?[0])).await?;
     let (password, totp, session) = people::found(&admin, TENANT, USER, "Developer").await?;
     let table = json!({"name": TABLE, "fields": [

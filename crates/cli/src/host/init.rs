@@ -20,7 +20,7 @@ use files::METRICS_TOKEN;
 use model::address::Address;
 use model::cluster::Cluster;
 use model::time::Clock as _;
-use node::bootstrap::Bootstrap;
+use node::bootstrap::BootstrapFile;
 use plan::Plan;
 use replica::world::{SystemClock, SystemEntropy};
 use std::path::Path;
@@ -45,11 +45,11 @@ pub fn run(init: &Init) -> anyhow::Result<()> {
 }
 
 /// Writes the files of a new cluster and prints nothing.
-pub fn create(init: &Init) -> anyhow::Result<(Cluster, Bootstrap)> {
+pub fn create(init: &Init) -> anyhow::Result<(Cluster, BootstrapFile)> {
     write(init).map(|(plan, bootstrap)| (plan.cluster, bootstrap))
 }
 
-fn write(init: &Init) -> anyhow::Result<(Plan, Bootstrap)> {
+fn write(init: &Init) -> anyhow::Result<(Plan, BootstrapFile)> {
     if init.folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
         bail!("{}: the folder is not empty: name a new one", init.folder.display());
     }
@@ -66,7 +66,7 @@ fn write(init: &Init) -> anyhow::Result<(Plan, Bootstrap)> {
     Ok((plan, bootstrap))
 }
 
-fn print_json(folder: &Path, Plan { cluster, members }: &Plan, bootstrap: &Bootstrap) {
+fn print_json(folder: &Path, Plan { cluster, members }: &Plan, bootstrap: &BootstrapFile) {
     let mut nodes = Vec::new();
     for ((region, node), member) in cluster.nodes().zip(members) {
         let s3 = Address { host: node.api.host.clone(), port: member.s3_port };
@@ -82,7 +82,7 @@ fn print_json(folder: &Path, Plan { cluster, members }: &Plan, bootstrap: &Boots
     println!("{made:#}");
 }
 
-fn print_text(init: &Init, cluster: &Cluster, bootstrap: &Bootstrap) {
+fn print_text(init: &Init, cluster: &Cluster, bootstrap: &BootstrapFile) {
     let folder = init.folder.display();
     println!("Cluster '{}' is described in {folder}/cluster.toml.", cluster.name);
     for concern in plan::concerns(cluster) {
@@ -135,7 +135,7 @@ fn print_strict(init: &Init, cluster: &Cluster) {
 }
 
 /// Prints the remaining steps of a safe cluster, or what another one lacks.
-fn print_safeguards(init: &Init, bootstrap: &Bootstrap) {
+fn print_safeguards(init: &Init, bootstrap: &BootstrapFile) {
     use safe::{CREDENTIALS, ROOT_KEYS, ZONE};
     let folder = init.folder.display();
     if !init.safe {

@@ -68,10 +68,10 @@ pub fn files_of(data: &Path) -> Result<FileCipher> {
 }
 
 fn status(config: &Config, as_json: bool) -> Result<()> {
-    let root = data_keys::root_key(config)?;
+    let root = data_keys::read_root_key(config)?;
     let file = KeyFile::read(&config.data)?;
     let root_ids = file.as_ref().map(KeyFile::root_ids).unwrap_or_default();
-    let files = data_keys::look(&config.data, root.as_ref(), &entropy())?.unwrap_or_default();
+    let files = data_keys::open_existing(&config.data, root.as_ref(), &entropy())?.unwrap_or_default();
     let versions = files.key().map(StoreKey::versions).unwrap_or_default();
     let tenants = std::fs::read_dir(archive::keys::folder(&config.data.join("archive"))).map_or(0, Iterator::count);
     let (encrypted, plain) = data_sizes(&config.data)?;

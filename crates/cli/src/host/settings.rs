@@ -8,7 +8,7 @@ use crate::terminal::show::{self, cells, time};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use node::settings::collect;
-use node::settings::files::{Files, changed, is_plain};
+use node::settings::files::{FileTexts, changed_paths, is_safe_path};
 use node::types::{NodeSettings, SettingsChange, SettingsChanged, SettingsFiles, SettingsStatus};
 use std::collections::BTreeSet;
 use std::fs;
@@ -100,7 +100,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Pull { folder, merge: true, .. } => return merge(client, &folder, &status).await,
         Command::Pull { folder, at, rule, .. } => return pull(client, &folder, &status, at, &rule).await,
         Command::Push { folder, delete, force, storing } => {
-            let files = collect::folder(&folder)?;
+            let files = collect::read_folder(&folder)?;
             pushed = Some((folder, force));
             (files, delete, String::new(), storing)
         }
@@ -116,7 +116,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
     };
     // A first push would silently replace the backups and sinks of the nodes' files.
-    let old = if present == 0 && reason == "import" { Files::new() } else { stored(client, present).await? };
+    let old = if present == 0 && reason == "import" { FileTexts::new() } else { stored(client, present).await? };
     let mut delete: Vec<String> = old.keys().filter(|path| !files.contains_key(*path)).cloned().collect();
     if !deletes && !delete.is_empty() {
         eprintln!("These files stay stored, unless you give --delete: {}", show::list(std::mem::take(&mut delete)));
@@ -153,7 +153,7 @@ async fn refuse_outdated(
     client: &Client,
     folder: &Path,
     status: &SettingsStatus,
-    present: &Files,
+    present: &FileTexts,
     mut paths: Vec<&String>,
 ) -> Result<()> {
     let name = folder.display();
@@ -184,9 +184,9 @@ async fn refuse_outdated(
 }
 
 /// Returns the files of a folder's version. If that is no longer kept, there are none, so all count as changed.
-async fn base(client: &Client, status: &SettingsStatus, version: u64) -> Result<Files> {
+async fn base(client: &Client, status: &SettingsStatus, version: u64) -> Result<FileTexts> {
     let is_kept = status.versions.iter().any(|one| one.version == version);
-    if is_kept { stored(client, version).await } else { Ok(Files::new()) }
+    if is_kept { stored(client, version).await } else { Ok(FileTexts::new()) }
 }
 
 /// Stores a change, and waits until the nodes run it. `folder` is the one that it comes from.
@@ -211,7 +211,7 @@ pub async fn store(remote: &Remote, client: &Client, change: SettingsChange, fol
     remote.print(&response, |_: SettingsChanged| format!("All nodes run version {version}.{hint}"))
 }
 
-async fn stored(client: &Client, version: u64) -> Result<Files> {
+async fn stored(client: &Client, version: u64) -> Result<FileTexts> {
     ensure!(version > 0, "the nodes' own files still count: run `holdfast settings import` first");
     Ok(client.read::<SettingsFiles>(&format!("{PATH}/versions/{version}")).await?.files)
 }
@@ -235,7 +235,8 @@ async fn pull(
     // With `--at`, the user means to undo the versions that exist now.
     origin::write(folder, status, status.version);
     eprintln!("Version {version} is in {}.", folder.display());
-    let others: Vec<String> = collect::folder(folder)?.into_keys().filter(|name| !files.contains_key(name)).collect();
+    let others: Vec<String> =
+        collect::read_folder(folder)?.into_keys().filter(|name| !files.contains_key(name)).collect();
     if !others.is_empty() {
         eprintln!("It lacks these files of the folder, which a push would add: {}", show::list(others));
     }
@@ -249,7 +250,7 @@ async fn merge(client: &Client, folder: &Path, status: &SettingsStatus) -> Resul
     let base = base(client, status, version).await?;
     let present = stored(client, status.version).await?;
     let mut conflicts = Vec::new();
-    for name in changed(&base, &present) {
+    for name in changed_paths(&base, &present) {
         let path = path_in(folder, name)?;
         let theirs = present.get(name);
         let mine = path.exists().then(|| fs::read_to_string(&path)).transpose().with_context(|| name.clone())?;
@@ -274,7 +275,7 @@ async fn merge(client: &Client, folder: &Path, status: &SettingsStatus) -> Resul
 }
 
 fn path_in(folder: &Path, name: &str) -> Result<PathBuf> {
-    ensure!(is_plain(name), "{name:?} is outside the folder");
+    ensure!(is_safe_path(name), "{name:?} is outside the folder");
     Ok(folder.join(name))
 }
 

@@ -3,7 +3,7 @@
 use clap::Args;
 use node::config::Config;
 use node::host::data_folder::{self, StartFlags};
-use node::host::prepared::Prepared;
+use node::host::prepared::PreparedStart;
 use node::host::{self, diverged, leaving, telemetry};
 use pipeline::gate::{ExposureGateState, Gate};
 use std::path::{Path, PathBuf};
@@ -54,9 +54,9 @@ impl Configuration {
         let (config, cluster) = Config::load(&self.config)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let _inside = runtime.enter();
-        let mut prepared = Prepared::read(config, cluster, StartFlags::default())?;
-        prepared.try_out()?;
-        prepared.concerns.iter().for_each(|concern| println!("warning: {concern}"));
+        let mut prepared = PreparedStart::read(config, cluster, StartFlags::default())?;
+        prepared.dry_run()?;
+        prepared.warnings.iter().for_each(|concern| println!("warning: {concern}"));
         for key in node::settings::ignored_keys(&prepared.config)? {
             println!(
                 "warning: {key} is ignored here, because the cluster stores its settings: see `holdfast settings`"
@@ -85,7 +85,8 @@ impl Start {
             secrets: self.bootstrap.as_deref(),
         };
         let ended = run(&self.node.config, flags, |_| {});
-        let is_barred = |error: &&anyhow::Error| error.is::<leaving::Removed>() || error.is::<diverged::Diverged>();
+        let is_barred =
+            |error: &&anyhow::Error| error.is::<leaving::RemovedError>() || error.is::<diverged::DivergedError>();
         if let Some(reason) = ended.as_ref().err().filter(is_barred) {
             eprintln!("holdfast: {reason:#}");
             std::process::exit(BARRED);
@@ -95,7 +96,7 @@ impl Start {
 }
 
 /// Runs the node of a configuration. `adjust` lets the simulator plant a defect in a real node.
-pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepared)) -> anyhow::Result<()> {
+pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut PreparedStart)) -> anyhow::Result<()> {
     let (config, cluster) = Config::load(config)?;
     let runtimes = super::background::Runtimes::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -103,10 +104,10 @@ pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepar
         let gate = Gate::new(ExposureGateState::Undecided);
         let tracer = telemetry::start(&config.telemetry, &config.node, &gate)?;
         let running = async {
-            if leaving::resume(&config, &cluster).await? {
+            if leaving::resume_removal(&config, &cluster).await? {
                 return Ok(());
             }
-            let mut prepared = Prepared::read(config, cluster, flags)?;
+            let mut prepared = PreparedStart::read(config, cluster, flags)?;
             adjust(&mut prepared);
             host::run(prepared, gate, runtimes.threads()).await
         };

@@ -7,7 +7,7 @@ use clap::Args;
 use detection::EntityKind;
 use detection::alert::fields_for_kind;
 use holdfast_client::encode;
-use node::settings::files::EXCEPTIONS;
+use node::settings::files::EXCEPTIONS_FOLDER;
 use node::types::SettingsChange;
 use serde_json::{Map, Value};
 use siem::types::{AlertView, RuleDetail};
@@ -60,7 +60,7 @@ impl Exception {
         // The same exception gets the same name, so the command can be repeated after an approval.
         let path = format!(
             "{}/exception-{}.yml",
-            rule.pack_folder.as_deref().unwrap_or(EXCEPTIONS),
+            rule.pack_folder.as_deref().unwrap_or(EXCEPTIONS_FOLDER),
             &blake3::hash(text.as_bytes()).to_hex()[..12]
         );
         eprintln!("{path}:\n{text}");

@@ -15,7 +15,7 @@ use std::time::Duration;
 use transport::Peer;
 
 /// The version vector and the hash of a partition.
-type Digest = (PartitionId, VersionVector, [u8; 32]);
+type PartitionDigestRow = (PartitionId, VersionVector, [u8; 32]);
 
 /// A group, as one of its replicas sees it.
 #[derive(Serialize, Deserialize)]
@@ -26,9 +26,9 @@ pub(super) struct GroupReport {
 }
 
 #[derive(Serialize, Deserialize)]
-struct ReadGroup(GroupId);
+struct ReadGroupReport(GroupId);
 
-impl Call for ReadGroup {
+impl Call for ReadGroupReport {
     const NAME: &'static str = "group.status";
     const TIMEOUT: Duration = Duration::from_secs(1);
     type Response = GroupReport;
@@ -39,25 +39,25 @@ struct ReadDigests(GroupId);
 
 impl Call for ReadDigests {
     const NAME: &'static str = "group.digests";
-    type Response = Vec<Digest>;
+    type Response = Vec<PartitionDigestRow>;
 }
 
 pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
-    calls.register(node, |node, _: Peer, ReadGroup(group)| async move { own_report(&node, group) });
-    calls.register(node, |node, _: Peer, ReadDigests(group)| async move { node.read_held(group, own_digests)?.ok() });
+    calls.register(node, |node, _: Peer, ReadGroupReport(group)| async move { local_report(&node, group) });
+    calls.register(node, |node, _: Peer, ReadDigests(group)| async move { node.read_held(group, local_digests)?.ok() });
 }
 
 /// Returns a report on each data group, or `None` if no node that holds it responds.
-pub(super) async fn reports(node: &Node) -> BTreeMap<GroupId, Option<GroupReport>> {
-    let asked: Vec<_> = node.data_groups.keys().map(|group| report(node, *group)).collect();
-    let reports = join_all(asked).await;
+pub(super) async fn fetch_reports(node: &Node) -> BTreeMap<GroupId, Option<GroupReport>> {
+    let requests: Vec<_> = node.data_groups.keys().map(|group| fetch_report(node, *group)).collect();
+    let reports = join_all(requests).await;
     node.data_groups.keys().copied().zip(reports).collect()
 }
 
 /// Returns the digests of the partitions that a group has.
-pub(super) async fn digests(node: &Node, group: GroupId) -> ApiResult<Vec<Digest>> {
-    if let Some(own) = node.read_held(group, own_digests) {
-        return own.map_err(|error| internal_problem("the hashes cannot be read", &error));
+pub(super) async fn fetch_digests(node: &Node, group: GroupId) -> ApiResult<Vec<PartitionDigestRow>> {
+    if let Some(local) = node.read_held(group, local_digests) {
+        return local.map_err(|error| internal_problem("the hashes cannot be read", &error));
     }
     node.call_other_holder(group, &ReadDigests(group)).await.map_err(|_| {
         let detail = format!("no node that holds group {} can be reached: retry", group.get());
@@ -65,19 +65,22 @@ pub(super) async fn digests(node: &Node, group: GroupId) -> ApiResult<Vec<Digest
     })
 }
 
-async fn report(node: &Node, group: GroupId) -> Option<GroupReport> {
-    if let Some(own) = own_report(node, group) {
-        return Some(own);
+async fn fetch_report(node: &Node, group: GroupId) -> Option<GroupReport> {
+    if let Some(local) = local_report(node, group) {
+        return Some(local);
     }
-    node.call_other_holder(group, &ReadGroup(group)).await.ok()
+    node.call_other_holder(group, &ReadGroupReport(group)).await.ok()
 }
 
-fn own_report(node: &Node, group: GroupId) -> Option<GroupReport> {
-    node.read_held(group, |data| GroupReport { status: data.group.status(), exposed_ms: node.replication_lag_ms(data) })
+fn local_report(node: &Node, group: GroupId) -> Option<GroupReport> {
+    node.read_held(group, |data_group| GroupReport {
+        status: data_group.group.status(),
+        exposed_ms: node.replication_lag_ms(data_group),
+    })
 }
 
-fn own_digests(data: &DataGroup) -> io::Result<Vec<Digest>> {
-    let mut digests = data.machine.digests()?;
-    digests.retain(|(partition, ..)| data.machine.owns(*partition));
+fn local_digests(data_group: &DataGroup) -> io::Result<Vec<PartitionDigestRow>> {
+    let mut digests = data_group.machine.digests()?;
+    digests.retain(|(partition, ..)| data_group.machine.owns(*partition));
     Ok(digests)
 }

@@ -1,8 +1,8 @@
 //! The main metrics of the last six hours, in memory. Each node samples all nodes, so a lost node's history survives.
-//! A [`Reading`] has a node's counters since its start; the difference between two readings gives a [`Point`].
+//! A [`NodeCounters`] has a node's counters since its start; the difference between two readings gives a [`MetricsPoint`].
 
-use super::load::Load;
-use super::reading::Reading;
+use super::counters::NodeCounters;
+use super::load::ProcessLoad;
 use crate::types::{ClusterMetrics, NodeMetrics};
 use model::NodeId;
 use model::cluster::{Cluster, Region};
@@ -18,22 +18,22 @@ const INTERVALS_MAX: usize = 360;
 
 /// The samples of all nodes.
 #[derive(Default)]
-pub struct History {
+pub struct MetricsHistory {
     /// The used share of this node's disk at the last sample.
     pub(super) disk_used_percent: Option<f64>,
-    samples: VecDeque<Sample>,
-    last: BTreeMap<NodeId, Reading>,
-    before_last: BTreeMap<NodeId, Reading>,
+    samples: VecDeque<ClusterSample>,
+    last: BTreeMap<NodeId, NodeCounters>,
+    previous: BTreeMap<NodeId, NodeCounters>,
 }
 
-struct Sample {
+struct ClusterSample {
     time_ms: u64,
-    nodes: BTreeMap<NodeId, Point>,
+    nodes: BTreeMap<NodeId, MetricsPoint>,
 }
 
 /// The metrics of a node between two readings.
 #[derive(Debug, PartialEq)]
-struct Point {
+struct MetricsPoint {
     requests_per_second: f64,
     latency_p99_ms: Option<f64>,
     disk_used_percent: Option<f64>,
@@ -43,57 +43,59 @@ struct Point {
     errors_per_minute: Option<f64>,
 }
 
-impl History {
-    pub(super) fn add(&mut self, time_ms: u64, elapsed: Duration, readings: BTreeMap<NodeId, Reading>) {
-        let point = |(id, now): (&NodeId, &Reading)| Some((*id, Point::between(self.last.get(id)?, now, elapsed)?));
+impl MetricsHistory {
+    pub(super) fn add_sample(&mut self, time_ms: u64, elapsed: Duration, readings: BTreeMap<NodeId, NodeCounters>) {
+        let point = |(id, reading): (&NodeId, &NodeCounters)| {
+            Some((*id, MetricsPoint::between(self.last.get(id)?, reading, elapsed)?))
+        };
         let nodes = readings.iter().filter_map(point).collect();
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
         }
-        self.samples.push_back(Sample { time_ms, nodes });
-        self.before_last = std::mem::replace(&mut self.last, readings);
+        self.samples.push_back(ClusterSample { time_ms, nodes });
+        self.previous = std::mem::replace(&mut self.last, readings);
     }
 
     /// Returns the mean delay of the changes that went from one region to another in the last sample, if any did.
     pub(crate) fn lag_ms(&self, from: &Region, to: &Region) -> Option<u64> {
-        let arrivals = |reading: &Reading| reading.arrivals.get(&from.name).copied().unwrap_or_default();
+        let arrivals = |reading: &NodeCounters| reading.arrivals.get(&from.name).copied().unwrap_or_default();
         let lags = to.nodes.iter().filter_map(|node| {
             let (count, seconds) = arrivals(self.last.get(&node.id)?);
-            let (count_before, seconds_before) = arrivals(self.before_last.get(&node.id)?);
+            let (count_before, seconds_before) = arrivals(self.previous.get(&node.id)?);
             (count > count_before).then(|| (1_000.0 * (seconds - seconds_before)) as u64 / (count - count_before))
         });
         lags.max()
     }
 
     /// Returns the metrics from a time on.
-    pub(crate) fn since(&self, cluster: &Cluster, from_ms: u64) -> ClusterMetrics {
+    pub(crate) fn metrics_since(&self, cluster: &Cluster, from_ms: u64) -> ClusterMetrics {
         let intervals = self.intervals(from_ms);
         let nodes = cluster.nodes().map(|(region, node)| NodeMetrics {
             node: node.name.clone(),
             region: region.name.clone(),
             requests_per_second: series(&intervals, node.id, |point| Some(point.requests_per_second), mean),
-            latency_p99_ms: series(&intervals, node.id, |point| point.latency_p99_ms, highest),
-            disk_used_percent: series(&intervals, node.id, |point| point.disk_used_percent, highest),
-            exposed_ms: series(&intervals, node.id, |point| point.exposed_ms, highest),
+            latency_p99_ms: series(&intervals, node.id, |point| point.latency_p99_ms, maximum),
+            disk_used_percent: series(&intervals, node.id, |point| point.disk_used_percent, maximum),
+            exposed_ms: series(&intervals, node.id, |point| point.exposed_ms, maximum),
             processor_percent: series(&intervals, node.id, |point| point.processor_percent, mean),
-            memory_bytes: series(&intervals, node.id, |point| point.memory_bytes, highest),
+            memory_bytes: series(&intervals, node.id, |point| point.memory_bytes, maximum),
             errors_per_minute: series(&intervals, node.id, |point| point.errors_per_minute, mean),
         });
         let times_ms = intervals.iter().filter_map(|samples| Some(samples.last()?.time_ms));
         ClusterMetrics { times_ms: times_ms.collect(), nodes: nodes.collect() }
     }
 
-    fn intervals(&self, from_ms: u64) -> Vec<Vec<&Sample>> {
-        let samples: Vec<&Sample> = self.samples.iter().filter(|sample| sample.time_ms >= from_ms).collect();
+    fn intervals(&self, from_ms: u64) -> Vec<Vec<&ClusterSample>> {
+        let samples: Vec<&ClusterSample> = self.samples.iter().filter(|sample| sample.time_ms >= from_ms).collect();
         samples.chunks(samples.len().div_ceil(INTERVALS_MAX).max(1)).map(<[_]>::to_vec).collect()
     }
 }
 
 /// Returns one value of a node for each interval, rounded to hundredths.
 fn series(
-    intervals: &[Vec<&Sample>],
+    intervals: &[Vec<&ClusterSample>],
     node: NodeId,
-    value: fn(&Point) -> Option<f64>,
+    value: fn(&MetricsPoint) -> Option<f64>,
     combine: fn(&[f64]) -> f64,
 ) -> Vec<Option<f64>> {
     let combined = intervals.iter().map(|samples| {
@@ -107,41 +109,41 @@ fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
 }
 
-fn highest(values: &[f64]) -> f64 {
+fn maximum(values: &[f64]) -> f64 {
     values.iter().copied().fold(0.0, f64::max)
 }
 
-impl Point {
+impl MetricsPoint {
     /// Returns `None` if the counters went back, because the node was restarted.
-    fn between(before: &Reading, now: &Reading, elapsed: Duration) -> Option<Self> {
-        let requests = now.requests.checked_sub(before.requests)?;
-        let within = now.within.iter().zip(before.within).map(|(now, before)| now.saturating_sub(before));
-        let per_second = |counter: fn(Load) -> f64| {
-            let growth = counter(now.load?) - counter(before.load?);
+    fn between(before: &NodeCounters, after: &NodeCounters, elapsed: Duration) -> Option<Self> {
+        let requests = after.requests.checked_sub(before.requests)?;
+        let buckets = after.within.iter().zip(before.within).map(|(after, before)| after.saturating_sub(before));
+        let per_second = |counter: fn(ProcessLoad) -> f64| {
+            let growth = counter(after.load?) - counter(before.load?);
             (growth >= 0.0).then(|| growth / elapsed.as_secs_f64())
         };
         Some(Self {
             requests_per_second: requests as f64 / elapsed.as_secs_f64(),
-            latency_p99_ms: (requests > 0).then(|| 1_000.0 * seconds_at(0.99 * requests as f64, within)),
-            disk_used_percent: now.disk_used_percent,
-            exposed_ms: now.exposed_ms.values().max().map(|age_ms| *age_ms as f64),
+            latency_p99_ms: (requests > 0).then(|| 1_000.0 * latency_at_rank(0.99 * requests as f64, buckets)),
+            disk_used_percent: after.disk_used_percent,
+            exposed_ms: after.exposed_ms.values().max().map(|age_ms| *age_ms as f64),
             processor_percent: per_second(|load| 100.0 * load.processor_seconds),
-            memory_bytes: now.load.and_then(|load| load.resident_bytes),
+            memory_bytes: after.load.and_then(|load| load.resident_bytes),
             errors_per_minute: per_second(|load| 60.0 * load.errors),
         })
     }
 }
 
-/// Estimates the latency at a rank by interpolating in its bucket, as Prometheus does. `within` has cumulative counts.
-fn seconds_at(rank: f64, within: impl Iterator<Item = u64>) -> f64 {
+/// Estimates the latency at a rank by interpolating in its bucket, as Prometheus does. `buckets` has cumulative counts.
+fn latency_at_rank(rank: f64, buckets: impl Iterator<Item = u64>) -> f64 {
     let mut lower = 0.0;
-    let mut below = 0.0;
-    for (upper, count) in LATENCY_BUCKETS.into_iter().zip(within.map(|count| count as f64)) {
+    let mut count_below = 0.0;
+    for (upper, count) in LATENCY_BUCKETS.into_iter().zip(buckets.map(|count| count as f64)) {
         if count >= rank {
-            return lower + (upper - lower) * (rank - below) / (count - below);
+            return lower + (upper - lower) * (rank - count_below) / (count - count_below);
         }
         lower = upper;
-        below = count;
+        count_below = count;
     }
     lower
 }
@@ -153,41 +155,48 @@ mod tests {
     const NODE: NodeId = NodeId::new(1);
 
     /// Returns a history of one node with these counts of requests, which all took between 10 and 20 ms.
-    fn history(counts: impl IntoIterator<Item = Option<u64>>) -> History {
-        let mut history = History::default();
+    fn history_from_counts(counts: impl IntoIterator<Item = Option<u64>>) -> MetricsHistory {
+        let mut history = MetricsHistory::default();
         for (time_ms, requests) in (0..).zip(counts) {
-            let within = |requests| LATENCY_BUCKETS.map(|bound| if bound > 0.01 { requests } else { 0 });
-            let reading = requests.map(|requests| Reading { requests, within: within(requests), ..Reading::default() });
-            history.add(time_ms, SAMPLE_INTERVAL, reading.into_iter().map(|reading| (NODE, reading)).collect());
+            let buckets = |requests| LATENCY_BUCKETS.map(|bound| if bound > 0.01 { requests } else { 0 });
+            let reading = requests.map(|requests| NodeCounters {
+                requests,
+                within: buckets(requests),
+                ..NodeCounters::default()
+            });
+            history.add_sample(time_ms, SAMPLE_INTERVAL, reading.into_iter().map(|reading| (NODE, reading)).collect());
         }
         history
     }
 
     #[test]
-    fn counters_become_rates_with_gaps_for_restarts_and_silence() {
-        let history = history([Some(0), Some(100), Some(100), Some(5), None, Some(50), Some(70)]);
-        let of = |value| series(&history.intervals(1), NODE, value, mean);
-        assert_eq!(of(|point| Some(point.requests_per_second)), [Some(10.0), Some(0.0), None, None, None, Some(2.0)]);
-        assert_eq!(of(|point| point.latency_p99_ms), [Some(19.9), None, None, None, None, Some(19.9)]);
+    fn rates_skip_restarts_and_missing_samples() {
+        let history = history_from_counts([Some(0), Some(100), Some(100), Some(5), None, Some(50), Some(70)]);
+        let mean_series = |value| series(&history.intervals(1), NODE, value, mean);
+        assert_eq!(
+            mean_series(|point| Some(point.requests_per_second)),
+            [Some(10.0), Some(0.0), None, None, None, Some(2.0)]
+        );
+        assert_eq!(mean_series(|point| point.latency_p99_ms), [Some(19.9), None, None, None, None, Some(19.9)]);
     }
 
     #[test]
-    fn load_becomes_rates_unless_the_node_has_restarted_or_reports_none() {
+    fn load_rates_need_two_increasing_readings() {
         let reading = |processor_seconds, errors| {
-            let load = Some(Load { processor_seconds, resident_bytes: None, errors });
-            Reading { load, ..Reading::default() }
+            let load = Some(ProcessLoad { processor_seconds, resident_bytes: None, errors });
+            NodeCounters { load, ..NodeCounters::default() }
         };
-        let rates = |now: Reading| {
-            let point = Point::between(&reading(10.0, 1.0), &now, SAMPLE_INTERVAL).unwrap();
+        let rates = |now: NodeCounters| {
+            let point = MetricsPoint::between(&reading(10.0, 1.0), &now, SAMPLE_INTERVAL).unwrap();
             (point.processor_percent, point.errors_per_minute)
         };
         assert_eq!(rates(reading(15.0, 3.0)), (Some(50.0), Some(12.0)));
-        assert_eq!([reading(1.0, 0.0), Reading::default()].map(rates), [(None, None); 2]);
+        assert_eq!([reading(1.0, 0.0), NodeCounters::default()].map(rates), [(None, None); 2]);
     }
 
     #[test]
-    fn old_samples_leave_and_long_spans_are_combined() {
-        let history = history((0..2 * SAMPLES_MAX as u64).map(|count| Some(30 * count)));
+    fn history_is_bounded_and_downsampled() {
+        let history = history_from_counts((0..2 * SAMPLES_MAX as u64).map(|count| Some(30 * count)));
         assert_eq!(history.samples.len(), SAMPLES_MAX);
         let rates = series(&history.intervals(0), NODE, |point| Some(point.requests_per_second), mean);
         assert_eq!(rates, [Some(3.0); INTERVALS_MAX]);

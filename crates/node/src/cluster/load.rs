@@ -11,7 +11,7 @@ use transport::Peer;
 
 /// The resource use of a node's process. The counters restart at 0 with the process.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Load {
+pub(crate) struct ProcessLoad {
     pub processor_seconds: f64,
     pub resident_bytes: Option<f64>,
     /// The number of responses with a status from 500 on, except to health checks.
@@ -25,32 +25,32 @@ impl Call for ReadLoad {
     const NAME: &'static str = "cluster.load";
     const TIMEOUT: Duration = Duration::from_secs(1);
     const CROSSES_REGIONS: bool = true;
-    type Response = Load;
+    type Response = ProcessLoad;
 }
 
 pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
     calls.register(node, |node, _: Peer, ReadLoad| async move {
-        let used = clock_gettime(ClockId::ProcessCPUTime);
-        let processor_seconds = used.tv_sec as f64 + used.tv_nsec as f64 / 1e9;
-        Some(Load { processor_seconds, resident_bytes: resident_bytes(), errors: errors(&node) })
+        let cpu_time = clock_gettime(ClockId::ProcessCPUTime);
+        let processor_seconds = cpu_time.tv_sec as f64 + cpu_time.tv_nsec as f64 / 1e9;
+        Some(ProcessLoad { processor_seconds, resident_bytes: resident_bytes(), errors: server_error_count(&node) })
     });
 }
 
 pub(crate) fn resident_bytes() -> Option<f64> {
-    let process = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib = process.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"))?;
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"))?;
     Some(kib.trim().parse::<f64>().ok()? * 1024.0)
 }
 
-fn errors(node: &Node) -> f64 {
-    let mut errors = 0.0;
+fn server_error_count(node: &Node) -> f64 {
+    let mut count = 0.0;
     for metric in node.metrics.requests.collect().iter().flat_map(|family| family.get_metric()) {
         let labels = metric.get_label();
         if labels.iter().any(|label| label.name() == "status" && matches!(label.value(), "500" | "503" | "other_5xx"))
             && !labels.iter().any(|label| matches!(label.value(), "/healthz" | "/readyz"))
         {
-            errors += metric.get_counter().get_value();
+            count += metric.get_counter().get_value();
         }
     }
-    errors
+    count
 }

@@ -1,9 +1,9 @@
 //! Replication between each pair of regions, put together from the reports of both ends.
 
-use super::Overview;
-use super::reading::Reading;
-use super::recordings::Backlogs;
-use super::report::Probe;
+use super::ClusterOverview;
+use super::counters::NodeCounters;
+use super::peer_health::PeerHealth;
+use super::recordings::RecordingBacklogs;
 use crate::types::RegionLink;
 use bia::Disruption;
 use model::cluster::Region;
@@ -12,21 +12,21 @@ use replication::inbox::LinkState;
 use std::collections::BTreeMap;
 use store::replication::links::link_state_name;
 
-impl Overview {
+impl ClusterOverview {
     /// Returns a link for each direction between two regions.
     pub(super) fn region_links(
         &self,
-        peers: &BTreeMap<NodeId, Probe>,
-        readings: &BTreeMap<NodeId, Reading>,
-        backlogs: &Backlogs,
+        peers: &BTreeMap<NodeId, PeerHealth>,
+        counters: &BTreeMap<NodeId, NodeCounters>,
+        backlogs: &RecordingBacklogs,
     ) -> Vec<RegionLink> {
         let regions = &self.node.cluster().regions;
         let pairs = regions.iter().flat_map(|from| regions.iter().map(move |to| (from, to)));
         let link = |(from, to): (&Region, &Region)| {
             let is_source = self.node.topology().is_replication_source(from.id);
-            let (state, behind) = if is_source { progress(peers, from, to) } else { ("fenced", None) };
+            let (state, behind) = if is_source { link_progress(peers, from, to) } else { ("fenced", None) };
             // A follower that lags knows fewer acknowledgements than its leader, so only leaders report exposure.
-            let exposed = from.nodes.iter().filter_map(|node| readings.get(&node.id)?.exposed_ms.get(&to.id));
+            let exposed = from.nodes.iter().filter_map(|node| counters.get(&node.id)?.exposed_ms.get(&to.id));
             RegionLink {
                 from: from.name.clone(),
                 to: to.name.clone(),
@@ -51,11 +51,11 @@ impl Overview {
 }
 
 /// Returns the first state other than `Live` among the groups' links, and the number of changes that `to` lacks.
-fn progress(peers: &BTreeMap<NodeId, Probe>, from: &Region, to: &Region) -> (&'static str, Option<u64>) {
+fn link_progress(peers: &BTreeMap<NodeId, PeerHealth>, from: &Region, to: &Region) -> (&'static str, Option<u64>) {
     let is_silent =
-        |region: &Region| region.nodes.iter().all(|node| matches!(peers.get(&node.id), Some(Probe::Silent)));
+        |region: &Region| region.nodes.iter().all(|node| matches!(peers.get(&node.id), Some(PeerHealth::Unreachable)));
     let reported = to.nodes.iter().filter_map(|node| match peers.get(&node.id) {
-        Some(Probe::Reported(report)) => Some(&report.links),
+        Some(PeerHealth::Reported(report)) => Some(&report.links),
         _ => None,
     });
     let links: Vec<_> = reported.flatten().filter(|(_, source, _)| *source == from.id).map(|(.., link)| link).collect();

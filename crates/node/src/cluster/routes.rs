@@ -1,6 +1,6 @@
 //! Routes for the cluster: health, endpoints, status and the comparison of regions.
 
-use super::{Overview, missing};
+use super::{ClusterOverview, missing};
 use crate::types::{ClusterMetrics, ClusterStatus, ClusterUsage, Convergence, Endpoints};
 use crate::types::{MissingData, NewRecovery};
 use api::ApiResult;
@@ -17,7 +17,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub fn router() -> OpenApiRouter<Arc<Overview>> {
+pub fn router() -> OpenApiRouter<Arc<ClusterOverview>> {
     OpenApiRouter::new()
         .routes(routes!(health))
         .routes(routes!(ready))
@@ -32,13 +32,13 @@ pub fn router() -> OpenApiRouter<Arc<Overview>> {
 
 /// Check that this node works
 #[utoipa::path(get, path = "/healthz", tag = "cluster", security(()), responses((status = 200, body = Health)))]
-async fn health(topic: State<Overview>) -> ApiResult<Response> {
+async fn health(topic: State<ClusterOverview>) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.health().await?)
 }
 
 /// Check that this node can take traffic
 #[utoipa::path(get, path = "/readyz", tag = "cluster", security(()), responses((status = 200, body = Health)))]
-async fn ready(topic: State<Overview>) -> ApiResult<Response> {
+async fn ready(topic: State<ClusterOverview>) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.ready().await?)
 }
 
@@ -46,14 +46,14 @@ async fn ready(topic: State<Overview>) -> ApiResult<Response> {
 ///
 /// Clients use them to fail over to another region.
 #[utoipa::path(get, path = "/v1/endpoints", tag = "cluster", security(()), responses((status = 200, body = Endpoints)))]
-async fn endpoints(topic: State<Overview>, _: NoQuery) -> ApiResult<Response> {
+async fn endpoints(topic: State<ClusterOverview>, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.endpoints().await?)
 }
 
 /// Get the status of the cluster, including everything that is stuck
 #[utoipa::path(get, path = "/v1/cluster/status", tag = "cluster", responses((status = 200, body = ClusterStatus)))]
-async fn status(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.cluster_status(&who).await?)
+async fn status(topic: State<ClusterOverview>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.cluster_status(&requester).await?)
 }
 
 /// The parameters of the cluster's metrics.
@@ -69,16 +69,20 @@ struct MetricsQuery {
 /// Get throughput, latency, errors, load, disk use and data at risk of all nodes over the last hours
 #[utoipa::path(get, path = "/v1/cluster/metrics", tag = "cluster", params(MetricsQuery),
     responses((status = 200, body = ClusterMetrics)))]
-async fn metrics(topic: State<Overview>, who: Requester, Query(query): Query<MetricsQuery>) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.cluster_metrics(&who, query.minutes.unwrap_or(60)).await?)
+async fn metrics(
+    topic: State<ClusterOverview>,
+    requester: Requester,
+    Query(query): Query<MetricsQuery>,
+) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.cluster_metrics(&requester, query.minutes.unwrap_or(60)).await?)
 }
 
 /// Get the sizes of tenants and tables, and the last slow requests
 ///
 /// For the platform's administrators. The audit log of each tenant in the response records the look.
 #[utoipa::path(get, path = "/v1/cluster/usage", tag = "cluster", responses((status = 200, body = ClusterUsage)))]
-async fn cluster_usage(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.usage(&who).await?)
+async fn cluster_usage(topic: State<ClusterOverview>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.usage(&requester).await?)
 }
 
 /// The parameters of the convergence hashes.
@@ -96,24 +100,24 @@ struct ConvergenceQuery {
 #[utoipa::path(get, path = "/v1/cluster/convergence", tag = "cluster", params(ConvergenceQuery),
     responses((status = 200, body = Convergence)))]
 async fn convergence(
-    topic: State<Overview>,
-    who: Requester,
+    topic: State<ClusterOverview>,
+    requester: Requester,
     Query(query): Query<ConvergenceQuery>,
 ) -> ApiResult<Response> {
-    let mut found = topic.convergence(&who).await?;
+    let mut convergence = topic.convergence(&requester).await?;
     if query.replicas == Some(true) {
-        found.replicas = Some(topic.compare_replicas().await);
+        convergence.replicas = Some(topic.compare_replicas().await);
     }
-    json(StatusCode::OK, &found)
+    json(StatusCode::OK, &convergence)
 }
 
 /// Look for the files of all recordings of this region again
 ///
 /// `GET /v1/cluster/convergence` has the result.
 #[utoipa::path(post, path = "/v1/cluster/convergence", tag = "cluster", responses((status = 204)))]
-async fn check_files(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    topic.node.authorize(&who, identity::Action::ClusterManage, model::TenantId::PLATFORM, "convergence").await?;
-    topic.node.audit_view(&who, "convergence").await?;
+async fn check_files(topic: State<ClusterOverview>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    topic.node.authorize(&requester, identity::Action::ClusterManage, model::TenantId::PLATFORM, "convergence").await?;
+    topic.node.audit_view(&requester, "convergence").await?;
     topic.recordings.repair.recheck_region().await;
     Ok(api::response::empty(StatusCode::NO_CONTENT))
 }
@@ -122,12 +126,12 @@ async fn check_files(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiR
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/missing", tag = "tenants", params(TenantDoc),
     responses((status = 200, body = MissingData)))]
 async fn missing_data(
-    topic: State<Overview>,
-    who: Requester,
+    topic: State<ClusterOverview>,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &missing::list(&topic.node, &who, &tenant).await?)
+    json(StatusCode::OK, &missing::list(&topic.node, &requester, &tenant).await?)
 }
 
 /// Accept the loss of missing data, or report it as restored
@@ -136,11 +140,11 @@ async fn missing_data(
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/missing", tag = "tenants", params(TenantDoc),
     request_body = NewRecovery, responses((status = 200, body = MissingData)))]
 async fn recover(
-    topic: State<Overview>,
-    who: Requester,
+    topic: State<ClusterOverview>,
+    requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<NewRecovery>,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &missing::settle(&topic.node, &who, &tenant, &request.value).await?)
+    json(StatusCode::OK, &missing::resolve(&topic.node, &requester, &tenant, &request.value).await?)
 }

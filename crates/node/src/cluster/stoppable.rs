@@ -1,9 +1,9 @@
 //! Checks whether the cluster keeps serving without this node. Readiness does not show that: the survivors of a failure
 //! are ready, but must not be stopped.
 
-use super::Overview;
-use super::report::{Probe, probe_all};
-use crate::health::Report;
+use super::ClusterOverview;
+use super::peer_health::{PeerHealth, poll_peers};
+use crate::health::HealthReport;
 use consensus::GroupStatus;
 use model::topology::NodeState;
 use model::{GroupId, NodeId};
@@ -13,52 +13,55 @@ use std::time::Duration;
 /// The time that a voter has to reach the commit index. Under load, one of them always lacks the latest entries.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
 
-type Probes = BTreeMap<NodeId, Probe>;
+type HealthByNode = BTreeMap<NodeId, PeerHealth>;
 
-impl Overview {
+impl ClusterOverview {
     /// Fails, with the reason, if a group would have no majority of up-to-date voters without this node.
-    pub(crate) async fn may_stop(&self) -> Result<(), String> {
-        let before = self.probe_cluster().await;
+    pub(crate) async fn check_stoppable(&self) -> Result<(), String> {
+        let before = self.poll_cluster().await;
         if self.check_majorities(&before, &before).is_ok() {
             return Ok(());
         }
         tokio::time::sleep(CATCH_UP_WAIT).await;
-        self.check_majorities(&before, &self.probe_cluster().await)
+        self.check_majorities(&before, &self.poll_cluster().await)
     }
 
-    async fn probe_cluster(&self) -> Probes {
-        let mut probes = probe_all(&self.node).await;
-        probes.insert(self.node.local.id, Probe::Reported(Report::own(&self.node, &self.links)));
-        probes
+    async fn poll_cluster(&self) -> HealthByNode {
+        let mut health_by_node = poll_peers(&self.node).await;
+        health_by_node.insert(self.node.local.id, PeerHealth::Reported(HealthReport::local(&self.node, &self.links)));
+        health_by_node
     }
 
     /// A voter is up to date if it has, in `now`, the entries that were committed in `before`.
-    fn check_majorities(&self, before: &Probes, now: &Probes) -> Result<(), String> {
-        let own = self.node.local.id;
+    fn check_majorities(&self, before: &HealthByNode, now: &HealthByNode) -> Result<(), String> {
+        let local_id = self.node.local.id;
         for group in self.node.held_groups().map(|data| data.group.id()).chain([GroupId::CONTROL]) {
-            let (Some(earlier), Some(led)) = (self.led(before, group), self.led(now, group)) else {
+            let (Some(earlier), Some(status)) = (self.leader_status(before, group), self.leader_status(now, group))
+            else {
                 return Err(format!("no leader of group {} reports a majority", group.name()));
             };
-            let has_log = |id: NodeId| id == led.node || led.matched.get(&id).copied().flatten() >= earlier.committed;
-            let others = led.voters.iter().filter(|id| **id != own);
-            let (current, absent): (Vec<NodeId>, _) = others.partition(|id| self.runs(now, **id) && has_log(**id));
-            if led.voters.contains(&own) && current.len() <= led.voters.len() / 2 {
-                let absent: Vec<String> = absent.into_iter().map(|id| self.node.node_name(id)).collect();
-                let why = match absent.is_empty() {
+            let is_caught_up =
+                |id: NodeId| id == status.node || status.matched.get(&id).copied().flatten() >= earlier.committed;
+            let others = status.voters.iter().filter(|id| **id != local_id);
+            let (current, unavailable): (Vec<NodeId>, _) =
+                others.partition(|id| self.is_running(now, **id) && is_caught_up(**id));
+            if status.voters.contains(&local_id) && current.len() <= status.voters.len() / 2 {
+                let unavailable: Vec<String> = unavailable.into_iter().map(|id| self.node.node_name(id)).collect();
+                let reason = match unavailable.is_empty() {
                     true => "it has fewer than three voters".to_owned(),
-                    false => format!("down or behind: {}", absent.join(", ")),
+                    false => format!("down or behind: {}", unavailable.join(", ")),
                 };
-                return Err(format!("group {} has no majority without this node; {why}", group.name()));
+                return Err(format!("group {} has no majority without this node; {reason}", group.name()));
             }
         }
         Ok(())
     }
 
     /// Returns the status of one of this node's groups, as its leader reports it.
-    fn led<'a>(&self, probes: &'a Probes, group: GroupId) -> Option<&'a GroupStatus> {
+    fn leader_status<'a>(&self, health_by_node: &'a HealthByNode, group: GroupId) -> Option<&'a GroupStatus> {
         let nodes = self.node.topology().nodes_in(self.node.region.id);
-        let leads = probes.iter().filter_map(|(id, probe)| match probe {
-            Probe::Reported(report) if group == GroupId::CONTROL || nodes.contains(id) => Some(&report.leads),
+        let leads = health_by_node.iter().filter_map(|(id, health)| match health {
+            PeerHealth::Reported(report) if group == GroupId::CONTROL || nodes.contains(id) => Some(&report.led_groups),
             _ => None,
         });
         leads
@@ -68,13 +71,13 @@ impl Overview {
     }
 
     /// Returns whether a node can vote. A draining node is never ready, but still votes.
-    fn runs(&self, probes: &Probes, id: NodeId) -> bool {
-        match probes.get(&id) {
-            Some(Probe::Reported(report)) => {
+    fn is_running(&self, health_by_node: &HealthByNode, id: NodeId) -> bool {
+        match health_by_node.get(&id) {
+            Some(PeerHealth::Reported(report)) => {
                 report.not_ready.is_none() || self.node.topology().node_state(id) == Some(NodeState::Draining)
             }
-            Some(Probe::Alive) => true,
-            Some(Probe::Silent) | None => false,
+            Some(PeerHealth::Busy) => true,
+            Some(PeerHealth::Unreachable) | None => false,
         }
     }
 }

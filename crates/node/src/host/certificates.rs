@@ -16,7 +16,7 @@ mod renewal;
 mod server;
 mod watch;
 
-pub(crate) use checks::{concerns, finding, is_signed, name_concern};
-pub(crate) use link::{bind_link, follow, link_files};
+pub(crate) use checks::{check_certificates, hostname_warning, is_signed_by, startup_warnings};
+pub(crate) use link::{bind_link, follow_topology, read_link_pems};
 pub(crate) use server::ApiCertificate;
-pub(crate) use watch::Certificates;
+pub(crate) use watch::CertificateWatcher;

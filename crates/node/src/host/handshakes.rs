@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The types of TLS records (RFC 5246, 6.2.1).
 const ALERT: u8 = 21;
 const HANDSHAKE: u8 = 22;
@@ -29,7 +29,7 @@ const SIGNATURES: [u16; 6] = [0x0403, 0x0503, 0x0603, 0x0807, 0x0804, 0x0401];
 /// Returns the weak offers that the API at this address accepts. The list should be empty.
 ///
 /// The API does not respond, or also refuses a strong offer, so that its refusals prove nothing.
-pub(super) async fn try_weak(api: SocketAddr, proxies: &TrustedProxies) -> io::Result<Vec<&'static str>> {
+pub(super) async fn accepted_weak_offers(api: SocketAddr, proxies: &TrustedProxies) -> io::Result<Vec<&'static str>> {
     let offers = [
         ("plain text", b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec()),
         ("TLS 1.1", client_hello(TLS_1_1, &[STRONG_SUITES.as_slice(), WEAK_SUITES.as_slice()].concat())),
@@ -37,11 +37,12 @@ pub(super) async fn try_weak(api: SocketAddr, proxies: &TrustedProxies) -> io::R
     ];
     let mut accepted = Vec::new();
     for (name, offer) in offers {
-        if first_byte(api, proxies, &offer).await?.is_some_and(|byte| byte != ALERT) {
+        if first_response_byte(api, proxies, &offer).await?.is_some_and(|byte| byte != ALERT) {
             accepted.push(name);
         }
     }
-    if accepted.is_empty() && first_byte(api, proxies, &client_hello(TLS_1_2, &STRONG_SUITES)).await? != Some(HANDSHAKE)
+    if accepted.is_empty()
+        && first_response_byte(api, proxies, &client_hello(TLS_1_2, &STRONG_SUITES)).await? != Some(HANDSHAKE)
     {
         return Err(io::Error::other("the API refuses a strong handshake too"));
     }
@@ -49,7 +50,7 @@ pub(super) async fn try_weak(api: SocketAddr, proxies: &TrustedProxies) -> io::R
 }
 
 /// Sends a message on a new connection. Returns the first byte of the response; `None` if it is closed without one.
-async fn first_byte(api: SocketAddr, proxies: &TrustedProxies, message: &[u8]) -> io::Result<Option<u8>> {
+async fn first_response_byte(api: SocketAddr, proxies: &TrustedProxies, message: &[u8]) -> io::Result<Option<u8>> {
     let exchange = async {
         let mut stream = TcpStream::connect(api).await?;
         if proxies.uses_proxy_protocol(stream.local_addr()?.ip()) {
@@ -58,22 +59,23 @@ async fn first_byte(api: SocketAddr, proxies: &TrustedProxies, message: &[u8]) -
         stream.write_all(message).await?;
         Ok::<_, io::Error>(stream.read_u8().await.ok())
     };
-    tokio::time::timeout(TRIAL_TIMEOUT, exchange).await?
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange).await?
 }
 
 /// Returns a record with a `ClientHello` (RFC 5246, 7.4.1.2). No handshake is finished, so it needs no randomness.
 fn client_hello(version: u16, suites: &[u16]) -> Vec<u8> {
-    let sized = |bytes: Vec<u8>| [(bytes.len() as u16).to_be_bytes().to_vec(), bytes].concat();
-    let list = |numbers: &[u16]| sized(numbers.iter().flat_map(|number| number.to_be_bytes()).collect());
-    let extension = |kind: u16, numbers: &[u16]| [kind.to_be_bytes().to_vec(), sized(list(numbers))].concat();
+    let with_length = |bytes: Vec<u8>| [(bytes.len() as u16).to_be_bytes().to_vec(), bytes].concat();
+    let list = |numbers: &[u16]| with_length(numbers.iter().flat_map(|number| number.to_be_bytes()).collect());
+    let extension = |kind: u16, numbers: &[u16]| [kind.to_be_bytes().to_vec(), with_length(list(numbers))].concat();
     let extensions = [extension(SUPPORTED_GROUPS, &GROUPS), extension(SIGNATURE_ALGORITHMS, &SIGNATURES)].concat();
     let random = vec![0; 32];
     let no_session = vec![0];
     let no_compression = vec![1, 0];
-    let body = [version.to_be_bytes().to_vec(), random, no_session, list(suites), no_compression, sized(extensions)];
+    let body =
+        [version.to_be_bytes().to_vec(), random, no_session, list(suites), no_compression, with_length(extensions)];
     // The type `client_hello`, and the first of the three bytes of its length.
-    let message = [vec![1, 0], sized(body.concat())].concat();
-    [vec![HANDSHAKE, 3, 1], sized(message)].concat()
+    let message = [vec![1, 0], with_length(body.concat())].concat();
+    [vec![HANDSHAKE, 3, 1], with_length(message)].concat()
 }
 
 #[cfg(test)]
@@ -86,7 +88,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     /// Sends the offers to a test server, which handles each connection with `serve`.
-    async fn against(serve: impl AsyncFn(TcpStream)) -> io::Result<Vec<&'static str>> {
+    async fn probe_test_server(serve: impl AsyncFn(TcpStream)) -> io::Result<Vec<&'static str>> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxies = TrustedProxies::default();
         let address = listener.local_addr().unwrap();
@@ -97,13 +99,13 @@ mod tests {
         };
         tokio::select! {
             biased;
-            accepted = try_weak(address, &proxies) => accepted,
+            accepted = accepted_weak_offers(address, &proxies) => accepted,
             () = serving => panic!("the listener has failed"),
         }
     }
 
     #[tokio::test]
-    async fn a_server_with_current_tls_accepts_no_weak_offer() {
+    async fn modern_tls_server_rejects_weak_offers() {
         let authority =
             transport::CertificateAuthority::create_offline("mesh", 1_800_000_000_000, &SystemEntropy).unwrap();
         let issued = authority.issue_api_server(&[], &[], 1_800_000_000_000, &SystemEntropy).unwrap();
@@ -113,17 +115,20 @@ mod tests {
         let builder = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config = builder.unwrap().with_no_client_auth().with_single_cert(vec![certificate], key).unwrap();
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
-        assert_eq!(against(async |stream: TcpStream| drop(acceptor.accept(stream).await)).await.unwrap(), [""; 0]);
+        assert_eq!(
+            probe_test_server(async |stream: TcpStream| drop(acceptor.accept(stream).await)).await.unwrap(),
+            [""; 0]
+        );
     }
 
     #[tokio::test]
-    async fn a_server_that_answers_everything_fails_and_one_that_answers_nothing_has_no_result() {
-        let answering = async |mut stream: TcpStream| {
+    async fn permissive_server_fails_and_silent_server_errors() {
+        let always_respond = async |mut stream: TcpStream| {
             let _ = stream.write_all(&[HANDSHAKE]).await;
             let _ = stream.read_to_end(&mut Vec::new()).await;
         };
-        let all = ["plain text", "TLS 1.1", "ciphers without forward secrecy or AEAD"];
-        assert_eq!(against(answering).await.unwrap(), all);
-        assert!(against(async |mut stream: TcpStream| drop(stream.read_u8().await)).await.is_err());
+        let expected = ["plain text", "TLS 1.1", "ciphers without forward secrecy or AEAD"];
+        assert_eq!(probe_test_server(always_respond).await.unwrap(), expected);
+        assert!(probe_test_server(async |mut stream: TcpStream| drop(stream.read_u8().await)).await.is_err());
     }
 }

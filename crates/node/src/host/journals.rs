@@ -10,28 +10,29 @@ use std::io;
 use std::path::PathBuf;
 
 /// The maximum size of a journal, in bytes.
-const BYTES_MAX: u64 = 64 * 1024 * 1024;
+const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Journals in a folder.
-pub struct DiskJournals {
+pub struct DiskJournalStore {
     pub folder: PathBuf,
     /// The encryption of its files.
     pub files: FileCipher,
 }
 
-impl JournalStore for DiskJournals {
+impl JournalStore for DiskJournalStore {
     fn open(&self, group: GroupId) -> io::Result<Box<dyn Journal>> {
-        let config = BufferConfig { max_bytes: BYTES_MAX, when_full: OverflowPolicy::Block, sync: SyncPolicy::System };
+        let config =
+            BufferConfig { max_bytes: JOURNAL_BYTES_MAX, when_full: OverflowPolicy::Block, sync: SyncPolicy::System };
         let buffer = Buffer::open_with(&self.folder.join(group.get().to_string()), config, &self.files)?;
-        let removed = buffer.next_sequence() - buffer.unconfirmed_count();
-        Ok(Box::new(DiskJournal { buffer, removed }))
+        let first_sequence = buffer.next_sequence() - buffer.unconfirmed_count();
+        Ok(Box::new(DiskJournal { buffer, first_sequence }))
     }
 }
 
 struct DiskJournal {
     buffer: Buffer,
     /// The sequence number of the first record that was not removed.
-    removed: u64,
+    first_sequence: u64,
 }
 
 impl Journal for DiskJournal {
@@ -59,8 +60,8 @@ impl Journal for DiskJournal {
     }
 
     fn remove(&mut self, count: usize) -> io::Result<()> {
-        self.removed = self.removed.saturating_add(count as u64).min(self.buffer.next_sequence());
-        if self.removed == 0 { Ok(()) } else { self.buffer.confirm(self.removed - 1) }
+        self.first_sequence = self.first_sequence.saturating_add(count as u64).min(self.buffer.next_sequence());
+        if self.first_sequence == 0 { Ok(()) } else { self.buffer.confirm(self.first_sequence - 1) }
     }
 }
 
@@ -70,9 +71,9 @@ mod tests {
     use replica::audit_log::journal::MemoryJournalStore;
 
     #[tokio::test]
-    async fn records_are_there_after_a_restart_until_they_are_removed() {
+    async fn records_survive_reopening_until_removed() {
         let folder = tempfile::tempdir().unwrap();
-        let disk = DiskJournals { folder: folder.path().into(), files: FileCipher::plain() };
+        let disk = DiskJournalStore { folder: folder.path().into(), files: FileCipher::plain() };
         let memory = MemoryJournalStore::default();
         for journals in [&disk as &dyn JournalStore, &memory] {
             let open = || journals.open(GroupId::new(1)).unwrap();

@@ -10,11 +10,11 @@ use std::io::Write as _;
 use std::path::Path;
 
 /// The name of the label file. Earlier versions wrote only the node's name into it.
-const FILE: &str = "born";
+const LABEL_FILE: &str = "born";
 
 /// The settings that must not change while a node has data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Label {
+pub(crate) struct FolderLabel {
     cluster: String,
     pub(crate) node: String,
     partitions: u16,
@@ -33,47 +33,47 @@ pub(crate) struct Label {
 
 /// The label that was found in a data folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum StoredLabel {
     /// No label: no node has completed a start with this folder.
-    Nothing,
+    Absent,
     /// The name of the node, written by an earlier version.
-    Name(String),
-    Label(Label),
+    NodeName(String),
+    Full(FolderLabel),
 }
 
-impl Found {
-    pub(crate) fn read(data: &Path) -> anyhow::Result<Self> {
-        let path = data.join(FILE);
+impl StoredLabel {
+    pub(crate) fn read(data_dir: &Path) -> anyhow::Result<Self> {
+        let path = data_dir.join(LABEL_FILE);
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::Nothing),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::Absent),
             Err(error) => return Err(error).with_context(|| path.display().to_string()),
         };
         if !text.contains('=') {
-            return Ok(Self::Name(text.trim().to_owned()));
+            return Ok(Self::NodeName(text.trim().to_owned()));
         }
         let label = toml::from_str(&text).with_context(|| format!("{}: invalid label", path.display()))?;
-        Ok(Self::Label(label))
+        Ok(Self::Full(label))
     }
 
     /// Returns the settings that differ from the data's, each with the old value.
-    pub(crate) fn contradictions(&self, cluster: &Cluster, node: &str) -> Vec<String> {
+    pub(crate) fn mismatches(&self, cluster: &Cluster, node: &str) -> Vec<String> {
         match self {
-            Self::Nothing => Vec::new(),
+            Self::Absent => Vec::new(),
             // Earlier versions allowed renaming a node. Only the name of another existing node shows that the data is
             // not this node's.
-            Self::Name(name) if name != node && cluster.node_by_name(name).is_some() => {
+            Self::NodeName(name) if name != node && cluster.node_by_name(name).is_some() => {
                 vec![format!("node = \"{node}\"; it is the data of \"{name}\"")]
             }
-            Self::Name(_) => Vec::new(),
-            Self::Label(label) => label.contradictions(cluster, node),
+            Self::NodeName(_) => Vec::new(),
+            Self::Full(label) => label.mismatches(cluster, node),
         }
     }
 }
 
-impl Label {
+impl FolderLabel {
     /// Creates the label of a node's data from the cluster's description, with the current incarnation of its region.
-    pub(crate) fn of(cluster: &Cluster, node: &str, catches_up: bool) -> Self {
+    pub(crate) fn new(cluster: &Cluster, node: &str, catches_up: bool) -> Self {
         Self {
             cluster: cluster.name.clone(),
             node: node.to_owned(),
@@ -87,63 +87,66 @@ impl Label {
     }
 
     /// Writes the label atomically: a crash leaves either the old or the new one.
-    pub(crate) fn write(&self, data: &Path) -> anyhow::Result<()> {
-        let path = data.join(FILE);
-        let temporary = data.join("born.new");
+    pub(crate) fn write(&self, data_dir: &Path) -> anyhow::Result<()> {
+        let path = data_dir.join(LABEL_FILE);
+        let temporary = data_dir.join("born.new");
         let text = "# What this data belongs to. Written by the node, which refuses to start on it as anything else.\n"
             .to_owned()
             + &toml::to_string(self)?;
         let written = File::create(&temporary)
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
             .and_then(|()| std::fs::rename(&temporary, &path))
-            .and_then(|()| File::open(data)?.sync_all());
+            .and_then(|()| File::open(data_dir)?.sync_all());
         written.with_context(|| path.display().to_string())
     }
 
-    fn contradictions(&self, now: &Cluster, node: &str) -> Vec<String> {
-        let mut all = Vec::new();
-        let mut compare = |what: &str, now: &dyn std::fmt::Display, before: &dyn std::fmt::Display| {
-            let now = now.to_string();
-            let before = before.to_string();
-            if now != before {
-                all.push(format!("{what} = {now}; the data was written with {what} = {before}"));
+    fn mismatches(&self, current: &Cluster, node: &str) -> Vec<String> {
+        let mut mismatches = Vec::new();
+        let mut compare = |key: &str, current: &dyn std::fmt::Display, stored: &dyn std::fmt::Display| {
+            let current = current.to_string();
+            let stored = stored.to_string();
+            if current != stored {
+                mismatches.push(format!("{key} = {current}; the data was written with {key} = {stored}"));
             }
         };
-        compare("name", &format!("\"{}\"", now.name), &format!("\"{}\"", self.cluster));
-        compare("partitions", &now.partitions, &self.partitions);
-        compare("groups", &now.groups, &self.groups);
+        compare("name", &format!("\"{}\"", current.name), &format!("\"{}\"", self.cluster));
+        compare("partitions", &current.partitions, &self.partitions);
+        compare("groups", &current.groups, &self.groups);
         // Reports the name only if it stands for another node id than the data's.
-        if now.node_by_name(node).map(|(_, node)| node.id.get()) != self.nodes.get(&self.node).copied() {
+        if current.node_by_name(node).map(|(_, node)| node.id.get()) != self.nodes.get(&self.node).copied() {
             compare("node", &format!("\"{node}\""), &format!("\"{}\"", self.node));
         }
-        for region in &now.regions {
+        for region in &current.regions {
             let name = &region.name;
             let id = region.id.get();
-            if let Some(before) = self.regions.get(name).filter(|before| **before != id) {
-                all.push(format!("region \"{name}\" has id = {id}; the data was written with id = {before}"));
-            } else if let Some((before, _)) = self.regions.iter().find(|(before, of)| **of == id && *before != name) {
-                all.push(format!("region {id} has name = \"{name}\"; the data was written with name = \"{before}\""));
+            if let Some(stored) = self.regions.get(name).filter(|stored| **stored != id) {
+                mismatches.push(format!("region \"{name}\" has id = {id}; the data was written with id = {stored}"));
+            } else if let Some((stored, _)) =
+                self.regions.iter().find(|(stored, stored_id)| **stored_id == id && *stored != name)
+            {
+                mismatches
+                    .push(format!("region {id} has name = \"{name}\"; the data was written with name = \"{stored}\""));
             }
         }
         // Renaming a node is allowed; only its id must not change.
-        for (_, node) in now.nodes() {
-            if let Some(before) = self.nodes.get(&node.name).filter(|before| **before != node.id.get()) {
-                all.push(format!(
-                    "node \"{}\" has id = {}; the data was written with id = {before}",
+        for (_, node) in current.nodes() {
+            if let Some(stored) = self.nodes.get(&node.name).filter(|stored| **stored != node.id.get()) {
+                mismatches.push(format!(
+                    "node \"{}\" has id = {}; the data was written with id = {stored}",
                     node.name,
                     node.id.get()
                 ));
             }
         }
-        let incarnation = now.node_by_name(node).map_or(0, |(region, _)| region.incarnation);
+        let incarnation = current.node_by_name(node).map_or(0, |(region, _)| region.incarnation);
         if incarnation > self.incarnation {
-            all.push(format!(
+            mismatches.push(format!(
                 "incarnation = {incarnation}; the data is of incarnation {}, and a region that lost its disks is given \
                  its next one when its nodes are started with --rejoin",
                 self.incarnation
             ));
         }
-        all
+        mismatches
     }
 }
 
@@ -151,22 +154,22 @@ impl Label {
 mod tests {
     use super::*;
 
-    const TWO: &str = "name = 'c'\nenvironment = 'development'\npartitions = 64\ngroups = 2\n\
+    const TWO_REGIONS: &str = "name = 'c'\nenvironment = 'development'\npartitions = 64\ngroups = 2\n\
         [[regions]]\nid = 1\nname = 'eu'\n\
         [[regions.nodes]]\nid = 1\nname = 'eu-1'\nlink = '127.0.0.1:1'\napi = '127.0.0.1:2'\nmetrics = '127.0.0.1:3'\n\
         [[regions]]\nid = 2\nname = 'us'\n\
         [[regions.nodes]]\nid = 2\nname = 'us-1'\nlink = '127.0.0.1:4'\napi = '127.0.0.1:5'\nmetrics = '127.0.0.1:6'\n";
 
-    fn messages(before: &Label, node: &str, from: &str, to: &str) -> String {
-        assert!(TWO.contains(from), "{from}");
-        let now = Cluster::parse(&TWO.replace(from, to)).unwrap();
-        Found::Label(before.clone()).contradictions(&now, node).join("\n")
+    fn mismatch_text(stored: &FolderLabel, node: &str, from: &str, to: &str) -> String {
+        assert!(TWO_REGIONS.contains(from), "{from}");
+        let current = Cluster::parse(&TWO_REGIONS.replace(from, to)).unwrap();
+        StoredLabel::Full(stored.clone()).mismatches(&current, node).join("\n")
     }
 
     #[test]
-    fn what_may_not_change_is_refused_with_its_old_value() {
-        let before = Label::of(&Cluster::parse(TWO).unwrap(), "eu-1", false);
-        for (from, to, expect) in [
+    fn immutable_settings_report_old_value() {
+        let stored = FolderLabel::new(&Cluster::parse(TWO_REGIONS).unwrap(), "eu-1", false);
+        for (from, to, expected) in [
             ("groups = 2", "groups = 3", "groups = 3; the data was written with groups = 2"),
             ("partitions = 64", "partitions = 32", "partitions = 32; the data was written with partitions = 64"),
             ("name = 'c'", "name = 'd'", "name = \"d\"; the data was written with name = \"c\""),
@@ -179,39 +182,42 @@ mod tests {
             ("id = 2\nname = 'us-1'", "id = 7\nname = 'us-1'", "node \"us-1\" has id = 7"),
             ("name = 'eu'\n", "name = 'eu'\nincarnation = 1\n", "incarnation = 1; the data is of incarnation 0"),
         ] {
-            let message = messages(&before, "eu-1", from, to);
-            assert!(message.starts_with(expect) && message.lines().count() == 1, "{to}: {message}");
+            let message = mismatch_text(&stored, "eu-1", from, to);
+            assert!(message.starts_with(expected) && message.lines().count() == 1, "{to}: {message}");
         }
-        assert_eq!(messages(&before, "us-1", "c", "c"), "node = \"us-1\"; the data was written with node = \"eu-1\"");
+        assert_eq!(
+            mismatch_text(&stored, "us-1", "c", "c"),
+            "node = \"us-1\"; the data was written with node = \"eu-1\""
+        );
     }
 
     #[test]
-    fn addresses_names_of_nodes_and_what_is_added_or_taken_away_may_change() {
-        let before = Label::of(&Cluster::parse(TWO).unwrap(), "eu-1", false);
-        assert_eq!(messages(&before, "eu-a", "name = 'eu-1'", "name = 'eu-a'"), "");
-        assert_eq!(messages(&before, "eu-1", "127.0.0.1:4", "us.example.com:7400"), "");
-        assert_eq!(messages(&before, "eu-1", "environment = 'development'", "environment = 'production'"), "");
-        let (without, _) = TWO.split_once("[[regions]]\nid = 2").unwrap();
-        let without = Cluster::parse(without).unwrap();
-        assert!(Found::Label(before).contradictions(&without, "eu-1").is_empty());
-        let fewer = Label::of(&without, "eu-1", false);
-        assert_eq!(messages(&fewer, "eu-1", "c", "c"), "");
+    fn addresses_node_names_and_membership_may_change() {
+        let stored = FolderLabel::new(&Cluster::parse(TWO_REGIONS).unwrap(), "eu-1", false);
+        assert_eq!(mismatch_text(&stored, "eu-a", "name = 'eu-1'", "name = 'eu-a'"), "");
+        assert_eq!(mismatch_text(&stored, "eu-1", "127.0.0.1:4", "us.example.com:7400"), "");
+        assert_eq!(mismatch_text(&stored, "eu-1", "environment = 'development'", "environment = 'production'"), "");
+        let (one_region, _) = TWO_REGIONS.split_once("[[regions]]\nid = 2").unwrap();
+        let one_region = Cluster::parse(one_region).unwrap();
+        assert!(StoredLabel::Full(stored).mismatches(&one_region, "eu-1").is_empty());
+        let one_region_label = FolderLabel::new(&one_region, "eu-1", false);
+        assert_eq!(mismatch_text(&one_region_label, "eu-1", "c", "c"), "");
     }
 
     #[test]
-    fn a_label_is_read_as_it_was_written_and_so_is_the_name_that_stood_there_before() {
-        let data = tempfile::tempdir().unwrap();
-        assert_eq!(Found::read(data.path()).unwrap(), Found::Nothing);
-        std::fs::write(data.path().join(FILE), "eu-1").unwrap();
-        let cluster = Cluster::parse(TWO).unwrap();
-        let found = Found::read(data.path()).unwrap();
-        assert_eq!(found, Found::Name("eu-1".into()));
-        assert!(found.contradictions(&cluster, "eu-1").is_empty());
-        assert_eq!(found.contradictions(&cluster, "us-1"), ["node = \"us-1\"; it is the data of \"eu-1\""]);
-        let renamed = Cluster::parse(&TWO.replace("'eu-1'", "'eu-a'")).unwrap();
-        assert!(found.contradictions(&renamed, "eu-a").is_empty());
-        let label = Label::of(&cluster, "eu-1", true);
-        label.write(data.path()).unwrap();
-        assert_eq!(Found::read(data.path()).unwrap(), Found::Label(label));
+    fn label_and_legacy_node_name_round_trip() {
+        let data_dir = tempfile::tempdir().unwrap();
+        assert_eq!(StoredLabel::read(data_dir.path()).unwrap(), StoredLabel::Absent);
+        std::fs::write(data_dir.path().join(LABEL_FILE), "eu-1").unwrap();
+        let cluster = Cluster::parse(TWO_REGIONS).unwrap();
+        let stored = StoredLabel::read(data_dir.path()).unwrap();
+        assert_eq!(stored, StoredLabel::NodeName("eu-1".into()));
+        assert!(stored.mismatches(&cluster, "eu-1").is_empty());
+        assert_eq!(stored.mismatches(&cluster, "us-1"), ["node = \"us-1\"; it is the data of \"eu-1\""]);
+        let renamed = Cluster::parse(&TWO_REGIONS.replace("'eu-1'", "'eu-a'")).unwrap();
+        assert!(stored.mismatches(&renamed, "eu-a").is_empty());
+        let label = FolderLabel::new(&cluster, "eu-1", true);
+        label.write(data_dir.path()).unwrap();
+        assert_eq!(StoredLabel::read(data_dir.path()).unwrap(), StoredLabel::Full(label));
     }
 }

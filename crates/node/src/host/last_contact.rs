@@ -8,22 +8,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const FILE: &str = "confirmed";
-const INTERVAL: Duration = Duration::from_secs(60);
+const STORE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the time since the stored confirmation, or zero without one.
-pub(super) fn elapsed(data: &Path, now_ms: u64) -> Duration {
-    let at_ms = std::fs::read_to_string(data.join(FILE)).ok().and_then(|text| text.trim().parse().ok());
-    Duration::from_millis(now_ms.saturating_sub(at_ms.unwrap_or(now_ms)))
+pub(super) fn elapsed(data_dir: &Path, now_ms: u64) -> Duration {
+    let confirmed_ms = std::fs::read_to_string(data_dir.join(FILE)).ok().and_then(|text| text.trim().parse().ok());
+    Duration::from_millis(now_ms.saturating_sub(confirmed_ms.unwrap_or(now_ms)))
 }
 
 /// Runs until the node stops.
-pub(super) async fn run(node: Arc<Node>, data: PathBuf) {
+pub(super) async fn run(node: Arc<Node>, data_dir: PathBuf) {
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(STORE_INTERVAL).await;
         let clock = &node.world.clock;
-        let path = data.join(FILE);
+        let path = data_dir.join(FILE);
         let age = node.auth.confirmation.get().map(|confirmation| confirmation.age(clock.monotonic()));
-        if let Some(age) = age.filter(|age| *age < INTERVAL && node.control().has_baseline()) {
+        if let Some(age) = age.filter(|age| *age < STORE_INTERVAL && node.control().has_baseline()) {
             let text = clock.wall_ms().saturating_sub(age.as_millis() as u64).to_string();
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || key_file::write_secret_file(&path, text)).await
             {

@@ -2,8 +2,8 @@
 //!
 //! The sockets are read from the kernel, so a port that a library has opened is found too.
 
-use super::machine::Finding;
-use crate::config::Sockets;
+use super::hardening::CheckOutcome;
+use crate::config::ListenAddresses;
 use bia::{Listener, Port, Protocol};
 use controls::continuity;
 use model::TenantId;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The kernel's tables of sockets, each with the state of one that listens: `TCP_LISTEN`, and for UDP `TCP_CLOSE`,
 /// which means that it is not connected.
-const TABLES: [(&str, Protocol, &str); 4] = [
+const SOCKET_TABLES: [(&str, Protocol, &str); 4] = [
     ("tcp", Protocol::Tcp, "0A"),
     ("tcp6", Protocol::Tcp, "0A"),
     ("udp", Protocol::Udp, "07"),
@@ -30,31 +30,34 @@ const TABLES: [(&str, Protocol, &str); 4] = [
 type Socket = (Protocol, SocketAddr);
 
 /// A listener of the configuration.
-struct Configured {
+struct ConfiguredListener {
     service: String,
     socket: Socket,
     /// Whether strict mode closes it.
     is_exposed: bool,
 }
 
-impl Configured {
+impl ConfiguredListener {
     /// Port 0 stands for any free one.
-    fn is(&self, (protocol, address): &Socket) -> bool {
-        let (own_protocol, own) = self.socket;
-        own_protocol == *protocol && own.ip() == address.ip() && [0, address.port()].contains(&own.port())
+    fn matches(&self, (protocol, address): &Socket) -> bool {
+        let (configured_protocol, configured) = self.socket;
+        configured_protocol == *protocol
+            && configured.ip() == address.ip()
+            && [0, address.port()].contains(&configured.port())
     }
 }
 
 /// Returns the listeners of a configuration.
-fn configured(sockets: Sockets, topology: &Topology) -> Vec<Configured> {
-    let own = |service: &str, socket: Socket| Configured { service: service.to_owned(), socket, is_exposed: false };
-    let mut all = vec![
-        own("link", (Protocol::Udp, sockets.link)),
-        own("api", (Protocol::Tcp, sockets.api)),
-        own("metrics", (Protocol::Tcp, sockets.metrics)),
+fn configured_listeners(addresses: ListenAddresses, topology: &Topology) -> Vec<ConfiguredListener> {
+    let built_in =
+        |service: &str, socket: Socket| ConfiguredListener { service: service.to_owned(), socket, is_exposed: false };
+    let mut listeners = vec![
+        built_in("link", (Protocol::Udp, addresses.link)),
+        built_in("api", (Protocol::Tcp, addresses.api)),
+        built_in("metrics", (Protocol::Tcp, addresses.metrics)),
     ];
-    all.extend(sockets.s3.map(|address| own("s3", (Protocol::Tcp, address))));
-    all.extend(sockets.postgres.map(|address| own("postgres", (Protocol::Tcp, address))));
+    listeners.extend(addresses.s3.map(|address| built_in("s3", (Protocol::Tcp, address))));
+    listeners.extend(addresses.postgres.map(|address| built_in("postgres", (Protocol::Tcp, address))));
     for source in &topology.sources {
         let is_exposed = pipeline::exposure::check_source(&source.config).is_some();
         for resource in source.config.resources() {
@@ -63,17 +66,17 @@ fn configured(sockets: Sockets, topology: &Topology) -> Vec<Configured> {
                 Resource::Udp(address) => (Protocol::Udp, address),
                 Resource::Folder(_) => continue,
             };
-            all.push(Configured { service: format!("sources.{}", source.name), socket, is_exposed });
+            listeners.push(ConfiguredListener { service: format!("sources.{}", source.name), socket, is_exposed });
         }
     }
-    all
+    listeners
 }
 
 /// Stores the observation `listeners`, and publishes the listeners with the analysis of this node's configuration.
 /// Runs until the node stops.
 pub(crate) async fn run(
     node: Arc<Node>,
-    sockets: Sockets,
+    addresses: ListenAddresses,
     topologies: watch::Receiver<Topology>,
     backups: Arc<backup::schedule::BackupScheduler>,
 ) {
@@ -82,14 +85,17 @@ pub(crate) async fn run(
         if !continuity::needs_node_reports(&node) {
             continue;
         }
-        let real = tokio::task::spawn_blocking(listening).await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        let configured = configured(sockets, &topologies.borrow());
+        let actual =
+            tokio::task::spawn_blocking(process_sockets).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let configured = configured_listeners(addresses, &topologies.borrow());
         let is_strict = node.control().is_strict(TenantId::PLATFORM);
-        let finding = match real {
-            Ok(real) => {
+        let finding = match actual {
+            Ok(actual) => {
                 // The next round repeats a write that has failed.
-                let _ = continuity::publish_node_report(&node, named(&configured, &real), &backups.objectives()).await;
-                compare(&configured, &real, is_strict)
+                let _ =
+                    continuity::publish_node_report(&node, name_listeners(&configured, &actual), &backups.objectives())
+                        .await;
+                compare(&configured, &actual, is_strict)
             }
             Err(error) => Err(format!("the sockets cannot be read from /proc/self: {error}")),
         };
@@ -97,34 +103,44 @@ pub(crate) async fn run(
     }
 }
 
-fn port((protocol, address): &Socket) -> Port {
+fn to_port((protocol, address): &Socket) -> Port {
     Port { protocol: *protocol, number: address.port() }
 }
 
-fn named(configured: &[Configured], real: &BTreeSet<Socket>) -> Vec<Listener> {
+fn name_listeners(configured: &[ConfiguredListener], actual: &BTreeSet<Socket>) -> Vec<Listener> {
     let listener = |socket: &Socket| {
-        let service = configured.iter().find(|one| one.is(socket)).map_or("unknown", |one| one.service.as_str());
-        Listener { service: service.to_owned(), port: port(socket) }
+        let service = configured
+            .iter()
+            .find(|candidate| candidate.matches(socket))
+            .map_or("unknown", |candidate| candidate.service.as_str());
+        Listener { service: service.to_owned(), port: to_port(socket) }
     };
-    real.iter().map(listener).collect()
+    actual.iter().map(listener).collect()
 }
 
 /// Tenants see the finding, so it has ports and no addresses.
-fn compare(configured: &[Configured], real: &BTreeSet<Socket>, is_strict: bool) -> Finding {
-    let wanted: Vec<&Configured> = configured.iter().filter(|one| !(one.is_exposed && is_strict)).collect();
-    let extra = real.iter().filter(|socket| !wanted.iter().any(|one| one.is(socket)));
-    let mut faults: Vec<String> = extra.map(|socket| format!("{} is open and should not be", port(socket))).collect();
-    let absent = wanted.iter().filter(|one| !real.iter().any(|socket| one.is(socket)));
-    faults.extend(absent.map(|one| format!("{} does not listen on {}", one.service, port(&one.socket))));
-    if !faults.is_empty() {
-        return Err(faults.join("; "));
+fn compare(configured: &[ConfiguredListener], actual: &BTreeSet<Socket>, is_strict: bool) -> CheckOutcome {
+    let expected: Vec<&ConfiguredListener> =
+        configured.iter().filter(|listener| !(listener.is_exposed && is_strict)).collect();
+    let extra = actual.iter().filter(|socket| !expected.iter().any(|listener| listener.matches(socket)));
+    let mut errors: Vec<String> =
+        extra.map(|socket| format!("{} is open and should not be", to_port(socket))).collect();
+    let missing = expected.iter().filter(|listener| !actual.iter().any(|socket| listener.matches(socket)));
+    errors.extend(
+        missing.map(|listener| format!("{} does not listen on {}", listener.service, to_port(&listener.socket))),
+    );
+    if !errors.is_empty() {
+        return Err(errors.join("; "));
     }
-    let all: Vec<String> = named(configured, real).iter().map(|one| format!("{} {}", one.service, one.port)).collect();
-    Ok(format!("listens only as configured: {}", all.join(", ")))
+    let descriptions: Vec<String> = name_listeners(configured, actual)
+        .iter()
+        .map(|listener| format!("{} {}", listener.service, listener.port))
+        .collect();
+    Ok(format!("listens only as configured: {}", descriptions.join(", ")))
 }
 
 /// Returns the sockets on which this process listens.
-fn listening() -> io::Result<BTreeSet<Socket>> {
+fn process_sockets() -> io::Result<BTreeSet<Socket>> {
     let mut inodes = BTreeSet::new();
     for entry in std::fs::read_dir("/proc/self/fd")? {
         // A descriptor may have been closed meanwhile.
@@ -132,18 +148,18 @@ fn listening() -> io::Result<BTreeSet<Socket>> {
         let inode = target.to_str().and_then(|target| target.strip_prefix("socket:[")?.strip_suffix(']'));
         inodes.extend(inode.map(str::to_owned));
     }
-    sockets(&|inode| inodes.contains(inode))
+    read_sockets(&|inode| inodes.contains(inode))
 }
 
 /// Checks that a flow of the business impact analysis allows each non-loopback port on which the machine listens.
-pub(super) fn of_machine(allowed: &[Port]) -> io::Result<Finding> {
+pub(super) fn check_machine_ports(allowed: &[Port]) -> io::Result<CheckOutcome> {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
     let ephemeral = range.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(u16::MAX);
     // Clients of DNS, NTP and DHCP look like listeners.
     let is_client =
         |port: &Port| port.protocol == Protocol::Udp && (port.number >= ephemeral || [68, 546].contains(&port.number));
-    let all = sockets(&|_| true)?;
-    let open = all.iter().filter(|(_, address)| !address.ip().to_canonical().is_loopback()).map(port);
+    let listening = read_sockets(&|_| true)?;
+    let open = listening.iter().filter(|(_, address)| !address.ip().to_canonical().is_loopback()).map(to_port);
     let extra: BTreeSet<String> =
         open.filter(|port| !is_client(port) && !allowed.contains(port)).map(|port| port.to_string()).collect();
     Ok(match extra.is_empty() {
@@ -153,25 +169,25 @@ pub(super) fn of_machine(allowed: &[Port]) -> io::Result<Finding> {
 }
 
 /// Returns the listening sockets whose inodes `is_wanted` selects.
-fn sockets(is_wanted: &dyn Fn(&str) -> bool) -> io::Result<BTreeSet<Socket>> {
-    let mut found = BTreeSet::new();
-    for (name, protocol, state) in TABLES {
+fn read_sockets(is_wanted: &dyn Fn(&str) -> bool) -> io::Result<BTreeSet<Socket>> {
+    let mut listening = BTreeSet::new();
+    for (name, protocol, state) in SOCKET_TABLES {
         let table = match std::fs::read_to_string(format!("/proc/self/net/{name}")) {
             // The kernel may lack IPv6.
             Err(error) if error.kind() == io::ErrorKind::NotFound && name.ends_with('6') => continue,
             table => table?,
         };
-        let addresses = table.lines().filter_map(|line| own_address(line, state, is_wanted));
-        found.extend(addresses.map(|address| (protocol, address)));
+        let addresses = table.lines().filter_map(|line| parse_local_address(line, state, is_wanted));
+        listening.extend(addresses.map(|address| (protocol, address)));
     }
-    Ok(found)
+    Ok(listening)
 }
 
 /// Returns the local address in a line of a table, if the socket is in this state and has a wanted inode.
-fn own_address(line: &str, state: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<SocketAddr> {
+fn parse_local_address(line: &str, state: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<SocketAddr> {
     let columns: Vec<&str> = line.split_whitespace().take(10).collect();
-    let &[_, local, _, found, _, _, _, _, _, inode] = columns.as_slice() else { return None };
-    if found != state || !is_wanted(inode) {
+    let &[_, local, _, actual_state, _, _, _, _, _, inode] = columns.as_slice() else { return None };
+    if actual_state != state || !is_wanted(inode) {
         return None;
     }
     let (ip, port) = local.split_once(':')?;
@@ -181,7 +197,7 @@ fn own_address(line: &str, state: &str, is_wanted: &dyn Fn(&str) -> bool) -> Opt
         bytes.chunks_mut(4).for_each(<[u8]>::reverse);
     }
     let ip = match <[u8; 4]>::try_from(bytes.as_slice()) {
-        Ok(four) => IpAddr::from(four),
+        Ok(octets) => IpAddr::from(octets),
         Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?),
     };
     Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
@@ -194,27 +210,27 @@ mod tests {
     use std::net::{TcpListener, TcpStream, UdpSocket};
 
     #[test]
-    fn the_listening_sockets_of_this_process_are_found_and_no_connection() {
+    fn process_sockets_include_listeners_only() {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(tcp.local_addr().unwrap()).unwrap();
-        let real = listening().unwrap();
-        assert!(real.contains(&(Protocol::Tcp, tcp.local_addr().unwrap())));
-        assert!(real.contains(&(Protocol::Udp, udp.local_addr().unwrap())));
-        assert!(!real.contains(&(Protocol::Tcp, client.local_addr().unwrap())));
-        let six = TcpListener::bind("[::1]:0").expect("the loopback interface has IPv6");
-        assert!(listening().unwrap().contains(&(Protocol::Tcp, six.local_addr().unwrap())));
+        let actual = process_sockets().unwrap();
+        assert!(actual.contains(&(Protocol::Tcp, tcp.local_addr().unwrap())));
+        assert!(actual.contains(&(Protocol::Udp, udp.local_addr().unwrap())));
+        assert!(!actual.contains(&(Protocol::Tcp, client.local_addr().unwrap())));
+        let tcp6 = TcpListener::bind("[::1]:0").expect("the loopback interface has IPv6");
+        assert!(process_sockets().unwrap().contains(&(Protocol::Tcp, tcp6.local_addr().unwrap())));
     }
 
     #[test]
-    fn a_socket_too_many_or_too_few_fails() {
+    fn extra_or_missing_socket_fails() {
         let tcp = |address: &str| (Protocol::Tcp, address.parse::<SocketAddr>().unwrap());
         let configured = [
-            Configured { service: "api".into(), socket: tcp("10.0.0.1:7401"), is_exposed: false },
-            Configured { service: "sources.a".into(), socket: tcp("0.0.0.0:514"), is_exposed: true },
+            ConfiguredListener { service: "api".into(), socket: tcp("10.0.0.1:7401"), is_exposed: false },
+            ConfiguredListener { service: "sources.a".into(), socket: tcp("0.0.0.0:514"), is_exposed: true },
         ];
-        let check = |real: &[&str], is_strict: bool| {
-            compare(&configured, &real.iter().map(|address| tcp(address)).collect(), is_strict)
+        let check = |actual: &[&str], is_strict: bool| {
+            compare(&configured, &actual.iter().map(|address| tcp(address)).collect(), is_strict)
         };
         assert_eq!(check(&["10.0.0.1:7401"], true).unwrap(), "listens only as configured: api tcp/7401");
         assert_eq!(check(&["10.0.0.1:7401"], false).unwrap_err(), "sources.a does not listen on tcp/514");
@@ -227,7 +243,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_addresses_never_panic(local in "[0-9A-F:]{0,40}|\\PC{0,40}") {
-            let _ = own_address(&format!("0: {local} 0:0 0A 0:0 0:0 0 0 0 7"), "0A", &|_| true);
+            let _ = parse_local_address(&format!("0: {local} 0:0 0A 0:0 0:0 0 0 0 7"), "0A", &|_| true);
         }
     }
 }

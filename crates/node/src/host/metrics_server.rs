@@ -4,9 +4,9 @@
 //! The port speaks both HTTP and HTTPS, so that a token for `/metrics` changes nothing for probes.
 
 use super::pipeline_metrics::PipelineMetrics;
-use super::scrapers::{Scrapers, UNAUTHORIZED, UNAVAILABLE};
+use super::scrapers::{ScrapeAccess, UNAUTHORIZED, UNAVAILABLE};
 use super::tasks;
-use crate::cluster::Overview;
+use crate::cluster::ClusterOverview;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::path::PathBuf;
@@ -28,36 +28,36 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 const TLS_HANDSHAKE: u8 = 22;
 
 /// Whether the node should get requests and events.
-const READY: &[u8] = b"/readyz";
+const READY_PATH: &[u8] = b"/readyz";
 /// Whether it can serve requests, even if it is drained. Kubernetes updates and evicts pods only while the others pass.
-const SERVING: &[u8] = b"/serving";
+const SERVING_PATH: &[u8] = b"/serving";
 
 /// The state behind the endpoint.
 pub(crate) struct MetricsServer {
     link: Arc<QuicLink>,
-    data: PathBuf,
+    data_dir: PathBuf,
     tls: TlsAcceptor,
-    scrapers: Scrapers,
+    scrapers: ScrapeAccess,
     /// The response of `/readyz` until the node is ready.
     starting_message: Mutex<String>,
-    node: OnceLock<(Arc<Overview>, PipelineMetrics)>,
+    node: OnceLock<(Arc<ClusterOverview>, PipelineMetrics)>,
 }
 
 impl MetricsServer {
     /// Creates an endpoint for a node that is still starting.
     pub(crate) fn new(
         link: Arc<QuicLink>,
-        data: PathBuf,
+        data_dir: PathBuf,
         tls: Arc<ServerConfig>,
-        scrapers: Scrapers,
+        scrapers: ScrapeAccess,
         starting_message: &str,
     ) -> Self {
         let starting_message = Mutex::new(starting_message.to_owned());
-        Self { link, data, tls: TlsAcceptor::from(tls), scrapers, starting_message, node: OnceLock::new() }
+        Self { link, data_dir, tls: TlsAcceptor::from(tls), scrapers, starting_message, node: OnceLock::new() }
     }
 
     /// Replaces the reason why the node is not ready yet.
-    pub(crate) fn explain(&self, starting_message: String) {
+    pub(crate) fn set_starting_message(&self, starting_message: String) {
         *self.starting_message.lock() = starting_message;
     }
 
@@ -66,13 +66,13 @@ impl MetricsServer {
     }
 
     /// Registers the node once it is ready and its pipeline runs.
-    pub(crate) fn open(&self, node: Arc<Overview>, pipeline: PipelineMetrics) {
+    pub(crate) fn attach_node(&self, node: Arc<ClusterOverview>, pipeline: PipelineMetrics) {
         assert!(self.node.set((node, pipeline)).is_ok(), "a node is already attached to the metrics server");
     }
 
     /// Serves requests until `until` completes.
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener, until: impl Future<Output = ()>) {
-        let slots = Arc::new(Semaphore::new(SCRAPES_MAX));
+        let permits = Arc::new(Semaphore::new(SCRAPES_MAX));
         let mut scrapes = JoinSet::new();
         tokio::pin!(until);
         loop {
@@ -82,19 +82,21 @@ impl MetricsServer {
                 accepted = listener.accept() => accepted,
             };
             while scrapes.try_join_next().is_some() {}
-            let (Ok((stream, _)), Ok(slot)) = (accepted, Arc::clone(&slots).acquire_owned().await) else { continue };
+            let (Ok((stream, _)), Ok(permit)) = (accepted, Arc::clone(&permits).acquire_owned().await) else {
+                continue;
+            };
             let server = Arc::clone(&self);
             scrapes.spawn(async move {
                 let _ = tokio::time::timeout(SCRAPE_TIMEOUT, server.accept(stream)).await;
-                drop(slot);
+                drop(permit);
             });
         }
     }
 
     async fn accept(&self, stream: TcpStream) -> std::io::Result<()> {
-        let mut first = [0];
-        stream.peek(&mut first).await?;
-        if first == [TLS_HANDSHAKE] {
+        let mut first_byte = [0];
+        stream.peek(&mut first_byte).await?;
+        if first_byte == [TLS_HANDSHAKE] {
             return self.respond(self.tls.accept(stream).await?, true).await;
         }
         self.respond(stream, false).await
@@ -108,32 +110,33 @@ impl MetricsServer {
             }
         }
         let path = request.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
-        let (status, kind, body) = match path {
+        let (status, content_type, body) = match path {
             b"/metrics" => match (self.scrapers.refusal(&request, has_tls), self.node.get()) {
-                (Some((status, why)), _) => (status, "text/plain", format!("{why}\n")),
+                (Some((status, reason)), _) => (status, "text/plain", format!("{reason}\n")),
                 (None, Some((overview, pipeline))) => {
-                    self.observe(overview);
+                    self.update_metrics(overview);
                     ("200 OK", "text/plain; version=0.0.4", overview.node.metrics.render() + &pipeline.render())
                 }
                 (None, None) => (UNAVAILABLE, "text/plain", format!("{}\n", self.starting_message())),
             },
             b"/healthz" => ("200 OK", "text/plain", "ok\n".into()),
-            READY | SERVING => {
-                let refused: String = self.link.version_mismatches().into_iter().map(|why| why + "\n").collect();
-                match self.ready(path) {
-                    Ok(warnings) => ("200 OK", "text/plain", format!("ready\n{warnings}{refused}")),
-                    Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n{refused}")),
+            READY_PATH | SERVING_PATH => {
+                let mismatches: String =
+                    self.link.version_mismatches().into_iter().map(|reason| reason + "\n").collect();
+                match self.check_ready(path) {
+                    Ok(warnings) => ("200 OK", "text/plain", format!("ready\n{warnings}{mismatches}")),
+                    Err(reason) => (UNAVAILABLE, "text/plain", format!("{reason}\n{mismatches}")),
                 }
             }
-            b"/stoppable" => match self.may_stop().await {
+            b"/stoppable" => match self.check_stoppable().await {
                 Ok(()) => ("200 OK", "text/plain", "stoppable\n".into()),
-                Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n")),
+                Err(reason) => (UNAVAILABLE, "text/plain", format!("{reason}\n")),
             },
             _ => ("404 Not Found", "text/plain", "try /metrics, /healthz, /readyz, /serving or /stoppable\n".into()),
         };
         let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
         let head = format!(
-            "HTTP/1.1 {status}\r\n{challenge}Content-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+            "HTTP/1.1 {status}\r\n{challenge}Content-Type: {content_type}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
             body.len()
         );
         stream.write_all(head.as_bytes()).await?;
@@ -142,25 +145,25 @@ impl MetricsServer {
     }
 
     /// Returns why the node should get no traffic, or else its warnings, which may be empty.
-    fn ready(&self, path: &[u8]) -> Result<String, String> {
+    fn check_ready(&self, path: &[u8]) -> Result<String, String> {
         let (overview, pipeline) = self.node.get().ok_or_else(|| self.starting_message())?;
-        let health = if path == SERVING { overview.node.serving_readiness() } else { overview.node.readiness() };
-        warnings(path, health.map_err(|problem| problem.to_string())?.clock, &pipeline.down())
+        let health = if path == SERVING_PATH { overview.node.serving_readiness() } else { overview.node.readiness() };
+        readiness_warnings(path, health.map_err(|problem| problem.to_string())?.clock, &pipeline.failed_components())
     }
 
-    async fn may_stop(&self) -> Result<(), String> {
-        self.node.get().ok_or_else(|| self.starting_message())?.0.may_stop().await
+    async fn check_stoppable(&self) -> Result<(), String> {
+        self.node.get().ok_or_else(|| self.starting_message())?.0.check_stoppable().await
     }
 
     /// Updates the metrics that are only read on a scrape.
-    fn observe(&self, overview: &Overview) {
-        overview.observe_groups();
+    fn update_metrics(&self, overview: &ClusterOverview) {
+        overview.update_group_metrics();
         let node = &overview.node;
         replica::telemetry::zero_series::create_missing(node);
         let metrics = &node.metrics;
         let log = node.world.engine.log().counters();
-        for (what, value) in [("syncs", log.syncs), ("entries", log.entries), ("bytes", log.bytes)] {
-            metrics.log_writes.with_label_values(&[what]).set(value as f64);
+        for (label, value) in [("syncs", log.syncs), ("entries", log.entries), ("bytes", log.bytes)] {
+            metrics.log_writes.with_label_values(&[label]).set(value as f64);
         }
         let control = node.control();
         for (kind, count) in [
@@ -177,16 +180,16 @@ impl MetricsServer {
         metrics.transport.with_label_values(&["peers"]).set(status.peers.len() as f64);
         metrics.resident_bytes.set(crate::cluster::load::resident_bytes().unwrap_or(0.0));
         metrics.clock_ahead_seconds.set(node.clock_ahead_ms() as f64 / 1_000.0);
-        tasks::observe_disk(node, &self.data);
+        tasks::update_disk_metrics(node, &self.data_dir);
     }
 }
 
-/// Returns the lines that follow `ready`, or an error if components are `down`. These may fail on all nodes at
+/// Returns the lines that follow `check_ready`, or an error if components are `down`. These may fail on all nodes at
 /// once, which must not take every pod out of service.
-fn warnings(path: &[u8], clock: Option<String>, down: &[Arc<str>]) -> Result<String, String> {
+fn readiness_warnings(path: &[u8], clock: Option<String>, down: &[Arc<str>]) -> Result<String, String> {
     match (!down.is_empty()).then(|| format!("not running in the pipeline: {}", down.join(", "))) {
-        Some(fault) if path == READY => Err(fault),
-        fault => Ok(clock.into_iter().chain(fault).map(|line| line + "\n").collect()),
+        Some(error) if path == READY_PATH => Err(error),
+        error => Ok(clock.into_iter().chain(error).map(|line| line + "\n").collect()),
     }
 }
 
@@ -195,11 +198,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_with_a_failed_component_serves_but_is_not_ready() {
+    fn failed_component_blocks_readiness_not_serving() {
         let down = ["lake".into()];
-        let fault = "not running in the pipeline: lake";
-        assert_eq!(warnings(SERVING, None, &down), Ok(format!("{fault}\n")));
-        assert_eq!(warnings(READY, None, &down), Err(fault.into()));
-        assert_eq!(warnings(READY, None, &[]), Ok(String::new()));
+        let error = "not running in the pipeline: lake";
+        assert_eq!(readiness_warnings(SERVING_PATH, None, &down), Ok(format!("{error}\n")));
+        assert_eq!(readiness_warnings(READY_PATH, None, &down), Err(error.into()));
+        assert_eq!(readiness_warnings(READY_PATH, None, &[]), Ok(String::new()));
     }
 }

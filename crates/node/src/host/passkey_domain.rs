@@ -10,19 +10,19 @@ const FILE: &str = "passkey-domain";
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the warning about a configuration with another domain.
-pub(crate) fn concern(data: &Path, domain: &str) -> Option<String> {
-    let path = data.join(FILE);
-    let known = std::fs::read_to_string(&path).ok().filter(|known| known != domain)?;
+pub(crate) fn changed_domain_warning(data_dir: &Path, domain: &str) -> Option<String> {
+    let path = data_dir.join(FILE);
+    let stored = std::fs::read_to_string(&path).ok().filter(|stored| stored != domain)?;
     Some(format!(
-        "sessions.passkey_domain = '{domain}': the passkeys that were made for '{known}' do not work: set it back, or \
+        "sessions.passkey_domain = '{domain}': the passkeys that were made for '{stored}' do not work: set it back, or \
          delete {} and have people enrol new ones",
         path.display()
     ))
 }
 
 /// Stores the domain once there is a passkey, unless one is stored already.
-pub(crate) async fn note(node: Arc<Node>, data: PathBuf, domain: String) {
-    let path = data.join(FILE);
+pub(crate) async fn store_domain(node: Arc<Node>, data_dir: PathBuf, domain: String) {
+    let path = data_dir.join(FILE);
     while !path.exists() {
         if node.control().profiles.values().any(|profile| !profile.passkeys.is_empty())
             && let Err(error) = write_secret_file(&path, &domain)

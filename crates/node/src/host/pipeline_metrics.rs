@@ -37,28 +37,28 @@ impl PipelineMetrics {
     }
 
     /// Returns the components with a task that ended unexpectedly.
-    pub fn down(&self) -> Vec<Arc<str>> {
+    pub fn failed_components(&self) -> Vec<Arc<str>> {
         self.monitor.failed_components()
     }
 
     /// Returns the current metrics in text format.
     pub fn render(&self) -> String {
-        Families::new().render(self.monitor.status(), self.ingestion.config_errors().len())
+        MetricFamilies::new().render(self.monitor.status(), self.ingestion.config_errors().len())
     }
 }
 
 /// The metrics of one request. None outlives it, so components that a reload has removed leave no series.
-struct Families {
+struct MetricFamilies {
     registry: Registry,
     counters: Vec<(&'static str, f64, CounterVec)>,
     gauges: Vec<(&'static str, IntGaugeVec)>,
-    sources: CounterVec,
-    sources_now: IntGaugeVec,
+    source_counters: CounterVec,
+    source_gauges: IntGaugeVec,
     dead_letters: IntGaugeVec,
     refused_files: IntGauge,
 }
 
-impl Families {
+impl MetricFamilies {
     fn new() -> Self {
         let registry = Registry::new();
         let options = |name: &str, help: &str| Opts::new(format!("holdfast_pipeline_{name}"), help);
@@ -72,43 +72,43 @@ impl Families {
             registry.register(Box::new(gauge.clone())).expect("every name is registered once");
             gauge
         };
-        let counters = COUNTERS.map(|(what, factor, name, help)| (what, factor, counter(name, help, &["component"])));
-        let gauges = GAUGES.map(|(what, name, help)| (what, gauge(name, help, &["component"])));
-        let sources = counter("source_total", "Counters specific to a source.", &["component", "what"]);
-        let sources_now =
+        let counters = COUNTERS.map(|(key, factor, name, help)| (key, factor, counter(name, help, &["component"])));
+        let gauges = GAUGES.map(|(key, name, help)| (key, gauge(name, help, &["component"])));
+        let source_counters = counter("source_total", "Counters specific to a source.", &["component", "what"]);
+        let source_gauges =
             gauge("source_now", "Gauges specific to a source: connections, files.", &["component", "what"]);
         let dead_letters = gauge("dead_letters", "Dead letters: bytes stored, and files purged.", &["what"]);
-        let refused = options("refused_files", "Topology and lists whose files are bad, and are not in use.");
-        let refused_files = IntGauge::with_opts(refused).expect("the name is well formed");
+        let refused_options = options("refused_files", "Topology and lists whose files are bad, and are not in use.");
+        let refused_files = IntGauge::with_opts(refused_options).expect("the name is well formed");
         registry.register(Box::new(refused_files.clone())).expect("every name is registered once");
         let counters = counters.into();
         let gauges = gauges.into();
-        Self { registry, counters, gauges, sources, sources_now, dead_letters, refused_files }
+        Self { registry, counters, gauges, source_counters, source_gauges, dead_letters, refused_files }
     }
 
     fn render(self, status: PipelineSnapshot, refused_files: usize) -> String {
         let PipelineSnapshot { components, sources, dead_letters_bytes, dead_letters_files_lost } = status;
         self.refused_files.set(refused_files as i64);
         for (component, counts) in &components {
-            for (what, value) in counts.to_pairs() {
-                if let Some((_, factor, counter)) = self.counters.iter().find(|(name, ..)| *name == what) {
+            for (key, value) in counts.to_pairs() {
+                if let Some((_, factor, counter)) = self.counters.iter().find(|(name, ..)| *name == key) {
                     counter.with_label_values(&[&**component]).inc_by(value as f64 * factor);
-                } else if let Some((_, gauge)) = self.gauges.iter().find(|(name, _)| *name == what) {
+                } else if let Some((_, gauge)) = self.gauges.iter().find(|(name, _)| *name == key) {
                     gauge.with_label_values(&[&**component]).set(value.cast_signed());
                 }
             }
         }
         for (component, counts) in &sources {
-            for (what, value) in counts {
-                if GAUGES_OF_SOURCES.contains(what) {
-                    self.sources_now.with_label_values(&[&**component, what]).set(value.cast_signed());
+            for (key, value) in counts {
+                if GAUGES_OF_SOURCES.contains(key) {
+                    self.source_gauges.with_label_values(&[&**component, key]).set(value.cast_signed());
                     continue;
                 }
-                self.sources.with_label_values(&[&**component, what]).inc_by(*value as f64);
+                self.source_counters.with_label_values(&[&**component, key]).inc_by(*value as f64);
             }
         }
-        for (what, value) in [("bytes", dead_letters_bytes), ("files_lost", dead_letters_files_lost)] {
-            self.dead_letters.with_label_values(&[what]).set(value.cast_signed());
+        for (key, value) in [("bytes", dead_letters_bytes), ("files_lost", dead_letters_files_lost)] {
+            self.dead_letters.with_label_values(&[key]).set(value.cast_signed());
         }
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to memory cannot fail");

@@ -1,24 +1,24 @@
 //! Runs a node on a real machine: opens RocksDB, QUIC and HTTPS as configured, starts it, and stops it on a signal.
 
 use super::data_folder::{FolderState, StartMode};
-use super::journals::DiskJournals;
-use super::label::{Found, Label};
+use super::journals::DiskJournalStore;
+use super::label::{FolderLabel, StoredLabel};
 use super::metrics_server::MetricsServer;
-use super::observer::Observer;
+use super::observer::HostObserver;
 use super::pipeline_metrics::PipelineMetrics;
-use super::prepared::{Prepared, open_error};
-use super::scrapers::Scrapers;
-use super::tasks::{self, Signals};
+use super::prepared::{PreparedStart, open_error};
+use super::scrapers::ScrapeAccess;
+use super::tasks::{self, StopSignals};
 use super::{
-    certificates, diverged, exposure, folders, leaving, membership, monitor, restore, s3_server, stored_topology,
-    struck_off,
+    certificates, diverged, eviction, exposure, folders, leaving, membership, monitor, restore, s3_server,
+    stored_topology,
 };
 use crate::bootstrap;
 use crate::config::Config;
 use crate::keys::data_keys;
-use crate::keys::rotation::Keys;
-use crate::start::{Disk, Running, Start};
-use crate::topics::Settings;
+use crate::keys::rotation::KeyRotator;
+use crate::start::{DiskState, RunningNode, StartParams};
+use crate::topics::TopicSettings;
 use anyhow::{Context, bail};
 use backup::restore::region;
 use consensus::Timing;
@@ -59,7 +59,7 @@ const LISTEN_BACKLOG: u32 = 1024;
 const OPEN_TABLES_MAX: i32 = 8_192;
 
 /// The Tokio runtimes besides the one for Raft, the links and the Core API.
-pub struct Threads {
+pub struct NodeRuntimes {
     /// For work that no client waits for.
     pub background: Handle,
     pub detection: Handle,
@@ -71,36 +71,36 @@ pub struct Threads {
 /// and sinks while the cluster is not strict.
 #[inline(never)]
 pub fn run(
-    prepared: Prepared,
+    prepared: PreparedStart,
     gate: Gate,
-    threads: Threads,
+    runtimes: NodeRuntimes,
 ) -> futures::future::LocalBoxFuture<'static, anyhow::Result<()>> {
     // A plain future would be compiled with all of the node's tasks in each crate that awaits it.
     Box::pin(async move {
         let config = prepared.config.clone();
-        serve(prepared, gate, threads).await?;
-        leaving::conclude(&config).await
+        serve(prepared, gate, runtimes).await?;
+        leaving::finish_removal(&config).await
     })
 }
 
 /// Opens the disk and the sockets, starts the Raft groups, starts the tasks and the API, serves, and stops in order.
-async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::Result<()> {
-    let Threads { background, detection, s3: s3_threads } = threads;
-    for concern in &prepared.concerns {
-        tracing::warn!("{concern}");
+async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) -> anyhow::Result<()> {
+    let NodeRuntimes { background, detection, s3: s3_runtime } = runtimes;
+    for warning in &prepared.warnings {
+        tracing::warn!("{warning}");
     }
-    let mut signals = Signals::listen()?;
+    let mut signals = StopSignals::listen()?;
     let hangup = signal(SignalKind::hangup())?;
     prepared.folder_state.prepare()?;
-    let is_safe = prepared.bootstrap.as_ref().is_some_and(|first| !first.settings.is_empty());
-    if is_safe
+    let is_safe_cluster = prepared.bootstrap.as_ref().is_some_and(|initial| !initial.settings.is_empty());
+    if is_safe_cluster
         && prepared.cluster.environment == model::cluster::Environment::Production
-        && let Err(why) = super::machine::root_key(&prepared.config, &[])?
+        && let Err(reason) = super::hardening::check_root_key(&prepared.config, &[])?
     {
-        bail!("keys.root: {why}: move it to another disk, or name a command");
+        bail!("keys.root: {reason}: move it to another disk, or name a command");
     }
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-    let files = data_keys::open(&prepared.config, prepared.root_key.as_ref(), &entropy)?;
+    let files = data_keys::open_or_create(&prepared.config, prepared.root_key.as_ref(), &entropy)?;
     let engine = open_engine(&prepared, &files)?;
     let rocks = Arc::clone(&engine);
     // The engine has locked the data folder by now, so no other node is writing blobs there.
@@ -108,88 +108,92 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let (_, member) =
         prepared.cluster.node_by_name(&prepared.config.node).context("this node is not in the cluster")?;
-    let own = member.id;
-    let sockets = prepared.config.sockets(member);
+    let local_id = member.id;
+    let listen_addresses = prepared.config.listen_addresses(member);
     // All addresses are bound before anything that other nodes could notice, so that a port in use ends the start here.
-    let api_context = || format!("the API's address {}", sockets.api);
-    let api = bind_only(sockets.api).with_context(api_context)?;
+    let api_context = || format!("the API's address {}", listen_addresses.api);
+    let api = bind_only(listen_addresses.api).with_context(api_context)?;
     let s3_context = |address: SocketAddr| format!("the S3 endpoint's address {address}");
-    let s3_socket = sockets.s3.map(|address| bind_only(address).with_context(|| s3_context(address))).transpose()?;
+    let s3_socket =
+        listen_addresses.s3.map(|address| bind_only(address).with_context(|| s3_context(address))).transpose()?;
     let postgres_context = |address: SocketAddr| format!("the address for clients of PostgreSQL {address}");
-    let postgres_socket =
-        sockets.postgres.map(|address| bind_only(address).with_context(|| postgres_context(address))).transpose()?;
-    let metrics = TcpListener::bind(sockets.metrics)
+    let postgres_socket = listen_addresses
+        .postgres
+        .map(|address| bind_only(address).with_context(|| postgres_context(address)))
+        .transpose()?;
+    let metrics = TcpListener::bind(listen_addresses.metrics)
         .await
-        .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
-    let known = KnownTopology::new(prepared.stored.topology.clone());
-    let link = certificates::bind_link(&prepared.config, &known, sockets.link, &clock)?;
-    diverged::refuse_clone(&prepared.config, &link, &known.get(), own).await?;
+        .with_context(|| format!("the metrics' address {}", listen_addresses.metrics))?;
+    let known_topology = KnownTopology::new(prepared.stored_topology.topology.clone());
+    let link = certificates::bind_link(&prepared.config, &known_topology, listen_addresses.link, &clock)?;
+    diverged::ensure_no_clone(&prepared.config, &link, &known_topology.get(), local_id).await?;
     // The tasks that keep this node in touch with its peers. They run while it starts, and while it leaves.
-    let mut upkeep = prepared.stored.clone().follow(&prepared.config, &known, &link);
-    let is_joining = prepared.folder_state.mode == StartMode::New && known.get().is_adopted();
+    let mut peer_tasks = prepared.stored_topology.clone().spawn_followers(&prepared.config, &known_topology, &link);
+    let is_joining = prepared.folder_state.mode == StartMode::New && known_topology.get().is_adopted();
     let has_lost_disk = matches!(prepared.folder_state.mode, StartMode::Lost | StartMode::Restored(_));
     if has_lost_disk {
-        topology::follow::fetch(&*link, &known, own).await;
-        prepared.cluster = stored_topology::present(&known.get(), &prepared.cluster, &prepared.config.node)?;
+        topology::follow::fetch(&*link, &known_topology, local_id).await;
+        prepared.cluster =
+            stored_topology::current_cluster(&known_topology.get(), &prepared.cluster, &prepared.config.node)?;
     }
     if files.key().is_none() && (is_joining || has_lost_disk) {
-        s3_server::refuse_buckets(&*link, &known.get(), own).await?;
+        s3_server::ensure_no_buckets(&*link, &known_topology.get(), local_id).await?;
     }
-    link.run_bulk_on(s3_threads.clone());
+    link.run_bulk_on(s3_runtime.clone());
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(std::mem::take(&mut prepared.rules));
     let addresses = Arc::<CountryLookup>::default();
     let clock = Arc::clone(&world.clock);
-    let start = start_parameters(&mut prepared, &known, world, &addresses, rules, &files, blobs);
+    let start = start_parameters(&mut prepared, &known_topology, world, &addresses, rules, &files, blobs);
     let (stop, stopped) = watch::channel(false);
-    let until = |mut stopped: watch::Receiver<bool>| async move {
+    let wait_for_stop = |mut stopped: watch::Receiver<bool>| async move {
         let _ = stopped.wait_for(|stopped| *stopped).await;
     };
-    let Prepared { config, folder_state, api: certificate, leaked, logins, .. } = prepared;
+    let PreparedStart { config, folder_state, api_certificate: certificate, leaked_passwords, logins, .. } = prepared;
     let starting_message = match folder_state.mode {
         StartMode::Lost => "this node lost its disk and is copying the data from the others: see its log",
         StartMode::Restored(_) => "this node was restored and is rejoining the cluster: see its log for progress",
         _ => "this node is starting",
     };
     let scrapers = match prepared.metrics_token {
-        Some(token) => Scrapers::Bearers(token),
-        None if config.metrics.is_exposed(sockets.metrics) => Scrapers::Exposed(gate.clone()),
-        None => Scrapers::Local,
+        Some(token) => ScrapeAccess::BearerToken(token),
+        None if config.metrics.is_exposed(listen_addresses.metrics) => ScrapeAccess::Exposed(gate.clone()),
+        None => ScrapeAccess::Local,
     };
-    let data = config.data.clone();
-    let tls = certificate.config()?;
-    let server = Arc::new(MetricsServer::new(Arc::clone(&link), data, tls, scrapers, starting_message));
+    let data_dir = config.data.clone();
+    let tls = certificate.server_config()?;
+    let server = Arc::new(MetricsServer::new(Arc::clone(&link), data_dir, tls, scrapers, starting_message));
     let mut serving = JoinSet::new();
-    serving.spawn(Arc::clone(&server).serve(metrics, until(stopped.clone())));
+    serving.spawn(Arc::clone(&server).serve(metrics, wait_for_stop(stopped.clone())));
     let mut running = tokio::select! {
         biased;
         // The node serves nothing yet, so it can simply end.
         () = signals.next() => return Ok(()),
-        error = struck_off::told(&link, &config) => return Err(error),
-        running = Running::start(start) => running?,
-        error = membership::outdated(&link, &known, own), if has_lost_disk => return Err(error),
+        error = eviction::wait_for_eviction(&link, &config) => return Err(error),
+        running = RunningNode::start(start) => running?,
+        error = membership::wait_for_outdated_description(&link, &known_topology, local_id), if has_lost_disk => return Err(error),
     };
     let node = Arc::clone(&running.node);
     let topics = Arc::clone(&running.topics);
-    let archive_section = crate::settings::own::archive_section(&config)?;
+    let archive_section = crate::settings::local::archive_section(&config)?;
     topics.topology.archive_section.get_or_init(|| archive_section);
-    let renewed = certificates::Certificates::start(&topics, &link, &certificate, &config)?;
-    upkeep.spawn(Arc::clone(&renewed).run());
-    upkeep.spawn(tasks::measure_disk(Arc::clone(&node), config.data.clone()));
-    membership::spawn(&mut upkeep, &topics.topology, &link);
+    let certificate_watcher = certificates::CertificateWatcher::start(&topics, &link, &certificate, &config)?;
+    peer_tasks.spawn(Arc::clone(&certificate_watcher).run());
+    peer_tasks.spawn(tasks::measure_disk(Arc::clone(&node), config.data.clone()));
+    membership::spawn(&mut peer_tasks, &topics.topology, &link);
     let is_removed = tokio::select! {
         biased;
         () = signals.next() => return Ok(()),
-        () = leaving::told(&node) => true,
-        error = struck_off::told(&link, &config) => return Err(error),
-        why = diverged::found(&node) => return Err(diverged::conclude(&node, &config, why).await),
+        () = leaving::wait_for_removal(&node) => true,
+        error = eviction::wait_for_eviction(&link, &config) => return Err(error),
+        reason = diverged::wait_for_divergence(&node) => return Err(diverged::record_divergence(&node, &config, reason).await),
         // Waits until a node that is new, lost its disk or was restored has its data and its groups.
         () = running.finish_rejoin() => false,
-        never = membership::explain_joining(&node, &server), if is_joining => match never {},
+        never = membership::report_join_progress(&node, &server), if is_joining => match never {},
     };
     if is_removed {
-        server.explain("this node is being removed".into());
+        server.set_starting_message("this node is being removed".into());
         topology::leave::wait_for_removal(&node).await;
         return leaving::leave(running, &config.data, files, &mut signals).await;
     }
@@ -199,13 +203,13 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
             running.stop().await;
             return Ok(());
         }
-        error = struck_off::told(&link, &config) => return Err(error),
-        why = diverged::found(&node) => return Err(diverged::conclude(&node, &config, why).await),
+        error = eviction::wait_for_eviction(&link, &config) => return Err(error),
+        reason = diverged::wait_for_divergence(&node) => return Err(diverged::record_divergence(&node, &config, reason).await),
         // Waits a few seconds at most until the logs are applied, and the peers have had the chance to refuse this
         // node.
-        _ = futures::future::join3(tasks::recover(&node), tasks::compare_past(&node), struck_off::ask(&node, &link)) => {}
+        _ = futures::future::join3(tasks::wait_recovered(&node), tasks::wait_rollback_check(&node), eviction::greet_peers(&node, &link)) => {}
     }
-    if let Err(refusal) = super::program::admit(&node, &config.data).await {
+    if let Err(refusal) = super::release_check::admit_binary(&node, &config.data).await {
         running.stop().await;
         return Err(refusal);
     }
@@ -217,36 +221,41 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         encryption: &files,
     };
     topics.open_archive(&config.archive, Some(folders), Default::default()).await.context("the archive of events")?;
-    let unconfirmed = super::last_contact::elapsed(&config.data, node.world.clock.wall_ms());
+    let since_confirmation = super::last_contact::elapsed(&config.data, node.world.clock.wall_ms());
     node.auth
         .confirmation
-        .get_or_init(|| AccountConfirmation::new(config.sessions.when_cut_off).with_age_at_start(unconfirmed));
+        .get_or_init(|| AccountConfirmation::new(config.sessions.when_cut_off).with_age_at_start(since_confirmation));
     if let Some(socket) = &config.recordings.scanner {
         topics.recordings.scanner_socket.get_or_init(|| config.path.with_file_name(socket));
     }
     topics.accounts.login_methods.get_or_init(|| logins);
-    if let Some(leaked) = leaked {
-        topics.accounts.leaked_passwords.get_or_init(|| Arc::new(leaked));
+    if let Some(leaked_passwords) = leaked_passwords {
+        topics.accounts.leaked_passwords.get_or_init(|| Arc::new(leaked_passwords));
     }
     if is_joining || has_lost_disk {
         node.confirmed_now_ms().await;
     }
     let forecasting = reload::run_forecasts(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
-    let follower = super::settings::Follower::start(&topics, &config, rules_sender).await;
+    let settings_follower = super::settings::SettingsFollower::start(&topics, &config, rules_sender).await;
     // The event pipeline. Its sinks are opened now, and its sources start last.
-    let intake =
-        Intake::load(&follower.effective.borrow().detection, (&config.data, &files), addresses, &clock, &gate)?;
-    renewed.open(intake.topologies());
-    tracing::info!(node = %config.node, api = %sockets.api, metrics = %sockets.metrics, link = %sockets.link, "started");
+    let intake = Intake::load(
+        &settings_follower.effective_config.borrow().detection,
+        (&config.data, &files),
+        addresses,
+        &clock,
+        &gate,
+    )?;
+    certificate_watcher.enable_warnings(intake.topologies());
+    tracing::info!(node = %config.node, api = %listen_addresses.api, metrics = %listen_addresses.metrics, link = %listen_addresses.link, "started");
     let mut tasks = JoinSet::new();
     tasks.spawn_on(archiver::run(Arc::clone(&topics.search)), &node.world.background);
     node.metrics.encrypted.set(if files.key().is_some() { 1.0 } else { 0.0 });
-    tasks.spawn(data_keys::encrypt_old(Arc::clone(&rocks), Arc::clone(&node), Arc::clone(&topics.search)));
-    tasks.spawn(tasks::measure(Arc::clone(&rocks), Arc::clone(&node)));
-    tasks.spawn(tasks::reclaim(Arc::clone(&rocks), Arc::clone(&node)));
-    tasks.spawn(tasks::merge(Arc::clone(&rocks), Arc::clone(&node)));
+    tasks.spawn(data_keys::encrypt_existing_data(Arc::clone(&rocks), Arc::clone(&node), Arc::clone(&topics.search)));
+    tasks.spawn(tasks::measure_keyspaces(Arc::clone(&rocks), Arc::clone(&node)));
+    tasks.spawn(tasks::reclaim_space(Arc::clone(&rocks), Arc::clone(&node)));
+    tasks.spawn(tasks::merge_audit_files(Arc::clone(&rocks), Arc::clone(&node)));
     tasks.spawn(
-        Keys {
+        KeyRotator {
             node: Arc::clone(&node),
             search: Arc::clone(&topics.search),
             engine: rocks,
@@ -255,26 +264,26 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         }
         .run(),
     );
-    if let Some(first) = prepared.bootstrap {
-        tasks.spawn(bootstrap::set_up_strict(Arc::clone(&node), Arc::clone(&topics.topology), first));
+    if let Some(initial) = prepared.bootstrap {
+        tasks.spawn(bootstrap::set_up_strict(Arc::clone(&node), Arc::clone(&topics.topology), initial));
     }
-    let observer = Observer {
+    let observer = HostObserver {
         node: Arc::clone(&node),
         config: config.clone(),
-        effective: follower.effective.subscribe(),
+        effective_config: settings_follower.effective_config.subscribe(),
         link: Arc::clone(&link),
-        api: api.local_addr().with_context(api_context)?,
+        api_address: api.local_addr().with_context(api_context)?,
         certificate: Arc::clone(&certificate),
         has_key: files.key().is_some(),
         recordings: Arc::clone(&topics.recordings),
-        sockets,
+        addresses: listen_addresses,
         topologies: intake.topologies(),
     };
-    tasks.spawn(exposure::follow(
+    tasks.spawn(exposure::follow_pipeline(
         Arc::clone(&node),
         gate,
-        follower.effective.subscribe(),
-        sockets,
+        settings_follower.effective_config.subscribe(),
+        listen_addresses,
         intake.topologies(),
     ));
     tasks.spawn(FolderState::delete_secrets(config.data.clone(), Arc::clone(&node)));
@@ -287,71 +296,82 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let mut transfers = JoinSet::new();
     if let Some((socket, settings)) = s3_socket.zip(config.s3.as_ref()) {
         // A socket is polled by the runtime in which it begins to listen.
-        let _inside = s3_threads.enter();
+        let _runtime_guard = s3_runtime.enter();
         let listener = socket.listen(LISTEN_BACKLOG).with_context(|| s3_context(settings.listen))?;
-        let tls = certificate.config()?;
-        let stop = until(stopped.clone());
-        let served = s3_server::serve(listener, settings, tls, &config.api, Arc::clone(&gateway), &topics, stop)?;
-        transfers.spawn_on(served, &s3_threads);
+        let tls = certificate.server_config()?;
+        let stop = wait_for_stop(stopped.clone());
+        let server_future =
+            s3_server::serve(listener, settings, tls, &config.api, Arc::clone(&gateway), &topics, stop)?;
+        transfers.spawn_on(server_future, &s3_runtime);
     }
-    if let Some((socket, address)) = postgres_socket.zip(sockets.postgres) {
-        let _inside = s3_threads.enter();
+    if let Some((socket, address)) = postgres_socket.zip(listen_addresses.postgres) {
+        let _runtime_guard = s3_runtime.enter();
         let listener = socket.listen(LISTEN_BACKLOG).with_context(|| postgres_context(address))?;
         tracing::info!(listen = %address, "serving PostgreSQL's protocol");
         let listener = api::StreamListener::new(listener, config.api.proxies.clone());
         let gateway = Arc::clone(&gateway);
-        let stop = until(stopped.clone());
-        serving
-            .spawn_on(postgres::serve(listener, &*certificate.config()?, gateway, router.clone(), stop), &s3_threads);
+        let stop = wait_for_stop(stopped.clone());
+        serving.spawn_on(
+            postgres::serve(listener, &*certificate.server_config()?, gateway, router.clone(), stop),
+            &s3_runtime,
+        );
     }
     serving.spawn(api::serve(
         api,
-        certificate.config()?,
+        certificate.server_config()?,
         config.api.proxies.clone(),
         gateway,
         router,
-        until(stopped.clone()),
+        wait_for_stop(stopped.clone()),
     ));
     tasks.spawn(observer.run());
     let domain = config.sessions.passkey_domain.clone();
-    tasks.spawn(super::passkey_domain::note(Arc::clone(&node), config.data.clone(), domain));
+    tasks.spawn(super::passkey_domain::store_domain(Arc::clone(&node), config.data.clone(), domain));
     tasks.spawn(replica::auth::session::run_confirmation(Arc::clone(&node)));
     tasks.spawn(last_use::run(Arc::clone(&node)));
     tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));
     tasks.spawn(store::retention::platform::run(Arc::clone(&node)));
     tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));
-    tasks.spawn(tasks::notify(Arc::clone(&node), topics.incidents.sinks.clone()));
+    tasks.spawn(tasks::run_notifications(Arc::clone(&node), topics.incidents.sinks.clone()));
     tasks.spawn(super::last_contact::run(Arc::clone(&node), config.data.clone()));
-    let mut admission = JoinSet::new();
-    admission.spawn(super::program::run(Arc::clone(&node), config.data.clone()));
-    tasks.spawn(restore::record_restore(Arc::clone(&node), config.data.clone()));
+    let mut release_task = JoinSet::new();
+    release_task.spawn(super::release_check::run(Arc::clone(&node), config.data.clone()));
+    tasks.spawn(restore::audit_restore(Arc::clone(&node), config.data.clone()));
     tasks.spawn(monitor::run(Arc::clone(&node), Arc::clone(&topics.links), config.data.clone()));
     tasks.spawn(crate::cluster::sampler::run(Arc::clone(&topics.overview), config.data.clone()));
     tasks.spawn_on(forecasting, &node.world.background);
     let (reconfigure, new_settings) = tokio::sync::mpsc::channel(1);
-    tasks.spawn(follower.run(reconfigure, prepared.refused_rules));
+    tasks.spawn(settings_follower.run(reconfigure, prepared.refused_rules));
     tasks.spawn(Arc::clone(&topics.settings).collect_offers());
     node.metrics.start_time_seconds.set(node.world.clock.wall_ms() as f64 / 1_000.0);
-    tasks.spawn(super::listeners::run(Arc::clone(&node), sockets, intake.topologies(), Arc::clone(&topics.backups)));
+    tasks.spawn(super::listeners::run(
+        Arc::clone(&node),
+        listen_addresses,
+        intake.topologies(),
+        Arc::clone(&topics.backups),
+    ));
     let mut pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await?;
     let dead_letters = ::pipeline::runtime::dead_letters_folder(&config.data.join("pipeline"));
-    tasks.spawn(Arc::clone(&topics.status).watch(pipeline.monitor(), dead_letters));
-    folders::try_record(&config.data);
-    tasks.spawn(folders::keep_recorded(config.data.clone()));
-    server.open(Arc::clone(&topics.overview), PipelineMetrics::new(pipeline.monitor(), Arc::clone(&topics.ingestion)));
+    tasks.spawn(Arc::clone(&topics.status).export_metrics(pipeline.monitor(), dead_letters));
+    folders::try_update_list(&config.data);
+    tasks.spawn(folders::update_list_periodically(config.data.clone()));
+    server.attach_node(
+        Arc::clone(&topics.overview),
+        PipelineMetrics::new(pipeline.monitor(), Arc::clone(&topics.ingestion)),
+    );
     let is_removed = tokio::select! {
         biased;
         () = signals.next() => false,
-        () = leaving::told(&node) => true,
-        error = struck_off::told(&link, &config) => return Err(error),
-        Some(Ok(refusal)) = admission.join_next() => return Err(refusal),
-        why = diverged::found(&node) => {
+        () = leaving::wait_for_removal(&node) => true,
+        error = eviction::wait_for_eviction(&link, &config) => return Err(error),
+        Some(Ok(refusal)) = release_task.join_next() => return Err(refusal),
+        reason = diverged::wait_for_divergence(&node) => {
             serving.abort_all();
             transfers.abort_all();
-            return Err(diverged::conclude(&node, &config, why).await);
+            return Err(diverged::record_divergence(&node, &config, reason).await);
         }
         // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
-        fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
+        fatal_error = tasks::wait_for_fatal_error(&node, &topics.links) => bail!("{fatal_error}; this node stops"),
         () = pipeline.watch_for_changes(hangup, new_settings) => false,
     };
     if is_removed {
@@ -373,12 +393,12 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     // The endpoint bounds this wait, and a further signal ends it.
     tokio::select! { biased; _ = transfers.join_next() => {} () = signals.next() => transfers.shutdown().await, }
     tasks.shutdown().await;
-    admission.shutdown().await;
+    release_task.shutdown().await;
     if is_removed {
         return leaving::leave(running, &config.data, files, &mut signals).await;
     }
-    folders::try_record(&config.data);
-    upkeep.shutdown().await;
+    folders::try_update_list(&config.data);
+    peer_tasks.shutdown().await;
     running.stop().await;
     tracing::info!("stopped");
     Ok(())
@@ -393,20 +413,20 @@ fn bind_only(address: SocketAddr) -> std::io::Result<TcpSocket> {
 }
 
 fn start_parameters(
-    prepared: &mut Prepared,
-    known: &KnownTopology,
+    prepared: &mut PreparedStart,
+    known_topology: &KnownTopology,
     world: World,
     addresses: &Arc<CountryLookup>,
     rules: watch::Receiver<RuleSnapshot>,
     files: &FileCipher,
     blobs: Arc<dyn blobs::files::Files>,
-) -> Start {
+) -> StartParams {
     let config = &prepared.config;
     let raft = config.raft;
     let cluster = Arc::new(prepared.cluster.clone());
-    Start {
+    StartParams {
         cluster: Arc::clone(&cluster),
-        topology: known.clone(),
+        topology: known_topology.clone(),
         name: config.node.clone(),
         world,
         timing: Timing {
@@ -416,7 +436,7 @@ fn start_parameters(
             ..Timing::default()
         },
         audit_key: prepared.audit_key.clone(),
-        settings: Settings {
+        settings: TopicSettings {
             session_ms: u64::from(config.sessions.lifetime_minutes) * 60_000,
             password_cost: identity::password::HashCost::Standard,
             rules,
@@ -425,47 +445,50 @@ fn start_parameters(
             backup: prepared.backup.clone(),
             blobs: Some(blobs),
             has_root_key: files.key().is_some(),
-            folder: Some(config.data.clone()),
+            data_dir: Some(config.data.clone()),
         },
-        journals: Arc::new(DiskJournals { folder: config.data.join("reads"), files: files.clone() }),
-        disk: disk(config, &cluster, &prepared.folder_state),
+        journals: Arc::new(DiskJournalStore { folder: config.data.join("reads"), files: files.clone() }),
+        disk: disk_state(config, &cluster, &prepared.folder_state),
         // A strict cluster is set up by a task of its own, which turns strict mode on first.
-        bootstrap: prepared.bootstrap.take_if(|first| !first.is_strict).map(|first| (first.key, first.account)),
+        bootstrap: prepared
+            .bootstrap
+            .take_if(|initial| !initial.is_strict)
+            .map(|initial| (initial.session_key, initial.admin)),
         sizes: machine::ChunkSizes::default(),
         defect: prepared.defect,
     }
 }
 
-/// Translates the state of the data folder for [`Running::start`].
-fn disk(config: &Config, cluster: &Arc<Cluster>, folder_state: &FolderState) -> Disk {
-    let data = config.data.clone();
+/// Translates the state of the data folder for [`RunningNode::start`].
+fn disk_state(config: &Config, cluster: &Arc<Cluster>, folder_state: &FolderState) -> DiskState {
+    let data_dir = config.data.clone();
     let cluster = Arc::clone(cluster);
     let node = config.node.clone();
     // Called if the region starts over: stores its new incarnation in the folder's label, marked as catching up.
-    let keep = Box::new(move |incarnation| {
-        let mut label = Label::of(&cluster, &node, true);
+    let store_incarnation = Box::new(move |incarnation| {
+        let mut label = FolderLabel::new(&cluster, &node, true);
         label.incarnation = incarnation;
-        label.write(&data).map_err(|error| std::io::Error::other(format!("{error:#}")))
+        label.write(&data_dir).map_err(|error| std::io::Error::other(format!("{error:#}")))
     });
     match &folder_state.mode {
         // The region started a new incarnation, and the node stopped before it had the data of the other regions.
-        StartMode::Kept(Found::Label(label)) if label.catches_up => Disk::Begun,
-        StartMode::Kept(_) if folder_state.is_first_restored() => Disk::Restored,
-        StartMode::Kept(_) | StartMode::Unexplained => Disk::Kept,
-        StartMode::New => Disk::New,
-        StartMode::Lost => Disk::Lost(keep, None),
-        StartMode::Restored(restored) => Disk::Lost(keep, Some(Box::new(restored.clone()))),
+        StartMode::Existing(StoredLabel::Full(label)) if label.catches_up => DiskState::CatchingUp,
+        StartMode::Existing(_) if folder_state.is_first_restored() => DiskState::Restored,
+        StartMode::Existing(_) | StartMode::UnexpectedlyEmpty => DiskState::Intact,
+        StartMode::New => DiskState::New,
+        StartMode::Lost => DiskState::Lost(store_incarnation, None),
+        StartMode::Restored(restored) => DiskState::Lost(store_incarnation, Some(Box::new(restored.clone()))),
     }
 }
 
-fn open_engine(prepared: &Prepared, files: &FileCipher) -> anyhow::Result<Arc<RocksEngine>> {
-    let data = &prepared.config.data;
+fn open_engine(prepared: &PreparedStart, files: &FileCipher) -> anyhow::Result<Arc<RocksEngine>> {
+    let data_dir = &prepared.config.data;
     let open_files_max = open_files_max(prepared.cluster.groups);
     let cache_bytes = prepared.config.storage.cache_bytes;
     let options = RocksOptions { cipher: files.clone(), open_files_max, cache_bytes, ..RocksOptions::default() };
-    let engine = RocksEngine::open(data, options).map_err(|error| open_error(data, error))?;
-    if let StartMode::Kept(Found::Name(_)) = prepared.folder_state.mode {
-        check_groups(data, prepared.cluster.groups, &*engine.log())?;
+    let engine = RocksEngine::open(data_dir, options).map_err(|error| open_error(data_dir, error))?;
+    if let StartMode::Existing(StoredLabel::NodeName(_)) = prepared.folder_state.mode {
+        check_group_count(data_dir, prepared.cluster.groups, &*engine.log())?;
     }
     if let (StartMode::Restored(restored), Some((_, member))) =
         (&prepared.folder_state.mode, prepared.cluster.node_by_name(&prepared.config.node))
@@ -488,14 +511,14 @@ fn open_files_max(groups: u16) -> i32 {
 }
 
 /// Checks the number of groups by counting their logs. Data of earlier versions has no record of that number.
-fn check_groups(data: &Path, described: u16, log: &dyn storage::Log) -> anyhow::Result<()> {
-    let mut written = 0;
-    while written <= described && log.bounds(GroupId::new(written))?.is_some() {
-        written += 1;
+fn check_group_count(data_dir: &Path, described_groups: u16, log: &dyn storage::Log) -> anyhow::Result<()> {
+    let mut stored_groups = 0;
+    while stored_groups <= described_groups && log.bounds(GroupId::new(stored_groups))?.is_some() {
+        stored_groups += 1;
     }
-    if written != described {
-        let before = if written > described { "more".into() } else { format!("groups = {written}") };
-        bail!("{}: groups = {described}; the data was written with {before}", data.display());
+    if stored_groups != described_groups {
+        let stored = if stored_groups > described_groups { "more".into() } else { format!("groups = {stored_groups}") };
+        bail!("{}: groups = {described_groups}; the data was written with {stored}", data_dir.display());
     }
     Ok(())
 }

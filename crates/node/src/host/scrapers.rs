@@ -1,6 +1,6 @@
 //! Decides which scrapers may read `/metrics`. Health checks are open to all, so that probes need no secret.
 
-use crate::config::Metrics;
+use crate::config::MetricsConfig;
 use anyhow::{Context as _, ensure};
 use pipeline::gate::{ExposureGateState, Gate};
 use pipeline::source::http::TOKEN_SIZE_BYTES_MIN;
@@ -10,17 +10,17 @@ pub(crate) const UNAVAILABLE: &str = "503 Service Unavailable";
 const FORBIDDEN: &str = "403 Forbidden";
 
 /// The scrapers that may read the metrics.
-pub(crate) enum Scrapers {
+pub(crate) enum ScrapeAccess {
     /// All, since only this machine reaches the port.
     Local,
     /// Those that use TLS and send the token with this hash.
-    Bearers(blake3::Hash),
+    BearerToken(blake3::Hash),
     /// All, while the gate is open.
     Exposed(Gate),
 }
 
 /// Reads the token, if one is configured, and returns its hash.
-pub(crate) fn read_token(config: &Metrics) -> anyhow::Result<Option<blake3::Hash>> {
+pub(crate) fn read_token(config: &MetricsConfig) -> anyhow::Result<Option<blake3::Hash>> {
     let Some(path) = &config.token else { return Ok(None) };
     let token = pipeline::resource::read_secret(path).context("metrics.token")?;
     ensure!(
@@ -32,15 +32,17 @@ pub(crate) fn read_token(config: &Metrics) -> anyhow::Result<Option<blake3::Hash
     Ok(Some(blake3::hash(token.as_bytes())))
 }
 
-impl Scrapers {
+impl ScrapeAccess {
     /// Returns the status and the reason if a request is refused. `head` is its line and its headers.
     pub(crate) fn refusal(&self, head: &[u8], has_tls: bool) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Local => None,
-            Self::Bearers(_) if !has_tls => Some((FORBIDDEN, "use https for /metrics")),
+            Self::BearerToken(_) if !has_tls => Some((FORBIDDEN, "use https for /metrics")),
             // Hashes are compared in constant time.
-            Self::Bearers(token) if bearer(head) == Some(*token) => None,
-            Self::Bearers(_) => Some((UNAUTHORIZED, "send the token of metrics.token as `Authorization: Bearer …`")),
+            Self::BearerToken(token) if bearer_token_hash(head) == Some(*token) => None,
+            Self::BearerToken(_) => {
+                Some((UNAUTHORIZED, "send the token of metrics.token as `Authorization: Bearer …`"))
+            }
             Self::Exposed(gate) => match gate.state() {
                 ExposureGateState::Open => None,
                 ExposureGateState::Undecided => {
@@ -55,7 +57,7 @@ impl Scrapers {
 }
 
 /// Returns the hash of a request's bearer token.
-fn bearer(head: &[u8]) -> Option<blake3::Hash> {
+fn bearer_token_hash(head: &[u8]) -> Option<blake3::Hash> {
     let head = String::from_utf8_lossy(head);
     let mut headers = head.lines().filter_map(|line| line.split_once(':'));
     let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case("authorization"))?;
@@ -67,26 +69,26 @@ fn bearer(head: &[u8]) -> Option<blake3::Hash> {
 mod tests {
     use super::*;
 
-    fn status(scrapers: &Scrapers, header: &str, has_tls: bool) -> Option<&'static str> {
+    fn refusal_status(access: &ScrapeAccess, header: &str, has_tls: bool) -> Option<&'static str> {
         let head = format!("GET /metrics HTTP/1.1\r\nHost: eu-1:7402\r\n{header}\r\n\r\n");
-        scrapers.refusal(head.as_bytes(), has_tls).map(|(status, _)| status)
+        access.refusal(head.as_bytes(), has_tls).map(|(status, _)| status)
     }
 
     #[test]
-    fn a_token_counts_only_over_tls() {
-        let scrapers = Scrapers::Bearers(blake3::hash(b"sixteen+bytes/or=more"));
-        assert_eq!(status(&scrapers, "Authorization: Bearer sixteen+bytes/or=more", true), None);
-        assert_eq!(status(&scrapers, "authorization:bearer  sixteen+bytes/or=more ", true), None);
-        assert_eq!(status(&scrapers, "Authorization: Bearer sixteen+bytes/or=more", false), Some(FORBIDDEN));
+    fn token_is_accepted_only_over_tls() {
+        let access = ScrapeAccess::BearerToken(blake3::hash(b"sixteen+bytes/or=more"));
+        assert_eq!(refusal_status(&access, "Authorization: Bearer sixteen+bytes/or=more", true), None);
+        assert_eq!(refusal_status(&access, "authorization:bearer  sixteen+bytes/or=more ", true), None);
+        assert_eq!(refusal_status(&access, "Authorization: Bearer sixteen+bytes/or=more", false), Some(FORBIDDEN));
         for header in ["Accept: */*", "Authorization: Bearer other", "Authorization: Basic sixteen+bytes/or=more"] {
-            assert_eq!(status(&scrapers, header, true), Some(UNAUTHORIZED), "{header}");
+            assert_eq!(refusal_status(&access, header, true), Some(UNAUTHORIZED), "{header}");
         }
     }
 
     #[test]
-    fn exposed_metrics_are_served_only_through_an_open_gate() {
-        let through = |passage| status(&Scrapers::Exposed(Gate::new(passage)), "Accept: */*", true);
-        let all = [ExposureGateState::Open, ExposureGateState::Undecided, ExposureGateState::Closed];
-        assert_eq!(all.map(through), [None, Some(UNAVAILABLE), Some(FORBIDDEN)]);
+    fn exposed_metrics_need_open_gate() {
+        let status_with = |passage| refusal_status(&ScrapeAccess::Exposed(Gate::new(passage)), "Accept: */*", true);
+        let passages = [ExposureGateState::Open, ExposureGateState::Undecided, ExposureGateState::Closed];
+        assert_eq!(passages.map(status_with), [None, Some(UNAVAILABLE), Some(FORBIDDEN)]);
     }
 }

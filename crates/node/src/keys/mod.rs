@@ -9,6 +9,6 @@ use replica::Node;
 use std::sync::Arc;
 
 /// The handlers of requests about key rotations.
-pub struct Rotations {
+pub struct KeyRotations {
     pub(crate) node: Arc<Node>,
 }

@@ -1,6 +1,6 @@
 //! Requests about the store keys of all nodes.
 
-use super::Rotations;
+use super::KeyRotations;
 use super::rotation::RESOURCE;
 use crate::types::{NewRotation, RotatedNode, RotationList, RotationView};
 use api::ApiResult;
@@ -12,53 +12,60 @@ use machine::draft::AuditDraft;
 use model::TenantId;
 use replica::problems::internal_problem;
 
-impl Rotations {
+impl KeyRotations {
     /// Asks all nodes to replace their keys.
-    pub async fn rotate_keys(&self, who: &Requester, request: NewRotation) -> ApiResult<RotationView> {
-        self.node.authorize(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    pub async fn rotate_keys(&self, requester: &Requester, request: NewRotation) -> ApiResult<RotationView> {
+        self.node.authorize(requester, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let action = if request.destroy { audit::Action::KeyDestroy } else { audit::Action::KeyRotate };
-        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.caller_draft(who, action) };
+        let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.caller_draft(requester, action) };
         let command = ControlCommand::RotateKeys { change: RotationChange::Start { destroys: request.destroy }, draft };
         match self.node.submit_control(&command).await? {
             ControlOutcome::Rotation(id) => {
-                let begun = self.node.control().rotations.get(&id).map(|begun| self.rotation_view(id, begun));
-                begun.ok_or_else(|| internal_problem("a rotation has not been applied on this node yet", &id))
+                let rotation = self.node.control().rotations.get(&id).map(|rotation| self.rotation_view(id, rotation));
+                rotation.ok_or_else(|| internal_problem("a rotation has not been applied on this node yet", &id))
             }
             other => Err(internal_problem("a rotation had an unexpected result", &format!("{other:?}"))),
         }
     }
 
     /// Lists the rotations, newest first.
-    pub async fn rotations(&self, who: &Requester) -> ApiResult<RotationList> {
-        self.node.authorize(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.audit_view(who, RESOURCE).await?;
-        let rotations =
-            self.node.control().rotations.iter().rev().map(|(id, one)| self.rotation_view(*id, one)).collect();
+    pub async fn list_rotations(&self, requester: &Requester) -> ApiResult<RotationList> {
+        self.node.authorize(requester, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
+        self.node.audit_view(requester, RESOURCE).await?;
+        let rotations = self
+            .node
+            .control()
+            .rotations
+            .iter()
+            .rev()
+            .map(|(id, rotation)| self.rotation_view(*id, rotation))
+            .collect();
         Ok(RotationList { rotations })
     }
 
     fn rotation_view(&self, id: u64, rotation: &StoreKeyRotation) -> RotationView {
         let topology = self.node.topology();
         let nodes = topology.cluster.nodes().filter(|(_, node)| !rotation.is_exempt(node.id)).map(|(region, node)| {
-            let done = rotation.nodes.get(&node.id);
+            let replaced = rotation.nodes.get(&node.id);
             RotatedNode {
                 region: region.name.clone(),
                 node: node.name.clone(),
-                done_ms: done.map(|done| done.at_ms),
-                key: done.and_then(|done| done.key.clone()),
-                destroyed: done.map(|done| done.destroyed.clone()).unwrap_or_default(),
+                done_ms: replaced.map(|replaced| replaced.at_ms),
+                key: replaced.and_then(|replaced| replaced.key.clone()),
+                destroyed: replaced.map(|replaced| replaced.destroyed.clone()).unwrap_or_default(),
             }
         });
         let erasures = rotation.erasures.iter().copied().collect();
         let removed = topology.former_nodes.iter();
-        let left = removed.filter(|(node, former)| !rotation.nodes.contains_key(*node) && !former.is_unreadable());
+        let undestroyed =
+            removed.filter(|(node, former)| !rotation.nodes.contains_key(*node) && !former.is_unreadable());
         RotationView {
             id,
             requested_ms: rotation.at_ms,
             destroy: rotation.destroys,
             erasures,
             nodes: nodes.collect(),
-            undestroyed_nodes: left.map(|(_, former)| former.name.clone()).collect(),
+            undestroyed_nodes: undestroyed.map(|(_, former)| former.name.clone()).collect(),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! without the deleted rows, and the old files are deleted. Those can be read only with the old key, which is then
 //! destroyed.
 
-use super::data_keys::{blocking, root_key};
+use super::data_keys::{on_blocking_thread, read_root_key};
 use crate::config::Config;
 use anyhow::{Context as _, ensure};
 use consensus::RaftGroup;
@@ -31,17 +31,17 @@ pub(crate) const RESOURCE: &str = "keys";
 /// The minimum time between two automatic destroying rotations, since each rewrites the databases.
 const DESTROY_INTERVAL_MS: u64 = 24 * 3_600_000;
 /// The maximum time between two checks of the control plane, and the timeout of a rotation's steps.
-const PAUSE: Duration = Duration::from_secs(60);
-/// The pause after a failure. It doubles up to [`RETRY_MAX`].
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(600);
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The pause after a failure. It doubles up to [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// The interval at which the deletion of old files and log entries is checked.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The keyspaces from which erasures remove nothing.
-const UNTOUCHED: [&str; 3] = ["audit_leaf", "audit_node", "bucket"];
+const SKIPPED_KEYSPACES: [&str; 3] = ["audit_leaf", "audit_node", "bucket"];
 
 /// The keys of a node, and the files that they open.
-pub(crate) struct Keys {
+pub(crate) struct KeyRotator {
     pub(crate) node: Arc<Node>,
     pub(crate) search: Arc<Search>,
     pub(crate) engine: Arc<RocksEngine>,
@@ -51,35 +51,35 @@ pub(crate) struct Keys {
 
 /// The work that is not repeated if a later step fails.
 #[derive(Default)]
-struct Progress {
+struct RotationProgress {
     /// The last rotation for which the databases were compacted.
     compacted: u64,
     /// The keys that were destroyed and are not reported yet.
     destroyed: Vec<String>,
 }
 
-impl Keys {
+impl KeyRotator {
     /// Runs until the node stops.
     pub(crate) async fn run(self) {
         // A new node first copies its groups, whose files may have what a rotation destroys.
         topology::wait_for_admission(&self.node).await;
-        let keys = Arc::new(self);
-        let mut progress = Progress::default();
-        let mut retry = RETRY_MIN;
-        let mut changes = keys.node.control.machine.subscribe();
+        let rotator = Arc::new(self);
+        let mut progress = RotationProgress::default();
+        let mut backoff = BACKOFF_MIN;
+        let mut changes = rotator.node.control.machine.subscribe();
         loop {
-            if let Err(error) = keys.run_once(&mut progress).await {
-                tracing::warn!(error = format!("{error:#}"), again = ?retry, "cannot replace the store key; retrying");
-                tokio::time::sleep(retry).await;
-                retry = RETRY_MAX.min(2 * retry);
+            if let Err(error) = rotator.run_once(&mut progress).await {
+                tracing::warn!(error = format!("{error:#}"), again = ?backoff, "cannot replace the store key; retrying");
+                tokio::time::sleep(backoff).await;
+                backoff = BACKOFF_MAX.min(2 * backoff);
             } else {
-                retry = RETRY_MIN;
-                let _ = tokio::time::timeout(PAUSE, changes.changed()).await;
+                backoff = BACKOFF_MIN;
+                let _ = tokio::time::timeout(WAIT_MAX, changes.changed()).await;
             }
         }
     }
 
-    async fn run_once(self: &Arc<Self>, progress: &mut Progress) -> anyhow::Result<()> {
+    async fn run_once(self: &Arc<Self>, progress: &mut RotationProgress) -> anyhow::Result<()> {
         if self.node.control.group.is_leader() && self.is_destruction_due() {
             self.propose(RotationChange::Start { destroys: true }, self.draft(audit::Action::KeyDestroy)).await?;
         }
@@ -88,25 +88,26 @@ impl Keys {
         if is_due && self.node.control.group.is_leader() {
             self.propose(RotationChange::Start { destroys: false }, self.draft(audit::Action::KeyRotate)).await?;
         }
-        // The rotations that this node has not done, newest first. One new key, reported for `last`, settles them all.
+        // The rotations that this node has not done, newest first. One new key, reported for `latest`, settles them all.
         let due = self.node.control().rotations_due(self.node.local.id);
-        let Some((last, _)) = due.first() else { return Ok(()) };
+        let Some((latest, _)) = due.first() else { return Ok(()) };
         if due.iter().any(|(id, rotation)| rotation.destroys && *id > progress.compacted) {
             self.erase_archives(&mut progress.destroyed).await?;
             self.compact().await?;
-            progress.compacted = *last;
+            progress.compacted = *latest;
         }
-        let keys = Arc::clone(self);
-        let (key, destroyed) = blocking(move || keys.rotate())
+        let rotator = Arc::clone(self);
+        let (key, destroyed) = on_blocking_thread(move || rotator.rotate())
             .await??
             .map(|rotated| (rotated.new_version, rotated.destroyed_versions))
             .unzip();
         progress.destroyed.splice(..0, destroyed.unwrap_or_default());
-        let done =
+        let replaced =
             KeyReplacement { at_ms: self.node.world.clock.wall_ms(), key, destroyed: progress.destroyed.clone() };
-        let new = serde_json::json!({"rotation": last, "key": done.key, "destroyed": done.destroyed}).to_string();
-        let draft = AuditDraft { values: Some((None, Some(new))), ..self.draft(audit::Action::KeyReplaced) };
-        self.propose(RotationChange::Replaced(*last, self.node.local.id, done), draft).await?;
+        let values =
+            serde_json::json!({"rotation": latest, "key": replaced.key, "destroyed": replaced.destroyed}).to_string();
+        let draft = AuditDraft { values: Some((None, Some(values))), ..self.draft(audit::Action::KeyReplaced) };
+        self.propose(RotationChange::Replaced(*latest, self.node.local.id, replaced), draft).await?;
         progress.destroyed.clear();
         Ok(())
     }
@@ -115,8 +116,8 @@ impl Keys {
     /// one that a node was late for.
     fn is_destruction_due(&self) -> bool {
         let control = self.node.control();
-        let last = control.rotations.values().rfind(|rotation| rotation.destroys);
-        last.is_none_or(|last| last.at_ms + DESTROY_INTERVAL_MS <= self.node.world.clock.wall_ms())
+        let latest = control.rotations.values().rfind(|rotation| rotation.destroys);
+        latest.is_none_or(|latest| latest.at_ms + DESTROY_INTERVAL_MS <= self.node.world.clock.wall_ms())
             && (!control.erasures_with_keys().is_empty() || control.is_repetition_due())
     }
 
@@ -125,27 +126,32 @@ impl Keys {
         let control = &self.node.control.group;
         let mut groups = vec![(control, control.applied_index().unwrap_or(0))];
         // Once a node has applied its own marker, it has also applied every deletion that was committed before.
-        for (id, data) in self.node.data_groups.iter() {
+        for (id, data_group) in self.node.data_groups.iter() {
             if !self.node.holds(*id) {
-                ensure!(data.group.status().last_log_index.is_none(), "group {} is being copied or deleted", id.name());
+                ensure!(
+                    data_group.group.status().last_log_index.is_none(),
+                    "group {} is being copied or deleted",
+                    id.name()
+                );
                 continue;
             }
-            let note = encode(&Command::Audit(self.draft(audit::Action::DataCompact)));
-            let index = data.proposer.propose(TenantId::PLATFORM, note.into()).await?.index;
+            let marker = encode(&Command::Audit(self.draft(audit::Action::DataCompact)));
+            let index = data_group.proposer.propose(TenantId::PLATFORM, marker.into()).await?.index;
             // The group may leave this node meanwhile.
-            tokio::time::timeout(PAUSE, data.group.wait_applied(index)).await??;
-            groups.push((&data.group, index));
+            tokio::time::timeout(WAIT_MAX, data_group.group.wait_applied(index)).await??;
+            groups.push((&data_group.group, index));
         }
-        let keys = Arc::clone(self);
-        let spaces =
-            move || keys.engine.compact_state_stores(&UNTOUCHED, &|| !keys.node.stopping.load(Ordering::Acquire));
-        let outdated = blocking(spaces).await??;
+        let rotator = Arc::clone(self);
+        let compact_stores = move || {
+            rotator.engine.compact_state_stores(&SKIPPED_KEYSPACES, &|| !rotator.node.stopping.load(Ordering::Acquire))
+        };
+        let outdated = on_blocking_thread(compact_stores).await??;
         // Starts again after each timeout, until the old files are gone or an error occurs.
-        while tokio::time::timeout(PAUSE, self.release_files(&groups, &outdated)).await.ok().transpose()?.is_none() {
+        while tokio::time::timeout(WAIT_MAX, self.release_files(&groups, &outdated)).await.ok().transpose()?.is_none() {
             tracing::info!("keys are destroyed once backups and snapshots that read old files have ended");
         }
         let engine = Arc::clone(&self.engine);
-        wait_deleted(&blocking(move || engine.compact_log()).await??).await;
+        wait_deleted(&on_blocking_thread(move || engine.compact_log()).await??).await;
         Ok(())
     }
 
@@ -154,7 +160,7 @@ impl Keys {
         for (group, index) in groups {
             group.checkpoint().await?;
             while self.engine.log().bounds(group.id())?.is_some_and(|(first, _)| first < *index) {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 group.purge(index - 1).await?;
             }
         }
@@ -171,13 +177,13 @@ impl Keys {
             if erasure.subject != ErasureScope::Tenant || erasure.ended_ms.is_none() {
                 continue;
             }
-            let until = tokio::time::Instant::now() + PAUSE;
+            let deadline = tokio::time::Instant::now() + WAIT_MAX;
             while !self.search.has_erased(&name).await? {
-                ensure!(tokio::time::Instant::now() < until, "the archive still has events of an erased tenant");
-                tokio::time::sleep(POLL).await;
+                ensure!(tokio::time::Instant::now() < deadline, "the archive still has events of an erased tenant");
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             if let Some(local) = worker.local().filter(|_| worker.config.holds.iter().all(|hold| hold.tenant != name)) {
-                destroyed.extend(blocking(move || local.erase(&name)).await??);
+                destroyed.extend(on_blocking_thread(move || local.erase(&name)).await??);
             }
         }
         Ok(())
@@ -185,14 +191,14 @@ impl Keys {
 
     /// Replaces the store key, if there is one.
     fn rotate(&self) -> anyhow::Result<Option<RotationResult>> {
-        let (Some(key), data) = (self.files.key(), &self.config.data) else { return Ok(None) };
-        let _lock = key_file::lock(data)?;
+        let (Some(key), data_dir) = (self.files.key(), &self.config.data) else { return Ok(None) };
+        let _lock = key_file::lock(data_dir)?;
         // Read again, because it may have been replaced since the start.
-        let root = root_key(&self.config)?.context("there is no root key")?;
-        let mut file = KeyFile::read(data)?.context("the wrapped store key is missing")?;
-        let tenants = archive::keys::folder(&data.join(siem::search::archiver::FOLDER));
-        let folders: Vec<PathBuf> = self.engine.database_directories().into_iter().chain([tenants]).collect();
-        Ok(Some(key.rotate(&mut file, &root, &folders)?))
+        let root_key = read_root_key(&self.config)?.context("there is no root key")?;
+        let mut file = KeyFile::read(data_dir)?.context("the wrapped store key is missing")?;
+        let tenant_keys = archive::keys::folder(&data_dir.join(siem::search::archiver::FOLDER));
+        let folders: Vec<PathBuf> = self.engine.database_directories().into_iter().chain([tenant_keys]).collect();
+        Ok(Some(key.rotate(&mut file, &root_key, &folders)?))
     }
 
     async fn propose(&self, change: RotationChange, draft: AuditDraft) -> anyhow::Result<()> {
@@ -209,6 +215,6 @@ impl Keys {
 
 async fn wait_deleted(paths: &[PathBuf]) {
     while paths.iter().any(|path| path.exists()) {
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

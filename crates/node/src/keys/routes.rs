@@ -1,6 +1,6 @@
 //! Routes for the keys of the nodes' disks.
 
-use super::Rotations;
+use super::KeyRotations;
 use crate::types::{NewRotation, RotationList, RotationView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-pub fn router() -> OpenApiRouter<Arc<Rotations>> {
+pub fn router() -> OpenApiRouter<Arc<KeyRotations>> {
     OpenApiRouter::new().routes(routes!(rotate_keys, rotations))
 }
 
@@ -22,18 +22,18 @@ pub fn router() -> OpenApiRouter<Arc<Rotations>> {
 #[utoipa::path(post, path = "/v1/keys/rotations", tag = "cluster", request_body = NewRotation,
     responses((status = 202, body = RotationView)))]
 async fn rotate_keys(
-    topic: State<Rotations>,
-    who: Requester,
+    topic: State<KeyRotations>,
+    requester: Requester,
     _: NoQuery,
     request: Json<NewRotation>,
 ) -> ApiResult<Response> {
-    json(StatusCode::ACCEPTED, &topic.rotate_keys(&who, request.value).await?)
+    json(StatusCode::ACCEPTED, &topic.rotate_keys(&requester, request.value).await?)
 }
 
 /// List rotations of the store keys
 ///
 /// Each one says which node has destroyed which keys.
 #[utoipa::path(get, path = "/v1/keys/rotations", tag = "cluster", responses((status = 200, body = RotationList)))]
-async fn rotations(topic: State<Rotations>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.rotations(&who).await?)
+async fn rotations(topic: State<KeyRotations>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list_rotations(&requester).await?)
 }

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::residence::{InspectTenant, ResidenceReport, ResidenceState};
 
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time for which a node that starts its region waits for tables that are on their way.
-const START_WAIT: Duration = Duration::from_secs(10);
-const TENANTS_AT_ONCE: usize = 64;
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const CONCURRENT_TENANTS_MAX: usize = 64;
 
 /// Runs until the region has no gaps. It gets new ones only before its nodes start.
 pub(crate) async fn run(node: Arc<Node>) {
@@ -24,43 +24,44 @@ pub(crate) async fn run(node: Arc<Node>) {
         node.topology()
             .cluster
             .region(node.region.id)
-            .is_some_and(|own| node.control().incarnation(own) < node.region.incarnation)
+            .is_some_and(|region| node.control().incarnation(region) < node.region.incarnation)
     };
     while is_outdated() || !node.control().gaps_in(node.region.id).is_empty() {
         if node.home_group().group.is_leader() {
-            fill(&node).await;
+            close_filled_gaps(&node).await;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits briefly for [`run`] to close the gaps that can be filled from the other regions.
-pub(crate) async fn await_filled(node: &Node) {
-    let is_on_its_way = || {
+pub(crate) async fn wait_filled(node: &Node) {
+    let has_recoverable_gap = || {
         let control = node.control();
         control.gaps_in(node.region.id).iter().any(|(tenant, tables)| {
-            let is_back = |table: &TableId| {
-                let owner = &control.tenants[tenant];
-                let is_there = |region| control.gap(region, *tenant, *table) != Some(TableGap::All);
-                !control.is_missing_everywhere(owner, *table) && node.other_regions(owner).into_iter().all(is_there)
+            let is_recoverable = |table: &TableId| {
+                let tenant_info = &control.tenants[tenant];
+                let has_table = |region| control.gap(region, *tenant, *table) != Some(TableGap::All);
+                !control.is_missing_everywhere(tenant_info, *table)
+                    && node.other_regions(tenant_info).into_iter().all(has_table)
             };
-            tables.iter().any(is_back)
+            tables.iter().any(is_recoverable)
         })
     };
-    let until = tokio::time::Instant::now() + START_WAIT;
-    while is_on_its_way() && tokio::time::Instant::now() < until {
-        tokio::time::sleep(PAUSE / 10).await;
+    let deadline = tokio::time::Instant::now() + START_TIMEOUT;
+    while has_recoverable_gap() && tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL / 10).await;
     }
 }
 
-async fn fill(node: &Node) {
+async fn close_filled_gaps(node: &Node) {
     let control = node.control();
     let region = node.region.id;
     let mut checks = Vec::new();
     for (tenant, tables) in control.gaps_in(region) {
-        checks.push(filled(node, &control, &control.tenants[&tenant], tables));
+        checks.push(recovered_tables(node, &control, &control.tenants[&tenant], tables));
     }
-    let tables = TableSet::from_iter(stream::iter(checks).buffered(TENANTS_AT_ONCE).concat().await);
+    let tables = TableSet::from_iter(stream::iter(checks).buffered(CONCURRENT_TENANTS_MAX).concat().await);
     if tables.is_empty() {
         return;
     }
@@ -76,56 +77,60 @@ async fn fill(node: &Node) {
 }
 
 /// Returns those of a tenant's tables that this region has got back, or does not need any more.
-async fn filled(
+async fn recovered_tables(
     node: &Node,
     control: &ControlState,
-    owner: &Tenant,
+    tenant_info: &Tenant,
     mut tables: Vec<TableId>,
 ) -> Vec<(TenantId, TableId)> {
-    let tenant = owner.id;
-    let here = node.region.id;
-    let is_gone = control.is_destroyed(machine::control::destroy::DiscardedData::Tenant(tenant));
-    if is_gone || !control.topology.replicates_to(owner, here) {
+    let tenant = tenant_info.id;
+    let local_region = node.region.id;
+    let is_destroyed = control.is_destroyed(machine::control::destroy::DiscardedData::Tenant(tenant));
+    if is_destroyed || !control.topology.replicates_to(tenant_info, local_region) {
         return tables.into_iter().map(|table| (tenant, table)).collect();
     }
-    tables.retain(|table| !control.is_missing_everywhere(owner, *table));
+    tables.retain(|table| !control.is_missing_everywhere(tenant_info, *table));
     if tables.is_empty() {
         return Vec::new();
     }
     let group = node.tenant_group_id(tenant);
     let mut request = InspectTenant { tenant, wait_for: VersionVector::new(), step: None };
-    let is_whole = |report: &ResidenceReport| matches!(report.state, ResidenceState::Unmoved | ResidenceState::Serving);
+    let is_complete =
+        |report: &ResidenceReport| matches!(report.state, ResidenceState::Unmoved | ResidenceState::Serving);
     let mut changes = VersionVector::new();
-    let mut sources = vec![here];
-    let mut has_all = true;
-    for region in node.other_regions(owner).into_iter().filter(|region| control.topology.is_replication_source(*region))
+    let mut sources = vec![local_region];
+    let mut has_all_sources = true;
+    for region in
+        node.other_regions(tenant_info).into_iter().filter(|region| control.topology.is_replication_source(*region))
     {
         let report = node.call_region(region, group, &request).await;
         // A complete copy may have changes that were lost here, and is about to serve. A partial one takes no writes.
-        has_all &= report.as_ref().is_some_and(|report| report.state != ResidenceState::Filled);
-        if let Some(report) = report.filter(is_whole) {
+        has_all_sources &= report.as_ref().is_some_and(|report| report.state != ResidenceState::Filled);
+        if let Some(report) = report.filter(is_complete) {
             changes.join(&report.applied);
             sources.push(region);
         }
     }
     request.wait_for = changes;
-    let own = node.call_holder(group, &request).await;
+    let local_report = node.call_holder(group, &request).await;
     // Backups from before the tenant moved here have its changes without their content, so only a new copy counts then.
-    let needs_copy = control.topology.residences.get(&tenant).is_some_and(|residence| residence.added.contains(&here))
-        && tables.iter().any(|table| control.gap(here, tenant, *table) == Some(TableGap::All));
-    let has_copy = |own: &ResidenceReport| match owner.allows_region(here) {
-        true if needs_copy => own.state == ResidenceState::Serving,
-        true => is_whole(own),
+    let needs_copy =
+        control.topology.residences.get(&tenant).is_some_and(|residence| residence.added.contains(&local_region))
+            && tables.iter().any(|table| control.gap(local_region, tenant, *table) == Some(TableGap::All));
+    let has_copy = |local_report: &ResidenceReport| match tenant_info.allows_region(local_region) {
+        true if needs_copy => local_report.state == ResidenceState::Serving,
+        true => is_complete(local_report),
         // A region that was copying the tenant for a move restarts that copy.
-        false => matches!(own.state, ResidenceState::Filled | ResidenceState::Serving),
+        false => matches!(local_report.state, ResidenceState::Filled | ResidenceState::Serving),
     };
-    if !own.is_ok_and(|own| has_copy(&own) && own.applied.covers(&request.wait_for)) {
+    if !local_report.is_ok_and(|local_report| has_copy(&local_report) && local_report.applied.covers(&request.wait_for))
+    {
         return Vec::new();
     }
     let has_locks = recordings::lifecycle::relock::reapply_locks(node, tenant).await.is_ok();
-    let is_back = |table: &TableId| {
+    let is_recovered = |table: &TableId| {
         sources.iter().any(|region| control.gap(*region, tenant, *table) != Some(TableGap::All))
-            && (has_all && has_locks || !control.needs_latest_changes(tenant, *table))
+            && (has_all_sources && has_locks || !control.needs_latest_changes(tenant, *table))
     };
-    tables.into_iter().filter(is_back).map(|table| (tenant, table)).collect()
+    tables.into_iter().filter(is_recovered).map(|table| (tenant, table)).collect()
 }

@@ -12,7 +12,7 @@ use transport::Peer;
 /// The Raft messages of a group that this node accepts. After a loss the gate goes from `Closed` to `Learning` (once
 /// the group has removed the node) to `Open`. The control group's passes through `Lending` before `Open`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gate {
+pub enum GateState {
     /// All messages. This is the normal state.
     Open,
     /// All messages, so that this node's vote can give the group a majority; see [`super::plan`].
@@ -24,22 +24,22 @@ pub enum Gate {
 }
 
 /// This node's Raft groups, each with the gate that decides which messages reach it.
-pub struct Gates {
+pub struct RaftGates {
     pub(super) region: RegionId,
-    pub(super) known: KnownTopology,
+    pub(super) known_topology: KnownTopology,
     incarnation: std::sync::OnceLock<u16>,
     groups: Mutex<BTreeMap<GroupId, RaftGroup>>,
-    gates: Mutex<BTreeMap<GroupId, Gate>>,
+    states: Mutex<BTreeMap<GroupId, GateState>>,
 }
 
-impl Gates {
-    pub fn new(region: RegionId, known: KnownTopology) -> Self {
+impl RaftGates {
+    pub fn new(region: RegionId, known_topology: KnownTopology) -> Self {
         Self {
             region,
-            known,
+            known_topology,
             incarnation: std::sync::OnceLock::new(),
             groups: Mutex::default(),
-            gates: Mutex::default(),
+            states: Mutex::default(),
         }
     }
     pub fn set_incarnation(&self, incarnation: u16) {
@@ -62,21 +62,21 @@ impl Gates {
     pub fn group(&self, id: GroupId) -> Option<RaftGroup> {
         self.groups.lock().get(&id).cloned()
     }
-    pub fn set(&self, group: GroupId, gate: Gate) {
-        self.gates.lock().insert(group, gate);
+    pub fn set(&self, group: GroupId, state: GateState) {
+        self.states.lock().insert(group, state);
     }
     /// Returns whether this node has lost its data of a group and has not rejoined the group yet.
-    pub fn has_lost(&self, group: GroupId) -> bool {
-        self.gate_of(group) != Gate::Open
+    pub fn is_rejoining(&self, group: GroupId) -> bool {
+        self.state(group) != GateState::Open
     }
-    fn gate_of(&self, group: GroupId) -> Gate {
-        self.gates.lock().get(&group).copied().unwrap_or(Gate::Open)
+    fn state(&self, group: GroupId) -> GateState {
+        self.states.lock().get(&group).copied().unwrap_or(GateState::Open)
     }
     pub fn accepts(&self, group: GroupId, request: &[u8]) -> bool {
-        match self.gate_of(group) {
-            Gate::Open | Gate::Lending => true,
-            Gate::Learning => !consensus::is_vote_request(request),
-            Gate::Closed => false,
+        match self.state(group) {
+            GateState::Open | GateState::Lending => true,
+            GateState::Learning => !consensus::is_vote_request(request),
+            GateState::Closed => false,
         }
     }
     /// Returns whether a peer may access a group. A data group belongs to one region, the control group to all.

@@ -9,49 +9,54 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Plan {
+pub(super) enum RejoinPlan {
     /// The group has a majority. It removes this node and adds it again.
-    Return,
+    Rejoin,
     /// The group has no majority, and this node's empty log is one of those that restore it.
-    Lend,
+    LendVote,
     /// The group has no majority, and the empty logs of other nodes restore it.
-    Spare,
+    OthersLend,
     /// The group has a majority that has not elected a leader yet.
-    Elect,
+    AwaitElection,
     /// These nodes must first report whether they have kept their logs.
     WaitFor(BTreeSet<NodeId>),
     /// No node has kept its log.
-    Nothing,
+    NoSurvivor,
 }
 
 /// Returns the next step of this node. `reported` has the states of those `others` that respond.
-pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<NodeId, MemberStatus>) -> Plan {
-    let kept = || reported.iter().filter(|(_, status)| !status.has_lost);
-    if kept().any(|(_, status)| status.is_led) {
-        return Plan::Return;
+pub(super) fn plan_rejoin(
+    local_id: NodeId,
+    others: &BTreeSet<NodeId>,
+    reported: &BTreeMap<NodeId, MemberStatus>,
+) -> RejoinPlan {
+    let survivors = || reported.iter().filter(|(_, status)| !status.has_lost_log);
+    if survivors().any(|(_, status)| status.is_led) {
+        return RejoinPlan::Rejoin;
     }
-    let silent_among = |of: &BTreeSet<NodeId>| -> BTreeSet<NodeId> {
-        of.iter().filter(|id| **id != me && !reported.contains_key(*id)).copied().collect()
+    let silent_among = |ids: &BTreeSet<NodeId>| -> BTreeSet<NodeId> {
+        ids.iter().filter(|id| **id != local_id && !reported.contains_key(*id)).copied().collect()
     };
-    if kept().next().is_none() {
+    if survivors().next().is_none() {
         let silent = silent_among(others);
-        return if silent.is_empty() { Plan::Nothing } else { Plan::WaitFor(silent) };
+        return if silent.is_empty() { RejoinPlan::NoSurvivor } else { RejoinPlan::WaitFor(silent) };
     }
     // A node that has just started does not know the voters.
-    let starting: BTreeSet<NodeId> = kept().filter(|(_, status)| status.voters.is_empty()).map(|(id, _)| *id).collect();
-    let voters: BTreeSet<NodeId> = kept().flat_map(|(_, status)| &status.voters).copied().collect();
+    let starting: BTreeSet<NodeId> =
+        survivors().filter(|(_, status)| status.voters.is_empty()).map(|(id, _)| *id).collect();
+    let voters: BTreeSet<NodeId> = survivors().flat_map(|(_, status)| &status.voters).copied().collect();
     let unreported: BTreeSet<NodeId> = silent_among(&voters).union(&starting).copied().collect();
     if !unreported.is_empty() {
-        return Plan::WaitFor(unreported);
+        return RejoinPlan::WaitFor(unreported);
     }
-    let has_kept = |id: &&NodeId| reported.get(*id).is_some_and(|status| !status.has_lost);
+    let has_log = |id: &&NodeId| reported.get(*id).is_some_and(|status| !status.has_lost_log);
     // The votes that the surviving logs need for a majority. The empty voters with the lowest ids lend theirs.
-    let lacking = (voters.len() / 2 + 1).saturating_sub(voters.iter().filter(has_kept).count());
-    let mut lending = voters.iter().filter(|id| !has_kept(id)).take(lacking);
-    match lacking {
-        0 => Plan::Elect,
-        _ if lending.any(|id| *id == me) => Plan::Lend,
-        _ => Plan::Spare,
+    let votes_needed = (voters.len() / 2 + 1).saturating_sub(voters.iter().filter(has_log).count());
+    let mut lenders = voters.iter().filter(|id| !has_log(id)).take(votes_needed);
+    match votes_needed {
+        0 => RejoinPlan::AwaitElection,
+        _ if lenders.any(|id| *id == local_id) => RejoinPlan::LendVote,
+        _ => RejoinPlan::OthersLend,
     }
 }
 
@@ -59,7 +64,7 @@ pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<No
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberStatus {
     /// Whether the node lost its data of the group with its disk and has not rejoined the group yet.
-    pub(super) has_lost: bool,
+    pub(super) has_lost_log: bool,
     /// Whether the node leads and reaches a majority. Followers do not know whether their leader reaches one.
     pub(super) is_led: bool,
     /// The voters, as far as the node knows.
@@ -72,80 +77,92 @@ pub(crate) struct MemberStatus {
 mod tests {
     use super::*;
 
-    fn nodes(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
+    fn node_ids(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
         ids.into_iter().map(NodeId::new).collect()
     }
 
     /// Returns the plans of the nodes in `lost`. Of the voters `1..=count`, those in `intact` have kept their logs,
     /// those in `lost` have not, and the others do not respond.
-    fn plans(count: u64, kept: &[u64], lost: &[u64]) -> Vec<Plan> {
-        let voters = nodes(1..=count);
-        let status = |has_lost| MemberStatus {
-            has_lost,
-            voters: if has_lost { BTreeSet::new() } else { voters.clone() },
+    fn plans_for(count: u64, intact: &[u64], lost: &[u64]) -> Vec<RejoinPlan> {
+        let voters = node_ids(1..=count);
+        let status = |has_lost_log| MemberStatus {
+            has_lost_log,
+            voters: if has_lost_log { BTreeSet::new() } else { voters.clone() },
             ..MemberStatus::default()
         };
-        let plan_of = |me: &u64| {
-            let others = nodes((1..=count).filter(|id| id != me));
-            let all = kept.iter().map(|id| (id, false)).chain(lost.iter().map(|id| (id, true)));
-            let reported = all.filter(|(id, _)| *id != me).map(|(id, has_lost)| (NodeId::new(*id), status(has_lost)));
-            plan(NodeId::new(*me), &others, &reported.collect())
+        let plan_for = |local_id: &u64| {
+            let others = node_ids((1..=count).filter(|id| id != local_id));
+            let states = intact.iter().map(|id| (id, false)).chain(lost.iter().map(|id| (id, true)));
+            let reported = states
+                .filter(|(id, _)| *id != local_id)
+                .map(|(id, has_lost_log)| (NodeId::new(*id), status(has_lost_log)));
+            plan_rejoin(NodeId::new(*local_id), &others, &reported.collect())
         };
-        lost.iter().map(plan_of).collect()
+        lost.iter().map(plan_for).collect()
     }
 
     #[test]
-    fn a_group_with_a_leader_takes_the_node_in_again() {
-        let led = MemberStatus { is_led: true, voters: nodes(1..=3), ..MemberStatus::default() };
-        let reported = BTreeMap::from([(NodeId::new(2), led)]);
-        assert_eq!(plan(NodeId::new(1), &nodes(2..=3), &reported), Plan::Return);
+    fn node_rejoins_group_with_leader() {
+        let leader = MemberStatus { is_led: true, voters: node_ids(1..=3), ..MemberStatus::default() };
+        let reported = BTreeMap::from([(NodeId::new(2), leader)]);
+        assert_eq!(plan_rejoin(NodeId::new(1), &node_ids(2..=3), &reported), RejoinPlan::Rejoin);
     }
 
     #[test]
-    fn half_of_a_group_that_is_lost_is_made_up_for_by_one_empty_log() {
-        assert_eq!(plans(6, &[1, 2, 3], &[4, 5, 6]), [Plan::Lend, Plan::Spare, Plan::Spare]);
-        assert_eq!(plans(2, &[1], &[2]), [Plan::Lend]);
+    fn losing_half_needs_one_lender() {
+        assert_eq!(
+            plans_for(6, &[1, 2, 3], &[4, 5, 6]),
+            [RejoinPlan::LendVote, RejoinPlan::OthersLend, RejoinPlan::OthersLend]
+        );
+        assert_eq!(plans_for(2, &[1], &[2]), [RejoinPlan::LendVote]);
     }
 
     #[test]
-    fn a_lost_majority_is_made_up_for_by_as_many_as_it_takes() {
-        assert_eq!(plans(4, &[4], &[1, 2, 3]), [Plan::Lend, Plan::Lend, Plan::Spare]);
-        assert_eq!(plans(5, &[1, 2], &[3, 4, 5]), [Plan::Lend, Plan::Spare, Plan::Spare]);
+    fn lost_majority_uses_fewest_lenders() {
+        assert_eq!(
+            plans_for(4, &[4], &[1, 2, 3]),
+            [RejoinPlan::LendVote, RejoinPlan::LendVote, RejoinPlan::OthersLend]
+        );
+        assert_eq!(
+            plans_for(5, &[1, 2], &[3, 4, 5]),
+            [RejoinPlan::LendVote, RejoinPlan::OthersLend, RejoinPlan::OthersLend]
+        );
     }
 
     #[test]
-    fn nobody_lends_while_a_voter_might_have_what_the_others_lack() {
-        assert_eq!(plans(6, &[1, 2], &[4, 5, 6]), vec![Plan::WaitFor(nodes([3])); 3]);
-        assert_eq!(plans(3, &[], &[1, 2]), vec![Plan::WaitFor(nodes([3])); 2]);
+    fn silent_voter_blocks_lending() {
+        assert_eq!(plans_for(6, &[1, 2], &[4, 5, 6]), vec![RejoinPlan::WaitFor(node_ids([3])); 3]);
+        assert_eq!(plans_for(3, &[], &[1, 2]), vec![RejoinPlan::WaitFor(node_ids([3])); 2]);
     }
 
     #[test]
-    fn a_majority_that_has_no_leader_yet_is_waited_for() {
-        assert_eq!(plans(3, &[1, 2], &[3]), [Plan::Elect]);
+    fn leaderless_majority_awaits_election() {
+        assert_eq!(plans_for(3, &[1, 2], &[3]), [RejoinPlan::AwaitElection]);
     }
 
     #[test]
-    fn who_has_kept_its_log_and_starts_is_waited_for() {
+    fn plan_waits_for_starting_survivor() {
         let reported = BTreeMap::from([(NodeId::new(2), MemberStatus::default())]);
-        assert_eq!(plan(NodeId::new(1), &nodes([2]), &reported), Plan::WaitFor(nodes([2])));
+        assert_eq!(plan_rejoin(NodeId::new(1), &node_ids([2]), &reported), RejoinPlan::WaitFor(node_ids([2])));
     }
 
     #[test]
-    fn without_any_log_there_is_nothing_to_come_back_to() {
-        assert_eq!(plans(3, &[], &[1, 2, 3]), vec![Plan::Nothing; 3]);
-        assert_eq!(plan(NodeId::new(1), &BTreeSet::new(), &BTreeMap::new()), Plan::Nothing);
+    fn rejoin_fails_without_surviving_log() {
+        assert_eq!(plans_for(3, &[], &[1, 2, 3]), vec![RejoinPlan::NoSurvivor; 3]);
+        assert_eq!(plan_rejoin(NodeId::new(1), &BTreeSet::new(), &BTreeMap::new()), RejoinPlan::NoSurvivor);
     }
 
     /// Empty logs and kept logs together are just a majority, so no leader is elected without all of them.
     #[test]
-    fn every_majority_with_lent_logs_holds_every_log_that_was_kept() {
+    fn lent_majority_needs_every_survivor() {
         for count in 1..=9_u64 {
             for intact_count in 1..=count {
-                let (kept, lost): (Vec<u64>, Vec<u64>) = (1..=count).partition(|id| *id <= intact_count);
-                let lent = plans(count, &kept, &lost).iter().filter(|plan| **plan == Plan::Lend).count();
+                let (intact, lost): (Vec<u64>, Vec<u64>) = (1..=count).partition(|id| *id <= intact_count);
+                let lent =
+                    plans_for(count, &intact, &lost).iter().filter(|plan| **plan == RejoinPlan::LendVote).count();
                 let majority = usize::try_from(count / 2 + 1).unwrap();
-                assert!(lent == 0 || lent + kept.len() == majority, "{count} voters, {lost:?} lost");
-                assert!(kept.len() + lent >= majority, "{count} voters, {lost:?} lost");
+                assert!(lent == 0 || lent + intact.len() == majority, "{count} voters, {lost:?} lost");
+                assert!(intact.len() + lent >= majority, "{count} voters, {lost:?} lost");
             }
         }
     }

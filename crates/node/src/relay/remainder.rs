@@ -15,18 +15,18 @@ use std::time::Duration;
 use transport::{FRAME_BYTES_MAX, Peer, Service};
 
 /// Leaves room for the headers. The previous release reads no remainder, and gets nothing that needs one.
-const FIRST_BYTES: usize = FRAME_BYTES_MAX - (64 << 10);
+const UNSPLIT_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
 /// Small enough not to hold up the other calls of a link.
-const PIECE_BYTES: usize = 4 << 20;
+const CHUNK_BYTES: usize = 4 << 20;
 /// The header with the node that has the remainder, and the remainder's size.
-const HEADER: &str = "holdfast-remainder";
+const REMAINDER_HEADER: &str = "holdfast-remainder";
 
 #[derive(Serialize, Deserialize)]
-struct NextPiece {
-    request: u128,
+struct FetchChunk {
+    request_id: u128,
 }
 
-impl Call for NextPiece {
+impl Call for FetchChunk {
     const NAME: &'static str = "request-remainder";
     const TIMEOUT: Duration = api::limit::REQUEST_TIME_MAX;
     const SERVICE: Service = Service::Forward;
@@ -38,47 +38,54 @@ impl Call for NextPiece {
 pub(super) struct Remainders(Mutex<BTreeMap<u128, Bytes>>);
 
 impl Remainders {
-    pub(super) fn cut(self: &Arc<Self>, node: &Node, request: u128, mut response: RelayedResponse) -> RelayedResponse {
-        if response.body_mut().len() > FIRST_BYTES {
-            let remainder = response.body_mut().split_off(PIECE_BYTES);
-            response.headers_mut().push((HEADER.into(), encode(&(node.local.id, remainder.len()))));
-            self.0.lock().insert(request, remainder);
-            let all = Arc::clone(self);
+    pub(super) fn split(
+        self: &Arc<Self>,
+        node: &Node,
+        request_id: u128,
+        mut response: RelayedResponse,
+    ) -> RelayedResponse {
+        if response.body_mut().len() > UNSPLIT_BYTES_MAX {
+            let remainder = response.body_mut().split_off(CHUNK_BYTES);
+            response.headers_mut().push((REMAINDER_HEADER.into(), encode(&(node.local.id, remainder.len()))));
+            self.0.lock().insert(request_id, remainder);
+            let remainders = Arc::clone(self);
             node.world.background.spawn(async move {
-                tokio::time::sleep(NextPiece::TIMEOUT).await;
-                all.0.lock().remove(&request);
+                tokio::time::sleep(FetchChunk::TIMEOUT).await;
+                remainders.0.lock().remove(&request_id);
             });
         }
         response
     }
 
-    fn take_piece(&self, request: u128) -> Option<Bytes> {
-        let mut all = self.0.lock();
-        let mut remainder = all.remove(&request)?;
-        let piece = remainder.split_to(remainder.len().min(PIECE_BYTES));
-        all.extend((!remainder.is_empty()).then_some((request, remainder)));
-        Some(piece)
+    fn take_chunk(&self, request_id: u128) -> Option<Bytes> {
+        let mut remainders = self.0.lock();
+        let mut remainder = remainders.remove(&request_id)?;
+        let chunk = remainder.split_to(remainder.len().min(CHUNK_BYTES));
+        remainders.extend((!remainder.is_empty()).then_some((request_id, remainder)));
+        Some(chunk)
     }
 }
 
 pub(super) fn register(calls: &mut CallRegistry, remainders: &Arc<Remainders>) {
-    calls.register(remainders, |all, _: Peer, next: NextPiece| async move { all.take_piece(next.request) });
+    calls.register(remainders, |store, _: Peer, fetch: FetchChunk| async move { store.take_chunk(fetch.request_id) });
 }
 
 /// Fetches the remainder of a response, if it has one.
-pub(super) async fn complete(
+pub(super) async fn fetch_remainder(
     node: &Node,
-    request: u128,
+    request_id: u128,
     mut response: RelayedResponse,
 ) -> Result<RelayedResponse, RelayError> {
-    let Some((_, header)) = response.headers_mut().pop_if(|(name, _)| name == HEADER) else { return Ok(response) };
-    let (keeper, size_bytes): (NodeId, usize) = decode(&header).map_err(|_| RelayError::OutcomeUnknown)?;
+    let Some((_, header)) = response.headers_mut().pop_if(|(name, _)| name == REMAINDER_HEADER) else {
+        return Ok(response);
+    };
+    let (holder, size_bytes): (NodeId, usize) = decode(&header).map_err(|_| RelayError::OutcomeUnknown)?;
     let mut body = Vec::from(std::mem::take(response.body_mut()));
     let end = body.len() + size_bytes;
     body.reserve_exact(size_bytes);
     while body.len() < end {
         body.extend_from_slice(
-            &node.call(keeper, &NextPiece { request }).await.map_err(|_| RelayError::OutcomeUnknown)?,
+            &node.call(holder, &FetchChunk { request_id }).await.map_err(|_| RelayError::OutcomeUnknown)?,
         );
     }
     *response.body_mut() = body.into();

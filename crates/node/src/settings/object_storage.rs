@@ -6,18 +6,18 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 /// The number of stubs whose objects are looked for.
-const SAMPLE: usize = 8;
+const SAMPLE_SIZE: usize = 8;
 
 pub(super) fn check_change(
     old: Option<&TierConfig>,
     new: Option<&TierConfig>,
     (cluster, region): (&str, &str),
-    recordings: &Path,
+    recordings_dir: &Path,
 ) -> Result<()> {
     if old == new {
         return Ok(());
     }
-    let stubs = some_stubs(recordings);
+    let stubs = sample_stubs(recordings_dir);
     let Some(new) = new else {
         ensure!(
             stubs.is_empty(),
@@ -29,10 +29,12 @@ pub(super) fn check_change(
     // Fails on wrong credentials or a missing bucket.
     store.list("probe", "")?;
     // A store that is lost for good must be replaceable.
-    let had_them = || {
-        old.is_some_and(|old| old.open_store(cluster, region).is_ok_and(|old| has_any(&old, &stubs).unwrap_or(false)))
+    let old_has_objects = || {
+        old.is_some_and(|old| {
+            old.open_store(cluster, region).is_ok_and(|old| has_any_object(&old, &stubs).unwrap_or(false))
+        })
     };
-    if !stubs.is_empty() && !has_any(&store, &stubs)? && had_them() {
+    if !stubs.is_empty() && !has_any_object(&store, &stubs)? && old_has_objects() {
         bail!(
             "{} lacks the recordings that have moved: correct `to`, or copy the objects there first",
             store.location()
@@ -41,7 +43,7 @@ pub(super) fn check_change(
     Ok(())
 }
 
-fn has_any(store: &dyn BackupStore, names: &[String]) -> Result<bool> {
+fn has_any_object(store: &dyn BackupStore, names: &[String]) -> Result<bool> {
     for name in names {
         match store.open(name, None) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -51,10 +53,10 @@ fn has_any(store: &dyn BackupStore, names: &[String]) -> Result<bool> {
     Ok(false)
 }
 
-fn some_stubs(recordings: &Path) -> Vec<String> {
+fn sample_stubs(recordings_dir: &Path) -> Vec<String> {
     let entries = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let files = entries(recordings).flat_map(|slot| entries(&slot.path()));
+    let files = entries(recordings_dir).flat_map(|slot| entries(&slot.path()));
     let stubs = files.filter(|file| file.file_type().is_ok_and(|kind| kind.is_symlink()));
     let names = stubs.filter_map(|stub| blobs::BlobName::parse(stub.file_name().to_str()?));
-    names.take(SAMPLE).map(|name| name.to_string()).collect()
+    names.take(SAMPLE_SIZE).map(|name| name.to_string()).collect()
 }

@@ -36,7 +36,7 @@ const TOKEN_BYTES_MIN: usize = 20;
 
 /// The role of a string in a settings file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reference {
+pub(super) enum ReferenceKind {
     Rules,
     Pipeline,
     /// A list or the impact analysis: stored if its path is relative, and otherwise a file of the node.
@@ -46,81 +46,82 @@ pub(super) enum Reference {
     /// A folder of the node that is written.
     Output,
     /// A secret that is written inline.
-    Literal,
+    InlineSecret,
     /// Any other string of a component that opens files.
     Other,
 }
 
-fn classify(keys: &[&str], text: &str) -> Option<Reference> {
+fn classify(keys: &[&str], text: &str) -> Option<ReferenceKind> {
     let is_secret = |header: &str| {
         ["authorization", "token", "api-key", "apikey", "secret"]
             .iter()
             .any(|word| header.to_lowercase().contains(word))
     };
     Some(match keys {
-        ["detection", "rules"] => Reference::Rules,
-        ["detection", "pipeline"] => Reference::Pipeline,
-        ["detection", "addresses"] | ["backup", "continuity"] | ["transforms", _, "list"] => Reference::List,
-        ["transforms", _, "hash_key"] | ["sources", _, "paths"] => Reference::Input,
-        ["backup", "to"] | ["sinks", _, "folder"] if !text.contains("://") => Reference::Output,
-        ["sinks", _, "headers", name] if is_secret(name) => Reference::Literal,
-        ["sinks", _, "headers", _] => Reference::Other,
+        ["detection", "rules"] => ReferenceKind::Rules,
+        ["detection", "pipeline"] => ReferenceKind::Pipeline,
+        ["detection", "addresses"] | ["backup", "continuity"] | ["transforms", _, "list"] => ReferenceKind::List,
+        ["transforms", _, "hash_key"] | ["sources", _, "paths"] => ReferenceKind::Input,
+        ["backup", "to"] | ["sinks", _, "folder"] if !text.contains("://") => ReferenceKind::Output,
+        ["sinks", _, "headers", name] if is_secret(name) => ReferenceKind::InlineSecret,
+        ["sinks", _, "headers", _] => ReferenceKind::Other,
         ["detection" | "backup" | "object_storage" | "sources" | "sinks", .., key] if SECRET_KEYS.contains(key) => {
-            Reference::Input
+            ReferenceKind::Input
         }
-        ["detection" | "backup" | "object_storage" | "sources" | "sinks", ..] => Reference::Other,
+        ["detection" | "backup" | "object_storage" | "sources" | "sinks", ..] => ReferenceKind::Other,
         _ => return None,
     })
 }
 
 /// Returns the new path of a reference, or `None` to leave it.
-pub(super) type Replace<'a> = &'a mut dyn FnMut(Reference, &str) -> Result<Option<PathBuf>>;
+pub(super) type ReplaceFn<'a> = &'a mut dyn FnMut(ReferenceKind, &str) -> Result<Option<PathBuf>>;
 
-pub(super) fn replace_in_text(text: &str, replace: Replace<'_>) -> Result<String> {
-    let mut new = text.to_owned();
-    for (keys, span, old) in strings(text)?.into_iter().rev() {
-        let Some(reference) = classify(&Vec::from_iter(keys.iter().map(String::as_str)), &old) else { continue };
+pub(super) fn replace_in_text(text: &str, replace: ReplaceFn<'_>) -> Result<String> {
+    let mut output = text.to_owned();
+    for (keys, span, value) in find_strings(text)?.into_iter().rev() {
+        let Some(reference) = classify(&Vec::from_iter(keys.iter().map(String::as_str)), &value) else { continue };
         if let Some(path) =
-            replace(reference, &old).with_context(|| keys.join("."))?.filter(|path| path.as_os_str() != &*old)
+            replace(reference, &value).with_context(|| keys.join("."))?.filter(|path| path.as_os_str() != &*value)
         {
-            new.replace_range(span, &Value::from(path.display().to_string()).to_string());
+            output.replace_range(span, &Value::from(path.display().to_string()).to_string());
         }
     }
-    Ok(new)
+    Ok(output)
 }
 
 /// Does the same for one key of the settings.
-pub(super) fn replace_in_value(key: &str, value: &Value, replace: Replace<'_>) -> Result<Value> {
+pub(super) fn replace_in_value(key: &str, value: &Value, replace: ReplaceFn<'_>) -> Result<Value> {
     let text = replace_in_text(&toml::to_string(&nest([(key.to_owned(), value.clone())]))?, replace)?;
     flatten(toml::from_str(&text)?).remove(key).context("the key is missing after its paths were replaced")
 }
 
 /// A string in a TOML file: the keys that lead to it, its byte range, and its value.
-type Found = (Vec<String>, Range<usize>, String);
+type TomlString = (Vec<String>, Range<usize>, String);
 
 /// Returns all strings of a file, in order.
-pub(super) fn strings(text: &str) -> Result<Vec<Found>> {
-    fn walk(keys: &[String], value: &Spanned<DeValue<'_>>, found: &mut Vec<Found>) {
+pub(super) fn find_strings(text: &str) -> Result<Vec<TomlString>> {
+    fn walk(keys: &[String], value: &Spanned<DeValue<'_>>, strings: &mut Vec<TomlString>) {
         match value.get_ref() {
-            DeValue::String(text) => found.push((keys.to_vec(), value.span(), text.to_string())),
-            DeValue::Array(items) => items.iter().for_each(|item| walk(keys, item, found)),
-            DeValue::Table(table) => {
-                table.iter().for_each(|(key, inner)| walk(&[keys, &[key.get_ref().to_string()]].concat(), inner, found))
-            }
+            DeValue::String(text) => strings.push((keys.to_vec(), value.span(), text.to_string())),
+            DeValue::Array(items) => items.iter().for_each(|item| walk(keys, item, strings)),
+            DeValue::Table(table) => table
+                .iter()
+                .for_each(|(key, child)| walk(&[keys, &[key.get_ref().to_string()]].concat(), child, strings)),
             _ => {}
         }
     }
-    let mut found = Vec::new();
-    walk(&[], &Spanned::new(0..0, DeValue::Table(DeTable::parse(text)?.into_inner())), &mut found);
-    found.sort_by_key(|(_, span, _)| span.start);
-    Ok(found)
+    let mut strings = Vec::new();
+    walk(&[], &Spanned::new(0..0, DeValue::Table(DeTable::parse(text)?.into_inner())), &mut strings);
+    strings.sort_by_key(|(_, span, _)| span.start);
+    Ok(strings)
 }
 
 /// Returns the keys and values of the webhooks' addresses in a pipeline that seem to contain a token.
 pub(super) fn secret_urls(text: &str) -> Vec<(String, String)> {
     let is_token = |word: &str| {
         let classes: [fn(&u8) -> bool; 3] = [u8::is_ascii_lowercase, u8::is_ascii_uppercase, u8::is_ascii_digit];
-        word.len() >= TOKEN_BYTES_MIN && classes.into_iter().filter(|is| word.as_bytes().iter().any(is)).count() > 1
+        word.len() >= TOKEN_BYTES_MIN
+            && classes.into_iter().filter(|is_in_class| word.as_bytes().iter().any(is_in_class)).count() > 1
     };
     let has_token = |url: &str| {
         let after_host = url.split_once("://").and_then(|(_, rest)| rest.split_once(['/', '?']));
@@ -135,16 +136,16 @@ pub(super) fn secret_urls(text: &str) -> Vec<(String, String)> {
 }
 
 /// Joins paths, and resolves `.` and `..` without looking at the file system.
-pub(super) fn joined(folder: &Path, path: impl AsRef<Path>) -> PathBuf {
-    let mut whole = PathBuf::new();
+pub(super) fn join_normalized(folder: &Path, path: impl AsRef<Path>) -> PathBuf {
+    let mut normalized = PathBuf::new();
     for part in folder.join(path).components() {
         match part {
             Component::CurDir => {}
-            Component::ParentDir if whole.file_name().is_some() => drop(whole.pop()),
-            other => whole.push(other),
+            Component::ParentDir if normalized.file_name().is_some() => drop(normalized.pop()),
+            other => normalized.push(other),
         }
     }
-    whole
+    normalized
 }
 
 pub(super) fn parent(path: &Path) -> &Path {

@@ -1,7 +1,7 @@
 //! Routes for the stored settings.
 
-use super::StoredSettings;
-use super::files::BYTES_MAX;
+use super::SettingsService;
+use super::files::UNPACKED_BYTES_MAX;
 use crate::types::{SettingsChange, SettingsChanged, SettingsFiles, SettingsStatus};
 use api::ApiResult;
 use api::extract::{LimitedJson, NoQuery, Path, Query, State};
@@ -17,9 +17,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// JSON escapes quotes and the ends of lines.
-const BODY_BYTES_MAX: usize = BYTES_MAX + BYTES_MAX / 3;
+const BODY_BYTES_MAX: usize = UNPACKED_BYTES_MAX + UNPACKED_BYTES_MAX / 3;
 
-pub fn router() -> OpenApiRouter<Arc<StoredSettings>> {
+pub fn router() -> OpenApiRouter<Arc<SettingsService>> {
     OpenApiRouter::new()
         .routes(routes!(settings, change_settings))
         .routes(routes!(settings_version))
@@ -28,8 +28,8 @@ pub fn router() -> OpenApiRouter<Arc<StoredSettings>> {
 
 /// List the versions of the stored settings, and the one that each node runs
 #[utoipa::path(get, path = "/v1/settings", tag = "cluster", responses((status = 200, body = SettingsStatus)))]
-async fn settings(topic: State<StoredSettings>, who: Requester, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.status(&who).await?)
+async fn settings(topic: State<SettingsService>, requester: Requester, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.status(&requester).await?)
 }
 
 /// Change the stored settings
@@ -39,15 +39,15 @@ async fn settings(topic: State<StoredSettings>, who: Requester, _: NoQuery) -> A
 #[utoipa::path(patch, path = "/v1/settings", tag = "cluster", request_body = SettingsChange,
     responses((status = 200, body = SettingsChanged)))]
 async fn change_settings(
-    topic: State<StoredSettings>,
-    who: Requester,
+    topic: State<SettingsService>,
+    requester: Requester,
     _: NoQuery,
     request: Request,
 ) -> ApiResult<Response> {
     // Before the body is read, since that may be large.
-    topic.permit_changes(&who).await?;
+    topic.authorize_changes(&requester).await?;
     let LimitedJson(change) = LimitedJson::<_, BODY_BYTES_MAX>::from_request(request, &()).await?;
-    json(StatusCode::OK, &topic.change(&who, change).await?)
+    json(StatusCode::OK, &topic.change(&requester, change).await?)
 }
 
 /// Get the files of a version of the settings
@@ -55,12 +55,12 @@ async fn change_settings(
     params(("number" = u64, Path, description = "The number of the version.", example = 1)),
     responses((status = 200, body = SettingsFiles)))]
 async fn settings_version(
-    topic: State<StoredSettings>,
-    who: Requester,
+    topic: State<SettingsService>,
+    requester: Requester,
     Path(number): Path<u64>,
     _: NoQuery,
 ) -> ApiResult<Response> {
-    json(StatusCode::OK, &SettingsFiles { files: topic.version(&who, number).await? })
+    json(StatusCode::OK, &SettingsFiles { files: topic.get_version(&requester, number).await? })
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -77,10 +77,10 @@ struct NodeFilesQuery {
 #[utoipa::path(get, path = "/v1/settings/node-files", tag = "cluster", params(NodeFilesQuery),
     responses((status = 200, body = SettingsFiles)))]
 async fn settings_of_nodes(
-    topic: State<StoredSettings>,
-    who: Requester,
+    topic: State<SettingsService>,
+    requester: Requester,
     Query(query): Query<NodeFilesQuery>,
 ) -> ApiResult<Response> {
-    let winners: Vec<&str> = query.from.iter().flat_map(|names| names.split(',')).collect();
-    json(StatusCode::OK, &SettingsFiles { files: topic.of_nodes(&who, &winners).await? })
+    let preferred_nodes: Vec<&str> = query.from.iter().flat_map(|names| names.split(',')).collect();
+    json(StatusCode::OK, &SettingsFiles { files: topic.merge_node_files(&requester, &preferred_nodes).await? })
 }

@@ -1,48 +1,48 @@
-use super::references::{Reference, replace_in_text};
+use super::references::{ReferenceKind, replace_in_text};
 use super::*;
 use std::fs;
 
 #[test]
-fn paths_are_replaced_and_all_else_stays() {
+fn replacing_paths_preserves_other_text() {
     let text =
         "[sinks.a] # pages\nheaders = { File = 'x', b = { file = 'y' } }\n[transforms.t]\nkey = 'x'\nlist = \"z\"\n";
-    let new =
-        replace_in_text(text, &mut |kind, path| Ok((kind != Reference::Other).then(|| format!("/{path}").into())));
-    assert_eq!(new.unwrap(), text.replace("'y'", "\"/y\"").replace('z', "/z"));
+    let replaced =
+        replace_in_text(text, &mut |kind, path| Ok((kind != ReferenceKind::Other).then(|| format!("/{path}").into())));
+    assert_eq!(replaced.unwrap(), text.replace("'y'", "\"/y\"").replace('z', "/z"));
 }
 
 #[test]
-fn a_folder_gives_only_the_files_that_its_settings_lead_to() {
+fn read_folder_takes_only_referenced_files() {
     let folder = tempfile::tempdir().unwrap();
     let pipeline = "[transforms.t]\nlist = '../people.csv'\n[sinks.s]\nsecret = 'pager.secret'\n";
     let settings = "\u{feff}[detection]\r\nrules = './rules/'\r\n[regions.us.detection]\r\npipeline = 'us/p.toml'\r\n";
-    let others =
+    let empty_files =
         ["rules/a/b.yml", "rules/.git/c.yml", "rules/b.yml~", "people.csv", "pager.secret", "exceptions/e.yml"];
     for (name, text) in
-        others.map(|name| (name, "")).into_iter().chain([("us/p.toml", pipeline), ("settings.toml", settings)])
+        empty_files.map(|name| (name, "")).into_iter().chain([("us/p.toml", pipeline), ("settings.toml", settings)])
     {
         fs::create_dir_all(folder.path().join(name).parent().unwrap()).unwrap();
         fs::write(folder.path().join(name), text).unwrap();
     }
-    let found = Vec::from_iter(collect::folder(folder.path()).unwrap().into_keys());
-    assert_eq!(found, ["exceptions/e.yml", "people.csv", "rules/a/b.yml", "settings.toml", "us/p.toml"]);
+    let actual = Vec::from_iter(collect::read_folder(folder.path()).unwrap().into_keys());
+    assert_eq!(actual, ["exceptions/e.yml", "people.csv", "rules/a/b.yml", "settings.toml", "us/p.toml"]);
 }
 
 #[test]
-fn an_address_with_a_token_is_told_from_others() {
+fn webhook_urls_with_tokens_are_detected() {
     for (url, is_secret) in [
         ("https://hooks.example/services/T01/B01/aBcDeFgHiJkLmNoPqRsTuVwX", true),
         ("https://soc.example?sig=0123456789abcdef0123456789abcdef", true),
         ("https://events.pagerduty.com/v2/enqueue", false),
         ("https://a-long-host-name-0123456789.example/hooks/security-notifications-intake", false),
     ] {
-        let found = references::secret_urls(&format!("[sinks.chat]\ntype = 'webhook'\nurl = '{url}'\n"));
-        assert_eq!(found, Vec::from_iter(is_secret.then(|| ("sinks.chat.url".to_owned(), url.to_owned()))));
+        let actual = references::secret_urls(&format!("[sinks.chat]\ntype = 'webhook'\nurl = '{url}'\n"));
+        assert_eq!(actual, Vec::from_iter(is_secret.then(|| ("sinks.chat.url".to_owned(), url.to_owned()))));
     }
 }
 
 #[test]
-fn mistakes_are_named() {
+fn invalid_settings_give_specific_errors() {
     for (name, text, expected) in [
         ("settings.toml", "\n[regions.eu.backup]\nto = 'x'", "line 2"),
         ("settings.toml", "log = 'verbose'", "not a level"),
@@ -52,7 +52,7 @@ fn mistakes_are_named() {
         ("rules/a.md", "AGE-SECRET-KEY-1", "stay on the nodes"),
     ] {
         let files = [(name.to_owned(), text.to_owned())].into();
-        let error = files::pack(&files).and_then(|_| document::Document::of(&files).map(drop)).unwrap_err();
+        let error = files::pack(&files).and_then(|_| document::SettingsDocument::parse(&files).map(drop)).unwrap_err();
         assert!(format!("{error:#}").contains(expected), "{error:#}");
     }
 }

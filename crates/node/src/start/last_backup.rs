@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The name to which the operator renames the marker of a divergence, to continue with the older state.
-const ACCEPTED: &str = "diverged.accepted";
+const ACCEPTED_MARKER: &str = "diverged.accepted";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Lets the node accept writes, unless the last backup has a history that the region is missing.
-pub(super) async fn compare(topics: Arc<Topics>, folder: Option<PathBuf>) {
+pub(super) async fn check_for_rollback(topics: Arc<Topics>, data_dir: Option<PathBuf>) {
     let node = &topics.node;
     let settings = &topics.settings;
     // Stored settings may name another destination than the node's own file.
@@ -23,7 +23,7 @@ pub(super) async fn compare(topics: Arc<Topics>, folder: Option<PathBuf>) {
     }
     if let Some(divergence) = topics.backups.find_forked_backup().await.map(Divergence::Backup) {
         // The text names the backup, so an acceptance does not cover a later rollback.
-        let accepted = folder.and_then(|folder| std::fs::read_to_string(folder.join(ACCEPTED)).ok());
+        let accepted = data_dir.and_then(|data_dir| std::fs::read_to_string(data_dir.join(ACCEPTED_MARKER)).ok());
         if accepted.is_some_and(|text| text.trim() == divergence.to_string()) {
             tracing::warn!("{divergence}, and the operator has accepted that");
         } else {

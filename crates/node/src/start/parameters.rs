@@ -3,9 +3,9 @@
 //! Invariant: if the region starts over, its new incarnation is stored before the recovery returns, and so before any
 //! data group is opened in it.
 
-use crate::rejoin::region::NewIncarnation;
-use crate::rejoin::{NothingKept, Rejoin, restored};
-use crate::topics::Settings;
+use crate::rejoin::region::RegionIncarnation;
+use crate::rejoin::{NoSurvivorError, Rejoiner, restored};
+use crate::topics::TopicSettings;
 use backup::restore::region::RestoreReport;
 use consensus::{StartError, Timing};
 use identity::{Account, SessionKey};
@@ -19,85 +19,90 @@ use std::io;
 use std::sync::Arc;
 
 /// The state of a node's disk at the start.
-pub enum Disk {
+pub enum DiskState {
     /// The data that the node acknowledged.
-    Kept,
+    Intact,
     /// Empty, because the cluster is new, or because this node joins an adopted one.
     New,
     /// Empty, because the data was lost, or with only the data groups of a restore. Each group must remove the node and
-    /// add it again. If the node stops before [`crate::start::Running::finish_rejoin`] has returned, its next start is
-    /// `Lost` again, or [`Disk::Begun`] once the [`Keep`] was called.
-    Lost(Keep, Option<Box<RestoreReport>>),
+    /// add it again. If the node stops before [`crate::start::RunningNode::finish_rejoin`] has returned, its next start is
+    /// `Lost` again, or [`Disk::CatchingUp`] once the [`StoreIncarnationFn`] was called.
+    Lost(StoreIncarnationFn, Option<Box<RestoreReport>>),
     /// Incomplete data of a region that starts over after losing its disks.
-    Begun,
+    CatchingUp,
     /// The data of a restore, with which the cluster starts over.
     Restored,
 }
 
 /// Stores the new incarnation of a region that starts over, before any data is written in it.
-pub type Keep = Box<dyn FnOnce(u16) -> io::Result<()> + Send + Sync>;
+pub type StoreIncarnationFn = Box<dyn FnOnce(u16) -> io::Result<()> + Send + Sync>;
 
 /// The recovery that remains after a node's start. `Running::finish_rejoin` does it, and ends in `Complete`.
-pub(super) enum Recovery {
+pub(super) enum PendingRecovery {
     /// Nothing remains.
     Complete,
     /// The node is new, and has to be admitted.
     Joining,
     /// The data groups have to add the node again.
-    Rejoining(Rejoin),
+    Rejoining(Rejoiner),
     /// The region starts over with this node and has to fetch its data from the other regions.
     CatchingUp,
     /// The cluster starts over with this node, which has to repeat erasures.
     Restored,
 }
 
-impl Disk {
+impl DiskState {
     /// Rejoins the control group if the disk was lost, updates the region's incarnation, and returns the remaining
     /// work.
     pub(super) async fn recover(
         self,
-        start: &Start,
-        rejoin: Option<Rejoin>,
+        params: &StartParams,
+        rejoiner: Option<Rejoiner>,
         control: &ControlGroup,
         region: &mut Region,
-    ) -> Result<Recovery, StartFailed> {
-        let (keep, restored, rejoin) = match (self, rejoin) {
-            (Self::Lost(keep, restored), Some(rejoin)) => (keep, restored, rejoin),
-            (Self::Begun, _) => return Ok(Recovery::CatchingUp),
+    ) -> Result<PendingRecovery, NodeStartError> {
+        let (store_incarnation, restored, rejoiner) = match (self, rejoiner) {
+            (Self::Lost(store_incarnation, restored), Some(rejoiner)) => (store_incarnation, restored, rejoiner),
+            (Self::CatchingUp, _) => return Ok(PendingRecovery::CatchingUp),
             (Self::Restored, _) => {
-                let Some(other) = restored::other_cluster(&start.cluster, &*start.world.link, &start.name).await else {
-                    return Ok(Recovery::Restored);
+                let Some(running_node) =
+                    restored::find_running_cluster(&params.cluster, &*params.world.link, &params.name).await
+                else {
+                    return Ok(PendingRecovery::Restored);
                 };
-                let reason = format!("node {other} runs already: start this one with --rejoin");
-                return Err(StartFailed::Restored(reason));
+                let reason = format!("node {running_node} runs already: start this one with --rejoin");
+                return Err(NodeStartError::UnusableRestore(reason));
             }
-            (Self::New, _) if start.topology.get().is_adopted() => return Ok(Recovery::Joining),
-            _ => return Ok(Recovery::Complete),
+            (Self::New, _) if params.topology.get().is_adopted() => return Ok(PendingRecovery::Joining),
+            _ => return Ok(PendingRecovery::Complete),
         };
         // Either the region starts over with this node, in a new incarnation, or other nodes have kept its data.
-        let anew = match restored {
-            Some(restored) => NewIncarnation::Yes(
-                rejoin.restored(control, &restored, start.defect).await.map_err(StartFailed::Restored)?,
+        let resolved = match restored {
+            Some(restored) => RegionIncarnation::New(
+                rejoiner
+                    .rejoin_restored(control, &restored, params.defect)
+                    .await
+                    .map_err(NodeStartError::UnusableRestore)?,
             ),
             None => {
-                rejoin.control(control).await?;
-                let nothing = (!start.defect.has(machine::defects::LOSS_UNNOTED)).then(Default::default);
-                rejoin.region(control, nothing.as_ref()).await
+                rejoiner.rejoin_control(control).await?;
+                let no_tables = (!params.defect.has(machine::defects::LOSS_UNNOTED)).then(Default::default);
+                rejoiner.resolve_incarnation(control, no_tables.as_ref()).await
             }
         };
-        let (NewIncarnation::No(incarnation) | NewIncarnation::Yes(incarnation)) = anew;
+        let (RegionIncarnation::Existing(incarnation) | RegionIncarnation::New(incarnation)) = resolved;
         region.incarnation = incarnation;
-        rejoin.gates.set_incarnation(incarnation);
-        if anew == NewIncarnation::No(incarnation) {
-            return Ok(Recovery::Rejoining(rejoin));
+        rejoiner.gates.set_incarnation(incarnation);
+        if resolved == RegionIncarnation::Existing(incarnation) {
+            return Ok(PendingRecovery::Rejoining(rejoiner));
         }
-        keep(incarnation)?;
-        Ok(Recovery::CatchingUp)
+        store_incarnation(incarnation)?;
+        Ok(PendingRecovery::CatchingUp)
     }
 }
 
 /// The parameters of a node's start.
-pub struct Start {
+pub struct StartParams {
     /// The regions and nodes at the start, with the incarnation of this node's data.
     pub cluster: Arc<Cluster>,
     /// The topology that this node had stored, or else that of `cluster`. The node keeps it up to date.
@@ -109,10 +114,10 @@ pub struct Start {
     pub timing: Timing,
     /// The key that signs this region's audit checkpoints.
     pub audit_key: SigningKey,
-    pub settings: Settings,
+    pub settings: TopicSettings,
     /// The journals of served reads.
     pub journals: Arc<dyn JournalStore>,
-    pub disk: Disk,
+    pub disk: DiskState,
     /// The first session key and administrator. Only set at the first start of a cluster.
     pub bootstrap: Option<(SessionKey, Account)>,
     /// **For tests only.** A defect that is planted in this node.
@@ -123,10 +128,10 @@ pub struct Start {
 
 /// The reason why a node did not start.
 #[derive(Debug, thiserror::Error)]
-pub enum StartFailed {
+pub enum NodeStartError {
     /// The cluster's description does not contain the node.
     #[error("node '{0}' is not in the cluster's description")]
-    Unknown(String),
+    UnknownNode(String),
     /// The disk failed, or contains unreadable data.
     #[error("the disk failed: {0}")]
     Disk(#[from] io::Error),
@@ -135,8 +140,8 @@ pub enum StartFailed {
     Group(#[from] StartError),
     /// This node lost its disk, and all other nodes lost theirs.
     #[error(transparent)]
-    NothingKept(#[from] NothingKept),
+    NoSurvivor(#[from] NoSurvivorError),
     /// The restored data of this node cannot be used in this way.
     #[error("{0}")]
-    Restored(String),
+    UnusableRestore(String),
 }

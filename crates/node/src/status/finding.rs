@@ -14,50 +14,49 @@ pub(super) struct Finding {
 }
 
 /// The findings about one region or node, or about the cluster.
-pub(super) struct Findings {
+pub(super) struct FindingSet {
     place: Option<String>,
-    pub all: Vec<Finding>,
+    pub items: Vec<Finding>,
 }
 
-impl Findings {
-    pub fn about(place: Option<&str>) -> Self {
-        Self { place: place.map(str::to_owned), all: Vec::new() }
+impl FindingSet {
+    pub fn new(place: Option<&str>) -> Self {
+        Self { place: place.map(str::to_owned), items: Vec::new() }
     }
 
     pub fn add(&mut self, level: StatusLevel, area: &str, text: impl ToString, next: &str) {
         let places = self.place.iter().cloned().collect();
         let next = (level != StatusLevel::Ok).then(|| next.to_owned());
-        self.all.push(Finding { level, area: area.into(), places, text: text.to_string(), next });
+        self.items.push(Finding { level, area: area.into(), places, text: text.to_string(), next });
     }
 
     /// Adds a finding for each of these areas that has none, so that no area looks OK only because it was not checked.
-    pub fn otherwise(&mut self, level: StatusLevel, areas: &[&str], text: &str, next: &str) {
+    pub fn add_fallback(&mut self, level: StatusLevel, areas: &[&str], text: &str, next: &str) {
         for area in areas {
-            if self.all.iter().all(|one| one.area != *area) {
+            if self.items.iter().all(|finding| finding.area != *area) {
                 self.add(level, area, text, next);
             }
         }
     }
 
     /// Reports an area as OK, unless it has a finding.
-    pub fn otherwise_well(&mut self, area: &str, text: impl ToString) {
-        self.otherwise(StatusLevel::Ok, &[area], &text.to_string(), "");
+    pub fn ok_if_empty(&mut self, area: &str, text: impl ToString) {
+        self.add_fallback(StatusLevel::Ok, &[area], &text.to_string(), "");
     }
 }
 
 /// Merges equal findings of several places into one.
-pub(super) fn merge(all: Vec<Finding>) -> Vec<StatusFinding> {
+pub(super) fn merge_findings(findings: Vec<Finding>) -> Vec<StatusFinding> {
     let mut merged: Vec<StatusFinding> = Vec::new();
-    for Finding { level, area, places, text, next } in all {
-        let new = StatusFinding { level, area, places, text, next, due_ms: None, kind: None };
-        match merged
-            .iter_mut()
-            .find(|known| (known.level, &known.area, &known.text) == (new.level, &new.area, &new.text))
-        {
-            Some(known) => known.places.extend(new.places),
-            None => merged.push(new),
+    for Finding { level, area, places, text, next } in findings {
+        let candidate = StatusFinding { level, area, places, text, next, due_ms: None, kind: None };
+        match merged.iter_mut().find(|existing| {
+            (existing.level, &existing.area, &existing.text) == (candidate.level, &candidate.area, &candidate.text)
+        }) {
+            Some(existing) => existing.places.extend(candidate.places),
+            None => merged.push(candidate),
         }
     }
-    merged.iter_mut().for_each(|one| one.places.dedup());
+    merged.iter_mut().for_each(|finding| finding.places.dedup());
     merged
 }

@@ -4,7 +4,7 @@
 //! An area is OK only in the places that have reported so. `routes` and `watch` show the same findings, to people and
 //! to Prometheus.
 
-mod agreement;
+mod consistency;
 mod copies;
 mod finding;
 mod machine;
@@ -13,8 +13,8 @@ mod region;
 pub mod routes;
 mod watch;
 
-use crate::cluster::Overview;
-use crate::settings::StoredSettings;
+use crate::cluster::ClusterOverview;
+use crate::settings::SettingsService;
 use crate::types::StatusLevel;
 use controls::status::Assessor;
 use replica::Node;
@@ -24,27 +24,27 @@ use siem::search::Search;
 use std::sync::Arc;
 
 /// Returns the level, text and next step of each finding about the node's certificates.
-pub(crate) type CertificateConcerns = Box<dyn Fn() -> Option<Vec<(StatusLevel, String, String)>> + Send + Sync>;
+pub(crate) type CertificateFindingsFn = Box<dyn Fn() -> Option<Vec<(StatusLevel, String, String)>> + Send + Sync>;
 
 /// Runs the checks behind `holdfast status`.
-pub struct Examiner {
+pub struct StatusChecker {
     node: Arc<Node>,
-    overview: Arc<Overview>,
-    settings: Arc<StoredSettings>,
+    overview: Arc<ClusterOverview>,
+    settings: Arc<SettingsService>,
     detection: Arc<Detection>,
     incidents: Arc<Incidents>,
     search: Arc<Search>,
     assessor: Arc<Assessor>,
     /// Unset where the node has no certificates.
-    pub(crate) certificates: std::sync::OnceLock<CertificateConcerns>,
+    pub(crate) certificate_findings: std::sync::OnceLock<CertificateFindingsFn>,
     /// Unset until the node's pipeline runs.
-    pipeline: std::sync::OnceLock<Arc<pipeline::Flow>>,
+    pipeline: std::sync::OnceLock<Arc<pipeline::PipelineTracker>>,
 }
 
-impl Examiner {
+impl StatusChecker {
     pub(crate) fn new(
-        overview: &Arc<Overview>,
-        settings: &Arc<StoredSettings>,
+        overview: &Arc<ClusterOverview>,
+        settings: &Arc<SettingsService>,
         detection: &Arc<Detection>,
         incidents: &Arc<Incidents>,
         search: &Arc<Search>,
@@ -58,7 +58,7 @@ impl Examiner {
             incidents: Arc::clone(incidents),
             search: Arc::clone(search),
             assessor: Arc::clone(assessor),
-            certificates: std::sync::OnceLock::new(),
+            certificate_findings: std::sync::OnceLock::new(),
             pipeline: std::sync::OnceLock::new(),
         }
     }

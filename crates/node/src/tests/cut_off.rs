@@ -1,7 +1,7 @@
 //! Tests of sessions in a region that is cut off while a user is deleted.
 
-use super::fixture::{log_in, until};
-use super::machines::Machines;
+use super::fixture::{log_in, wait_for};
+use super::test_cluster::TestCluster;
 use api::types::Caller;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -17,65 +17,65 @@ use tokio::time::Instant;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Returns the responses of the third region to a session of the first and to one of its own, a minute after the cut.
-async fn after_a_minute(when_cut_off: CutOffPolicy) -> [&'static str; 2] {
-    let machines = Machines::start(&[1, 1, 1]).await;
+async fn responses_while_cut_off(when_cut_off: CutOffPolicy) -> [&'static str; 2] {
+    let cluster = TestCluster::start(&[1, 1, 1]).await;
     let mut tasks = JoinSet::new();
-    for node in [1, 2, 3].map(|id| machines.node(id)) {
+    for node in [1, 2, 3].map(|id| cluster.node(id)) {
         node.auth.confirmation.get_or_init(|| AccountConfirmation::new(when_cut_off));
         tasks.spawn(run_confirmation(Arc::clone(node)));
     }
-    let foreign = log_in(machines.topics(1), "ada").await;
-    let local = log_in(machines.topics(3), "ada").await;
-    let answer = async |at, who: &Caller| {
-        machines.node(at).authenticate(who.clone()).await.map_or_else(|problem| problem.kind(), |_| "in")
+    let foreign = log_in(cluster.topics(1), "ada").await;
+    let local = log_in(cluster.topics(3), "ada").await;
+    let authenticate_at = async |node_id, caller: &Caller| {
+        cluster.node(node_id).authenticate(caller.clone()).await.map_or_else(|problem| problem.kind(), |_| "in")
     };
     tokio::time::sleep(MINUTE).await;
-    assert_eq!(answer(3, &foreign).await, "in", "nothing is cut yet");
+    assert_eq!(authenticate_at(3, &foreign).await, "in", "nothing is cut yet");
 
-    machines.network.partition(&[NodeId::new(1), NodeId::new(2)], &[NodeId::new(3)]);
-    let cut = Instant::now();
-    let control = machines.node(1).control();
+    cluster.network.partition(&[NodeId::new(1), NodeId::new(2)], &[NodeId::new(3)]);
+    let cut_at = Instant::now();
+    let control = cluster.node(1).control();
     let ada = control.user("ada").unwrap();
     let (account, profile) = control.profile(ada.id).after_leaving(ada);
     let leave = ControlCommand::UpsertUser { account, profile, draft: AuditDraft::new(audit::Action::UserDelete) };
-    let left = until("the user is deleted", async || machines.node(1).propose_control(&leave).await.ok()).await;
-    assert!(matches!(left, ControlOutcome::User(_)), "{left:?}");
-    tokio::time::sleep_until(cut + MINUTE).await;
-    assert_eq!(answer(2, &foreign).await, "session-revoked");
-    assert_eq!(machines.node(2).accepted_sessions(), CutOffPolicy::All);
-    let answers = [answer(3, &foreign).await, answer(3, &local).await];
+    let outcome = wait_for("the user is deleted", async || cluster.node(1).propose_control(&leave).await.ok()).await;
+    assert!(matches!(outcome, ControlOutcome::User(_)), "{outcome:?}");
+    tokio::time::sleep_until(cut_at + MINUTE).await;
+    assert_eq!(authenticate_at(2, &foreign).await, "session-revoked");
+    assert_eq!(cluster.node(2).accepted_sessions(), CutOffPolicy::All);
+    let responses = [authenticate_at(3, &foreign).await, authenticate_at(3, &local).await];
 
-    machines.network.heal_all();
-    until("the region is back", async || (machines.node(3).accepted_sessions() == CutOffPolicy::All).then_some(()))
+    cluster.network.heal_all();
+    wait_for("the region is back", async || (cluster.node(3).accepted_sessions() == CutOffPolicy::All).then_some(()))
         .await;
-    assert_eq!([answer(3, &foreign).await, answer(3, &local).await], ["session-revoked"; 2]);
+    assert_eq!([authenticate_at(3, &foreign).await, authenticate_at(3, &local).await], ["session-revoked"; 2]);
     tasks.shutdown().await;
-    machines.stop().await;
-    answers
+    cluster.stop().await;
+    responses
 }
 
 // Invariant (sessions): A region that is cut off refuses foreign sessions within a minute.
 #[tokio::test(start_paused = true)]
-async fn a_region_that_is_cut_off_refuses_foreign_sessions_within_a_minute() {
-    assert_eq!(after_a_minute(CutOffPolicy::Local).await, ["session-expired", "in"]);
+async fn cut_off_region_refuses_foreign_sessions() {
+    assert_eq!(responses_while_cut_off(CutOffPolicy::Local).await, ["session-expired", "in"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_region_that_is_cut_off_refuses_everybody() {
-    assert_eq!(after_a_minute(CutOffPolicy::None).await, ["no-quorum"; 2]);
+async fn strict_cut_off_region_refuses_all_sessions() {
+    assert_eq!(responses_while_cut_off(CutOffPolicy::None).await, ["no-quorum"; 2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revoke() {
+async fn baseline_limits_cut_off_sessions_to_one_hour() {
     use model::register::{EntryContent, RegisterChange};
     // The last node had been cut off for 40 minutes when it started.
-    for (regions, before, expected) in [
+    for (regions, cut_off_minutes, expected) in [
         (&[1, 1, 1][..], 0, [CutOffPolicy::Local, CutOffPolicy::None]),
         (&[1, 1], 0, [CutOffPolicy::Local; 2]),
         (&[1, 1, 1], 40, [CutOffPolicy::None; 2]),
     ] {
-        let machines = Machines::start(regions).await;
-        let node = machines.node(1);
+        let cluster = TestCluster::start(regions).await;
+        let node = cluster.node(1);
         let changes = vec![RegisterChange::Put(EntryContent {
             kind: "safeguard".into(),
             id: "baseline".into(),
@@ -87,11 +87,11 @@ async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revok
         // No task renews the confirmation, so the node counts as cut off.
         node.auth
             .confirmation
-            .get_or_init(|| AccountConfirmation::new(CutOffPolicy::Local).with_age_at_start(before * MINUTE));
-        for honoured in expected {
+            .get_or_init(|| AccountConfirmation::new(CutOffPolicy::Local).with_age_at_start(cut_off_minutes * MINUTE));
+        for policy in expected {
             tokio::time::advance(31 * MINUTE).await;
-            assert_eq!(node.accepted_sessions(), honoured);
+            assert_eq!(node.accepted_sessions(), policy);
         }
-        machines.stop().await;
+        cluster.stop().await;
     }
 }

@@ -1,7 +1,7 @@
 //! A test environment for tasks: one node in memory with virtual time.
 
-use crate::start::{Disk, Running, Start};
-use crate::{Settings, Topics};
+use crate::start::{DiskState, RunningNode, StartParams};
+use crate::{TopicSettings, Topics};
 use api::types::{Caller, Requester};
 use bytes::Bytes;
 use detection::rollout::RolloutLimits;
@@ -37,9 +37,9 @@ use tokio::time::Instant;
 use transport::{MemoryNetwork, Peer};
 
 /// The start of every test, in milliseconds since 1970.
-pub(crate) const BEGIN_MS: u64 = 1_767_225_600_000;
+pub(crate) const START_MS: u64 = 1_767_225_600_000;
 /// The longest virtual time that a test waits for a condition.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const PASSWORD: &str = "Unlikely-horse-7-battery";
 /// A cluster of one region with one node.
 pub const CLUSTER: &str = r#"
@@ -60,11 +60,11 @@ metrics = "127.0.0.1:3"
 "#;
 
 /// A clock that follows the virtual time of a test.
-pub(crate) struct Virtual(pub(crate) Instant);
+pub(crate) struct PausedClock(pub(crate) Instant);
 
-impl Clock for Virtual {
+impl Clock for PausedClock {
     fn wall_ms(&self) -> u64 {
-        BEGIN_MS + u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)
+        START_MS + u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
     fn monotonic(&self) -> Duration {
         self.0.elapsed()
@@ -73,13 +73,13 @@ impl Clock for Virtual {
 
 /// Deterministic entropy that never returns the same bytes twice.
 #[derive(Default)]
-pub(crate) struct Counted(AtomicU64);
+pub(crate) struct CountingEntropy(AtomicU64);
 
-impl Entropy for Counted {
+impl Entropy for CountingEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        let mut reader = blake3::Hasher::new();
-        reader.update(&self.0.fetch_add(1, Ordering::Relaxed).to_be_bytes());
-        reader.finalize_xof().fill(bytes);
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&self.0.fetch_add(1, Ordering::Relaxed).to_be_bytes());
+        hasher.finalize_xof().fill(bytes);
     }
 }
 
@@ -91,39 +91,40 @@ pub(crate) struct FixtureOptions {
     pub(crate) addresses: Option<Arc<CountryLookup>>,
     pub(crate) sinks: Vec<Arc<dyn Sink>>,
     /// The first account. Without one the cluster is not set up.
-    pub(crate) first: Option<Account>,
+    pub(crate) first_account: Option<Account>,
     pub(crate) defect: Option<model::Defect>,
 }
 
 /// The running node.
-pub struct Fixture {
+pub struct NodeFixture {
     pub(crate) node: Arc<Node>,
     pub(crate) topics: Arc<Topics>,
     /// Publishes the rules to the node.
     pub(crate) rules: watch::Sender<RuleSnapshot>,
-    running: Running,
+    running: RunningNode,
 }
 
-impl Fixture {
+impl NodeFixture {
     pub(crate) async fn start(rules: &str, limits: RolloutLimits) -> Self {
-        Self::with_options(FixtureOptions { rules: rules_of(rules), limits, ..FixtureOptions::default() }).await
+        Self::with_options(FixtureOptions { rules: parse_rules(rules), limits, ..FixtureOptions::default() }).await
     }
 
-    pub(crate) async fn with_options(with: FixtureOptions) -> Self {
+    pub(crate) async fn with_options(options: FixtureOptions) -> Self {
         let cluster = Arc::new(Cluster::parse(CLUSTER).unwrap());
-        let mut start = start_of(&cluster, 1, &MemoryNetwork::new(7), Instant::now(), MemoryEngine::auto_sync());
-        let rules = watch::channel(RuleSnapshot { limits: with.limits, ..RuleSnapshot::new(with.rules) }).0;
-        let FixtureOptions { addresses, sinks, .. } = with;
-        start.settings = Settings { rules: rules.subscribe(), addresses, sinks, ..start.settings };
-        start.bootstrap = with.first.map(bootstrap);
-        start.defect = with.defect.into();
-        let running = Running::start(start).await.unwrap();
+        let mut params = start_params(&cluster, 1, &MemoryNetwork::new(7), Instant::now(), MemoryEngine::auto_sync());
+        let rules = watch::channel(RuleSnapshot { limits: options.limits, ..RuleSnapshot::new(options.rules) }).0;
+        let FixtureOptions { addresses, sinks, .. } = options;
+        params.settings = TopicSettings { rules: rules.subscribe(), addresses, sinks, ..params.settings };
+        params.bootstrap = options.first_account.map(bootstrap_with);
+        params.defect = options.defect.into();
+        let running = RunningNode::start(params).await.unwrap();
         Self { node: Arc::clone(&running.node), topics: Arc::clone(&running.topics), rules, running }
     }
 
     /// Publishes other rules, with an empty forecast.
     pub(crate) fn change_rules(&self, text: &str) {
-        self.rules.send_modify(|now| (now.rules, now.forecast) = (rules_of(text), Some(Arc::default())));
+        self.rules
+            .send_modify(|snapshot| (snapshot.rules, snapshot.forecast) = (parse_rules(text), Some(Arc::default())));
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
@@ -132,16 +133,16 @@ impl Fixture {
 
     /// Appends events to the region's log, received now.
     pub(crate) async fn ingest(&self, lines: impl IntoIterator<Item = String>) {
-        self.ingest_of(self.now_ms(), lines).await;
+        self.ingest_at(self.now_ms(), lines).await;
     }
 
     /// Appends events to the region's log, received at the given time.
-    pub(crate) async fn ingest_of(&self, received_ms: u64, lines: impl IntoIterator<Item = String>) {
+    pub(crate) async fn ingest_at(&self, received_ms: u64, lines: impl IntoIterator<Item = String>) {
         let event = |line: String| {
             let raw = RawEvent { source: SourceKind::Ndjson, received_ms, position: None, bytes: Bytes::from(line) };
             encode(&LoggedEvent { raw, tenant: None })
         };
-        let command = IngestCommand { events: lines.into_iter().map(event).collect(), ..ingest() };
+        let command = IngestCommand { events: lines.into_iter().map(event).collect(), ..empty_ingest() };
         self.node.propose(self.node.home_group_id(), &Command::Ingest(command)).await.unwrap();
     }
 
@@ -161,18 +162,18 @@ impl Fixture {
     }
 
     /// Returns the number of stored alerts of a rule.
-    pub(crate) fn alerts_of(&self, rule: &str) -> usize {
+    pub(crate) fn alert_count(&self, rule: &str) -> usize {
         self.alerts().iter().filter(|alert| &*alert.rule.id == rule).count()
     }
 
-    /// Waits until a condition holds, and panics after [`PATIENCE`].
+    /// Waits until a condition holds, and panics after [`WAIT_TIMEOUT`].
     #[track_caller]
-    pub(crate) fn until(&self, condition: impl Fn(&Self) -> bool) -> impl Future<Output = ()> {
+    pub(crate) fn wait_until(&self, condition: impl Fn(&Self) -> bool) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
         async move {
-            let begin = Instant::now();
+            let started = Instant::now();
             while !condition(self) {
-                assert!(begin.elapsed() < PATIENCE, "timed out waiting for the condition at {caller}");
+                assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for the condition at {caller}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -189,30 +190,30 @@ impl Fixture {
     }
 }
 
-pub(crate) fn ingest() -> IngestCommand {
+pub(crate) fn empty_ingest() -> IngestCommand {
     IngestCommand { events: Vec::new(), dedup: DedupKey::Off, draft: AuditDraft::new(audit::Action::Ingest) }
 }
 
 /// Parses the rules of one file.
-pub fn rules_of(text: &str) -> Arc<RuleSet> {
+pub fn parse_rules(text: &str) -> Arc<RuleSet> {
     let (rules, errors) = detection::rules::load_texts(vec![("a.yml".into(), text.to_owned())]);
     assert!(errors.is_empty(), "{errors:?}");
     Arc::new(rules)
 }
 
-/// Returns the parameters of a node with a new disk. Its clock shows [`BEGIN_MS`] at `began`.
-pub(crate) fn start_of(
+/// Returns the parameters of a node with a new disk. Its clock shows [`START_MS`] at `started`.
+pub(crate) fn start_params(
     cluster: &Arc<Cluster>,
     id: u64,
     network: &MemoryNetwork,
-    began: Instant,
+    started: Instant,
     disk: MemoryEngine,
-) -> Start {
+) -> StartParams {
     let (region, member) = cluster.node(NodeId::new(id)).unwrap();
     let link = network.join(Peer { node: member.id, region: region.id, zone: member.zone.clone() });
     let background = tokio::runtime::Handle::current();
-    let entropy = Arc::new(Counted::default());
-    Start {
+    let entropy = Arc::new(CountingEntropy::default());
+    StartParams {
         topology: Arc::clone(cluster).into(),
         cluster: Arc::clone(cluster),
         name: member.name.clone(),
@@ -220,44 +221,44 @@ pub(crate) fn start_of(
         world: World {
             detection: background.clone(),
             background,
-            clock: Arc::new(Virtual(began)),
+            clock: Arc::new(PausedClock(started)),
             entropy,
             engine: Arc::new(disk),
             link,
         },
         timing: consensus::Timing::default(),
-        settings: Settings {
+        settings: TopicSettings {
             session_ms: 86_400_000,
             password_cost: HashCost::Cheap,
             rules: watch::channel(RuleSnapshot::new(Arc::default())).1,
             addresses: None,
             sinks: Vec::new(),
             backup: None,
-            blobs: Some(Arc::new(blobs::files::MemoryFiles::new(Arc::new(Virtual(began))))),
+            blobs: Some(Arc::new(blobs::files::MemoryFiles::new(Arc::new(PausedClock(started))))),
             has_root_key: true,
-            folder: None,
+            data_dir: None,
         },
         journals: Arc::new(MemoryJournalStore::default()),
-        disk: Disk::New,
+        disk: DiskState::New,
         bootstrap: None,
         defect: model::PlantedDefect::NONE,
         sizes: machine::ChunkSizes::default(),
     }
 }
 
-pub(crate) fn bootstrap(first: Account) -> (SessionKey, Account) {
-    (SessionKey::generate(KeyId::FIRST, &Counted::default()), first)
+pub(crate) fn bootstrap_with(first_account: Account) -> (SessionKey, Account) {
+    (SessionKey::generate(KeyId::FIRST, &CountingEntropy::default()), first_account)
 }
 
 /// Returns an account with [`PASSWORD`].
-pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
+pub(crate) fn new_account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
     Account {
         id: UserId::new(0),
         login: identity::Login::parse(login).unwrap(),
         person: login.into(),
         tenant,
         grants: roles.iter().copied().map(Grant::unrestricted).collect(),
-        password: PasswordHash::new(PASSWORD, HashCost::Cheap, &Counted::default()),
+        password: PasswordHash::new(PASSWORD, HashCost::Cheap, &CountingEntropy::default()),
         totp: None,
         totp_last: None,
         is_factor_required: false,
@@ -271,18 +272,18 @@ pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account 
 pub(crate) async fn log_in(topics: &Topics, login: &str) -> Caller {
     let caller = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
     let request = || Login { login: login.into(), password: PASSWORD.into(), totp: None };
-    let token = until("a login", async || topics.accounts.login(&caller, request()).await.ok()).await.token;
+    let token = wait_for("a login", async || topics.accounts.login(&caller, request()).await.ok()).await.token;
     Caller { bearer: Some(token), ..caller }
 }
 
 /// Repeats a check in virtual time until it returns a value.
-pub(crate) async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let end = Instant::now() + Duration::from_secs(3_600);
+pub(crate) async fn wait_for<T>(description: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(3_600);
     loop {
-        if let Some(found) = check().await {
-            return found;
+        if let Some(value) = check().await {
+            return value;
         }
-        assert!(Instant::now() < end, "timed out waiting for: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for: {description}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

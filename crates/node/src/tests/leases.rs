@@ -1,6 +1,6 @@
 //! Tests of the assignment and the restart of leased tasks.
 
-use super::fixture::Fixture;
+use super::fixture::NodeFixture;
 use async_trait::async_trait;
 use detection::engine::COVERAGE_DEGRADED;
 use detection::rollout::RolloutLimits;
@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A task that first panics, then ends by itself, and then works.
-struct Flaky(AtomicUsize);
+struct FlakyTask(AtomicUsize);
 
 #[async_trait]
-impl LeasedTask for Flaky {
+impl LeasedTask for FlakyTask {
     fn name(&self) -> String {
         "flaky".into()
     }
@@ -32,22 +32,24 @@ impl LeasedTask for Flaky {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_duty_whose_work_ends_is_taken_up_again_and_told() {
-    let fixture = Fixture::start("", RolloutLimits::default()).await;
-    let flaky: Arc<dyn LeasedTask> = Arc::new(Flaky(AtomicUsize::new(0)));
+async fn ended_task_is_restarted_and_raises_alert() {
+    let fixture = NodeFixture::start("", RolloutLimits::default()).await;
+    let flaky: Arc<dyn LeasedTask> = Arc::new(FlakyTask(AtomicUsize::new(0)));
     let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![flaky], degraded_transaction));
-    fixture.until(|fixture| !fixture.node.home_group().machine.task_rows("flaky", b"done").unwrap().is_empty()).await;
+    fixture
+        .wait_until(|fixture| !fixture.node.home_group().machine.task_rows("flaky", b"done").unwrap().is_empty())
+        .await;
     assert_eq!(fixture.node.metrics.leased_task_failures.with_label_values(&["flaky", "taken_up_again"]).get(), 2);
-    assert_eq!(fixture.alerts_of(COVERAGE_DEGRADED), 2);
+    assert_eq!(fixture.alert_count(COVERAGE_DEGRADED), 2);
     tasks.abort();
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
-    struct Large;
+async fn oversized_checkpoint_part_raises_alert() {
+    struct OversizedTask;
     #[async_trait]
-    impl LeasedTask for Large {
+    impl LeasedTask for OversizedTask {
         fn name(&self) -> String {
             "large".into()
         }
@@ -67,17 +69,17 @@ async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
             std::future::pending().await
         }
     }
-    let fixture = Fixture::start("", RolloutLimits::default()).await;
+    let fixture = NodeFixture::start("", RolloutLimits::default()).await;
     let tasks = tokio::spawn(run(
         Arc::clone(&fixture.node),
-        vec![Arc::new(Large) as Arc<dyn LeasedTask>],
+        vec![Arc::new(OversizedTask) as Arc<dyn LeasedTask>],
         degraded_transaction,
     ));
-    fixture.until(|fixture| fixture.alerts_of(COVERAGE_DEGRADED) == 1).await;
+    fixture.wait_until(|fixture| fixture.alert_count(COVERAGE_DEGRADED) == 1).await;
     let rows = fixture.node.home_group().machine.task_rows("large", b"").unwrap();
     assert_eq!(rows, [(b"done".to_vec(), vec![1])], "the rows that fit are stored");
-    for what in ["left_out", "refused"] {
-        assert_eq!(fixture.node.metrics.leased_task_failures.with_label_values(&["large", what]).get(), 1, "{what}");
+    for label in ["left_out", "refused"] {
+        assert_eq!(fixture.node.metrics.leased_task_failures.with_label_values(&["large", label]).get(), 1, "{label}");
     }
     tasks.abort();
     fixture.stop().await;

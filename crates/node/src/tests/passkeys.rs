@@ -1,8 +1,8 @@
 //! Tests of logins with passkeys, by an authenticator in software.
 
-use super::fixture::{Counted, PASSWORD};
-use super::logins::kind;
-use super::soc::Fixture;
+use super::fixture::{CountingEntropy, PASSWORD};
+use super::logins::response_kind;
+use super::soc::SocFixture;
 use api::ApiResult;
 use api::types::{Caller, Requester};
 use base64::Engine as _;
@@ -14,73 +14,83 @@ use keyring::mac::sha256;
 use serde_json::{Value, from_value, json};
 use std::time::Duration;
 
-const ID: [u8; 16] = [9; 16];
+const CREDENTIAL_ID: [u8; 16] = [9; 16];
 
-fn key() -> SigningKey {
-    SigningKey::generate(&Counted::default())
+fn authenticator_key() -> SigningKey {
+    SigningKey::generate(&CountingEntropy::default())
 }
 
 fn client_data(ceremony: &str, options: &Value) -> String {
     json!({"type": ceremony, "challenge": options["challenge"], "origin": "https://localhost"}).to_string()
 }
 
-impl Fixture {
-    pub(super) async fn enrol(&self, who: &Requester) -> ApiResult<EnrolledPasskey> {
+impl SocFixture {
+    pub(super) async fn enrol_passkey(&self, requester: &Requester) -> ApiResult<EnrolledPasskey> {
         let _ = self.topics.accounts.login_methods.set(LoginMethods::open(&SessionsConfig::default(), 1).unwrap());
-        let options = self.topics.accounts.passkey_enrolment_options(who).await?.public_key;
-        let data = [&sha256(b"localhost")[..], &[0x45], &[0; 20], &[0, 16], &ID].concat();
+        let options = self.topics.accounts.passkey_enrolment_options(requester).await?.public_key;
+        let authenticator_data = [&sha256(b"localhost")[..], &[0x45], &[0; 20], &[0, 16], &CREDENTIAL_ID].concat();
         let response = json!({"clientDataJSON": BASE64.encode(client_data("webauthn.create", &options)),
-            "authenticatorData": BASE64.encode(data), "publicKeyAlgorithm": -8,
-            "publicKey": BASE64.encode(key().verifying_key().as_bytes())});
-        let new = json!({"name": "laptop", "credential": {"id": BASE64.encode(ID), "response": response}});
-        self.topics.accounts.add_passkey(who, from_value(new).unwrap()).await
+            "authenticatorData": BASE64.encode(authenticator_data), "publicKeyAlgorithm": -8,
+            "publicKey": BASE64.encode(authenticator_key().verifying_key().as_bytes())});
+        let request =
+            json!({"name": "laptop", "credential": {"id": BASE64.encode(CREDENTIAL_ID), "response": response}});
+        self.topics.accounts.add_passkey(requester, from_value(request).unwrap()).await
     }
 
     /// Signs a new challenge, a millisecond after the last one.
-    pub(super) async fn signed(&self, counter: u32) -> PasskeyLogin {
+    pub(super) async fn sign_challenge(&self, counter: u32) -> PasskeyLogin {
         tokio::time::advance(Duration::from_millis(1)).await;
-        let options = self.topics.accounts.passkey_login_options(&self.who.caller).await.unwrap().public_key;
+        let options = self.topics.accounts.passkey_login_options(&self.requester.caller).await.unwrap().public_key;
         let client = client_data("webauthn.get", &options);
-        let data = [&sha256(b"localhost")[..], &[0x05], &counter.to_be_bytes()].concat();
-        let signature = key().sign(&[&data[..], &sha256(client.as_bytes())].concat());
-        let response = json!({"clientDataJSON": BASE64.encode(client), "authenticatorData": BASE64.encode(data),
+        let authenticator_data = [&sha256(b"localhost")[..], &[0x05], &counter.to_be_bytes()].concat();
+        let signature = authenticator_key().sign(&[&authenticator_data[..], &sha256(client.as_bytes())].concat());
+        let response = json!({"clientDataJSON": BASE64.encode(client), "authenticatorData": BASE64.encode(authenticator_data),
             "signature": BASE64.encode(signature.as_bytes()),
-            "userHandle": BASE64.encode(self.who.session.user().get().to_be_bytes())});
-        from_value(json!({"credential": {"id": BASE64.encode(ID), "response": response}})).unwrap()
+            "userHandle": BASE64.encode(self.requester.session.user().get().to_be_bytes())});
+        from_value(json!({"credential": {"id": BASE64.encode(CREDENTIAL_ID), "response": response}})).unwrap()
     }
 }
 
 // Invariant (sessions): A passkey's signature works once.
 #[tokio::test(start_paused = true)]
-async fn a_signed_challenge_works_once_from_its_address_for_five_minutes() {
-    let fixture = Fixture::start(Vec::new()).await;
-    fixture.enrol(&fixture.who).await.unwrap();
-    let answer = async |signed| kind(&fixture.topics.accounts.passkey_login(&fixture.who.caller, signed).await);
-    let signed = fixture.signed(0).await;
-    let elsewhere = Caller { address: [192, 0, 2, 9].into(), ..fixture.who.caller.clone() };
-    assert_eq!(kind(&fixture.topics.accounts.passkey_login(&elsewhere, signed.clone()).await), "credentials-refused");
-    let mut both: [_; 2] = tokio::join!(answer(signed.clone()), answer(signed.clone())).into();
-    both.sort_unstable();
-    assert_eq!((both, answer(signed).await), (["credentials-refused", "in"], "credentials-refused"));
-    assert_eq!(answer(fixture.signed(5).await).await, "in");
-    assert_eq!(answer(fixture.signed(5).await).await, "credentials-refused");
-    let late = fixture.signed(6).await;
+async fn challenge_is_single_use_address_bound_and_expires() {
+    let fixture = SocFixture::start(Vec::new()).await;
+    fixture.enrol_passkey(&fixture.requester).await.unwrap();
+    let log_in_with =
+        async |signed| response_kind(&fixture.topics.accounts.passkey_login(&fixture.requester.caller, signed).await);
+    let signed = fixture.sign_challenge(0).await;
+    let elsewhere = Caller { address: [192, 0, 2, 9].into(), ..fixture.requester.caller.clone() };
+    assert_eq!(
+        response_kind(&fixture.topics.accounts.passkey_login(&elsewhere, signed.clone()).await),
+        "credentials-refused"
+    );
+    let mut results: [_; 2] = tokio::join!(log_in_with(signed.clone()), log_in_with(signed.clone())).into();
+    results.sort_unstable();
+    assert_eq!((results, log_in_with(signed).await), (["credentials-refused", "in"], "credentials-refused"));
+    assert_eq!(log_in_with(fixture.sign_challenge(5).await).await, "in");
+    assert_eq!(log_in_with(fixture.sign_challenge(5).await).await, "credentials-refused");
+    let late = fixture.sign_challenge(6).await;
     tokio::time::sleep(Duration::from_secs(5 * 60)).await;
-    assert_eq!(answer(late).await, "credentials-refused");
-    let recorded = format!("{:?}", fixture.entries("login.failed"));
+    assert_eq!(log_in_with(late).await, "credentials-refused");
+    let recorded = format!("{:?}", fixture.audit_entries("login.failed"));
     assert!(
-        ["another address", "was used", "copied", "expired"].iter().all(|why| recorded.contains(why)),
+        ["another address", "was used", "copied", "expired"].iter().all(|reason| recorded.contains(reason)),
         "{recorded}"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_passkey_is_a_second_factor_that_no_lockout_stops() {
-    let fixture = Fixture::start(Vec::new()).await;
-    let enrolled = fixture.enrol(&fixture.who).await.unwrap();
-    assert_eq!(kind(&fixture.enrol(&fixture.who).await), "forbidden", "the session has one factor");
-    let by_password =
-        async |password: &str, code| kind(&fixture.log_in(fixture.who.caller.address, "carol", password, code).await);
+async fn passkey_is_second_factor_and_ignores_lockout() {
+    let fixture = SocFixture::start(Vec::new()).await;
+    let enrolled = fixture.enrol_passkey(&fixture.requester).await.unwrap();
+    assert_eq!(
+        response_kind(&fixture.enrol_passkey(&fixture.requester).await),
+        "forbidden",
+        "the session has one factor"
+    );
+    let by_password = async |password: &str, code| {
+        response_kind(&fixture.log_in(fixture.requester.caller.address, "carol", password, code).await)
+    };
     assert_eq!(by_password(PASSWORD, None).await, "mfa-required");
     assert_eq!(by_password(PASSWORD, enrolled.recovery_codes.first().cloned()).await, "in");
     for _ in 0..10 {
@@ -88,36 +98,41 @@ async fn a_passkey_is_a_second_factor_that_no_lockout_stops() {
     }
     assert_eq!(by_password(PASSWORD, None).await, "too-many-requests");
     let by_passkey = async || {
-        let begun = fixture.topics.accounts.passkey_login(&fixture.who.caller, fixture.signed(0).await).await?;
-        let caller = Caller { bearer: Some(begun.token), ..fixture.who.caller.clone() };
+        let logged_in =
+            fixture.topics.accounts.passkey_login(&fixture.requester.caller, fixture.sign_challenge(0).await).await?;
+        let caller = Caller { bearer: Some(logged_in.token), ..fixture.requester.caller.clone() };
         fixture.node.authenticate(caller).await
     };
-    let who = by_passkey().await.unwrap();
-    assert!(who.session.has_second_factor());
-    assert_eq!(kind(&fixture.enrol(&who).await), "conflict");
+    let requester = by_passkey().await.unwrap();
+    assert!(requester.session.has_second_factor());
+    assert_eq!(response_kind(&fixture.enrol_passkey(&requester).await), "conflict");
 
     tokio::time::sleep(Duration::from_secs(10 * 60)).await;
     let id = &enrolled.passkey.id;
-    assert_eq!(kind(&fixture.topics.accounts.remove_passkey(&who, id).await), "forbidden", "the login is old");
+    assert_eq!(
+        response_kind(&fixture.topics.accounts.remove_passkey(&requester, id).await),
+        "forbidden",
+        "the login is old"
+    );
     fixture.topics.accounts.remove_passkey(&by_passkey().await.unwrap(), id).await.unwrap();
-    assert_eq!(kind(&fixture.node.authenticate(fixture.who.caller.clone()).await), "session-revoked");
-    assert_eq!(kind(&by_passkey().await), "credentials-refused");
+    assert_eq!(response_kind(&fixture.node.authenticate(fixture.requester.caller.clone()).await), "session-revoked");
+    assert_eq!(response_kind(&by_passkey().await), "credentials-refused");
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_domain_gets_a_warning_once_there_is_a_passkey() {
-    use crate::host::passkey_domain::{concern, note};
-    let fixture = Fixture::start(Vec::new()).await;
-    let data = tempfile::tempdir().unwrap();
+async fn changed_passkey_domain_warns_after_enrolment() {
+    use crate::host::passkey_domain::{changed_domain_warning, store_domain};
+    let fixture = SocFixture::start(Vec::new()).await;
+    let data_dir = tempfile::tempdir().unwrap();
     let run = async |domain: &str| {
-        let noting = note(std::sync::Arc::clone(&fixture.node), data.path().into(), domain.into());
-        let _ = tokio::time::timeout(Duration::from_secs(1), noting).await;
+        let storing = store_domain(std::sync::Arc::clone(&fixture.node), data_dir.path().into(), domain.into());
+        let _ = tokio::time::timeout(Duration::from_secs(1), storing).await;
     };
     run("example.org").await;
-    assert_eq!(concern(data.path(), "localhost"), None);
-    fixture.enrol(&fixture.who).await.unwrap();
+    assert_eq!(changed_domain_warning(data_dir.path(), "localhost"), None);
+    fixture.enrol_passkey(&fixture.requester).await.unwrap();
     run("localhost").await;
     run("example.org").await;
-    assert_eq!(concern(data.path(), "localhost"), None);
-    assert!(concern(data.path(), "example.org").unwrap().contains("made for 'localhost'"));
+    assert_eq!(changed_domain_warning(data_dir.path(), "localhost"), None);
+    assert!(changed_domain_warning(data_dir.path(), "example.org").unwrap().contains("made for 'localhost'"));
 }

@@ -1,6 +1,6 @@
 //! Tests of a detection shard on a node: robustness, status reports and rule changes.
 
-use super::fixture::{BEGIN_MS, Fixture, FixtureOptions, rules_of};
+use super::fixture::{FixtureOptions, NodeFixture, START_MS, parse_rules};
 use detection::engine::COVERAGE_DEGRADED;
 use detection::rollout::RolloutLimits;
 use machine::command::Command;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::Batch;
 
-fn rules(threshold: u32) -> String {
+fn knock_rules(threshold: u32) -> String {
     format!(
         "title: Knock\nname: knock\nlogsource: {{product: doors}}\ndetection: {{s: {{door: '*'}}, condition: s}}\n\
          level: low\n---\ntitle: Knocks\nname: knocks\ncorrelation: {{type: event_count, rules: [knock], \
@@ -31,58 +31,64 @@ fn knock(door: &str, time_ms: u64) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_of_long_ago_stops_nothing_and_is_told() {
-    let fixture = Fixture::start(&rules(2), RolloutLimits::default()).await;
-    fixture.ingest([knock("a", BEGIN_MS), knock("old", 631_152_000_000), knock("old", 631_152_000_001)]).await;
-    fixture.until(|fixture| fixture.alerts_of(COVERAGE_DEGRADED) > 0).await;
+async fn very_old_event_degrades_coverage_without_blocking() {
+    let fixture = NodeFixture::start(&knock_rules(2), RolloutLimits::default()).await;
+    fixture.ingest([knock("a", START_MS), knock("old", 631_152_000_000), knock("old", 631_152_000_001)]).await;
+    fixture.wait_until(|fixture| fixture.alert_count(COVERAGE_DEGRADED) > 0).await;
     let now_ms = fixture.now_ms();
     fixture.ingest([knock("a", now_ms), knock("a", now_ms + 1)]).await;
-    fixture.until(|fixture| fixture.alerts_of("knocks") >= 1).await;
+    fixture.wait_until(|fixture| fixture.alert_count("knocks") >= 1).await;
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_came_too_late_is_judged_while_new_events_come() {
-    let fixture = Fixture::start(&rules(3), RolloutLimits::default()).await;
-    let begin_ms = fixture.now_ms();
+async fn late_event_is_correlated_beside_new_events() {
+    let fixture = NodeFixture::start(&knock_rules(3), RolloutLimits::default()).await;
+    let start_ms = fixture.now_ms();
     // Two events of a group come in time. A later event elsewhere advances the stream, and then the third one comes.
-    fixture.ingest([knock("a", begin_ms), knock("a", begin_ms + 1)]).await;
-    fixture.ingest([knock("b", begin_ms + 30_000)]).await;
+    fixture.ingest([knock("a", start_ms), knock("a", start_ms + 1)]).await;
+    fixture.ingest([knock("b", start_ms + 30_000)]).await;
     tokio::time::sleep(Duration::from_secs(700)).await;
     let now_ms = fixture.now_ms();
-    fixture.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
-    fixture.until(|fixture| fixture.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;
+    fixture.ingest([knock("c", now_ms), knock("a", start_ms + 2)]).await;
+    fixture
+        .wait_until(|fixture| fixture.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a"))
+        .await;
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_held_back_for_long_does_not_hide_what_was_stored_before_it() {
-    let fixture = Fixture::start(&rules(3), RolloutLimits::default()).await;
-    let begin_ms = fixture.now_ms();
-    fixture.ingest([knock("a", begin_ms), knock("a", begin_ms + 1)]).await;
+async fn delayed_backlog_does_not_hide_earlier_events() {
+    let fixture = NodeFixture::start(&knock_rules(3), RolloutLimits::default()).await;
+    let start_ms = fixture.now_ms();
+    fixture.ingest([knock("a", start_ms), knock("a", start_ms + 1)]).await;
     tokio::time::sleep(Duration::from_secs(700)).await;
     let now_ms = fixture.now_ms();
-    let other = |time_ms: u64| knock("-", time_ms).replace("doors", "other");
+    let unrelated_event = |time_ms: u64| knock("-", time_ms).replace("doors", "other");
     for _ in 0..66 {
-        fixture.ingest_of(begin_ms - 3_600_000, (0..BATCH_EVENTS_MAX).map(|_| other(begin_ms - 3_600_000))).await;
+        fixture
+            .ingest_at(start_ms - 3_600_000, (0..BATCH_EVENTS_MAX).map(|_| unrelated_event(start_ms - 3_600_000)))
+            .await;
     }
-    fixture.ingest((0..BATCH_EVENTS_MAX as u64).map(|_| other(now_ms))).await;
-    fixture.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
-    fixture.until(|fixture| fixture.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;
+    fixture.ingest((0..BATCH_EVENTS_MAX as u64).map(|_| unrelated_event(now_ms))).await;
+    fixture.ingest([knock("c", now_ms), knock("a", start_ms + 2)]).await;
+    fixture
+        .wait_until(|fixture| fixture.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a"))
+        .await;
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_damaged() {
+async fn next_leaseholder_resumes_segments_or_reports_damage() {
     for is_damaged in [false, true] {
-        let fixture = Fixture::start(&rules(50), RolloutLimits::default()).await;
+        let fixture = NodeFixture::start(&knock_rules(50), RolloutLimits::default()).await;
         let task = task_name(0);
         let now_ms = fixture.now_ms();
         fixture.ingest((0..49).map(|n| knock("a", now_ms + n))).await;
-        let segment = |fixture: &Fixture| {
+        let segment = |fixture: &NodeFixture| {
             fixture.node.home_group().machine.task_rows(&task, SEGMENT_PREFIX).unwrap().into_iter().next()
         };
-        fixture.until(|fixture| segment(fixture).is_some()).await;
+        fixture.wait_until(|fixture| segment(fixture).is_some()).await;
         if is_damaged {
             let mut batch = Batch::default();
             batch.put(keys::AUXILIARY, keys::task_row(&task, &segment(&fixture).unwrap().0), b"damaged");
@@ -94,7 +100,7 @@ async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_dam
         fixture.ingest([knock("a", now_ms + 49)]).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(
-            (fixture.alerts_of("knocks") == 1, fixture.alerts_of(COVERAGE_DEGRADED) > 0),
+            (fixture.alert_count("knocks") == 1, fixture.alert_count(COVERAGE_DEGRADED) > 0),
             (!is_damaged, is_damaged)
         );
         fixture.stop().await;
@@ -102,40 +108,41 @@ async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_dam
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alert_about_a_name_that_is_too_long_is_stored() {
-    let fixture = Fixture::start(&rules(2), RolloutLimits::default()).await;
+async fn alert_with_oversized_group_key_is_stored() {
+    let fixture = NodeFixture::start(&knock_rules(2), RolloutLimits::default()).await;
     let door = "x".repeat(100_000);
     let now_ms = fixture.now_ms();
     fixture.ingest([knock(&door, now_ms), knock(&door, now_ms + 1)]).await;
-    fixture.until(|fixture| fixture.alerts_of("knocks") == 1).await;
+    fixture.wait_until(|fixture| fixture.alert_count("knocks") == 1).await;
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn rules_change_again_while_those_before_are_watched_and_the_shard_goes_on() {
-    let fixture = Fixture::start(&rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
+async fn shard_survives_rule_change_during_watch_phase() {
+    let fixture =
+        NodeFixture::start(&knock_rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
     for threshold in [4, 3] {
         tokio::time::sleep(Duration::from_secs(10)).await;
-        fixture.change_rules(&rules(threshold));
+        fixture.change_rules(&knock_rules(threshold));
         tokio::time::sleep(Duration::from_secs(20)).await;
     }
     let now_ms = fixture.now_ms();
     fixture.ingest((0..3).map(|n| knock("a", now_ms + n))).await;
-    fixture.until(|fixture| fixture.alerts_of("knocks") == 1).await;
-    assert_eq!(fixture.alerts_of(COVERAGE_DEGRADED), 0);
+    fixture.wait_until(|fixture| fixture.alert_count("knocks") == 1).await;
+    assert_eq!(fixture.alert_count(COVERAGE_DEGRADED), 0);
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_words_comes_into_charge_at_once_and_counts_go_on() {
-    let fixture = Fixture::start(&rules(3), RolloutLimits::default()).await;
+async fn metadata_change_is_promoted_immediately_keeping_counts() {
+    let fixture = NodeFixture::start(&knock_rules(3), RolloutLimits::default()).await;
     let now_ms = fixture.now_ms();
     fixture.ingest((0..2).map(|n| knock("a", now_ms + n))).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    fixture.change_rules(&rules(3).replace("name: knocks", "name: knocks\nlevel: critical"));
+    fixture.change_rules(&knock_rules(3).replace("name: knocks", "name: knocks\nlevel: critical"));
     tokio::time::sleep(Duration::from_secs(5)).await;
     fixture.ingest([knock("a", now_ms + 2)]).await;
-    fixture.until(|fixture| fixture.alerts_of("knocks") == 1).await;
+    fixture.wait_until(|fixture| fixture.alert_count("knocks") == 1).await;
     assert_eq!(fixture.alerts()[0].severity, detection::Severity::Critical);
     tokio::time::sleep(Duration::from_secs(2)).await;
     let events = fixture.node.metrics.detection.with_label_values(&["0", "matches"]);
@@ -147,83 +154,98 @@ async fn a_change_of_words_comes_into_charge_at_once_and_counts_go_on() {
     fixture.stop().await;
 }
 
-fn report(fixture: &Fixture) -> Option<ShardReport> {
+fn shard_report(fixture: &NodeFixture) -> Option<ShardReport> {
     fixture.topics.detection.status_without_streams().unwrap().shards.remove(0).report
 }
 
 #[tokio::test(start_paused = true)]
-async fn how_a_shard_does_is_told_with_its_rules_on_trial_and_what_waits() {
-    let fixture =
-        Fixture::start(&rules(3), RolloutLimits { shadow_ms: 60_000, alerts_free: 1, ..RolloutLimits::default() })
-            .await;
+async fn shard_status_reports_rollout_and_lag() {
+    let fixture = NodeFixture::start(
+        &knock_rules(3),
+        RolloutLimits { shadow_ms: 60_000, alerts_free: 1, ..RolloutLimits::default() },
+    )
+    .await;
     fixture
-        .until(|fixture| report(fixture).is_some_and(|report| report.has_same_rules && report.phase == "steady"))
+        .wait_until(|fixture| {
+            shard_report(fixture).is_some_and(|report| report.has_same_rules && report.phase == "steady")
+        })
         .await;
     let now_ms = fixture.now_ms();
     fixture.ingest((0..2).map(|n| knock("a", now_ms + n))).await;
     fixture
-        .until(|fixture| report(fixture).is_some_and(|report| report.counts["matches"] == 2 && report.keys == 1))
+        .wait_until(|fixture| {
+            shard_report(fixture).is_some_and(|report| report.counts["matches"] == 2 && report.keys == 1)
+        })
         .await;
     // New rules without a forecast.
-    fixture.rules.send_modify(|now| (now.rules, now.forecast) = (rules_of(&rules(1)), None));
-    let on_trial = |fixture: &Fixture| report(fixture).and_then(|report| report.trial);
-    fixture.until(|fixture| on_trial(fixture).is_some_and(|trial| trial.new == 1)).await;
+    fixture.rules.send_modify(|snapshot| (snapshot.rules, snapshot.forecast) = (parse_rules(&knock_rules(1)), None));
+    let current_rollout = |fixture: &NodeFixture| shard_report(fixture).and_then(|report| report.trial);
+    fixture.wait_until(|fixture| current_rollout(fixture).is_some_and(|rollout| rollout.new == 1)).await;
     fixture.ingest((0..3).map(|n| knock(&format!("b{n}"), now_ms + 2 + n))).await;
-    fixture.until(|fixture| on_trial(fixture).is_some_and(|trial| trial.events > 0 && trial.rules[0].alerts > 1)).await;
-    fixture.until(|fixture| !load_examples(&fixture.node, 0).unwrap().is_empty()).await;
+    fixture
+        .wait_until(|fixture| {
+            current_rollout(fixture).is_some_and(|rollout| rollout.events > 0 && rollout.rules[0].alerts > 1)
+        })
+        .await;
+    fixture.wait_until(|fixture| !load_examples(&fixture.node, 0).unwrap().is_empty()).await;
     let examples = load_examples(&fixture.node, 0).unwrap();
     assert!(examples.len() == 1 && examples["knocks"][0].events == 1, "{examples:?}");
-    let trial = on_trial(&fixture).unwrap();
-    let told = fixture.topics.detection.full_status().await.unwrap();
-    assert_eq!((trial.is_foretold, trial.rules[0].rule.as_str(), trial.rules[0].allowed), (false, "knocks", None));
-    let shard = &told.shards[0];
+    let rollout = current_rollout(&fixture).unwrap();
+    let status = fixture.topics.detection.full_status().await.unwrap();
+    assert_eq!(
+        (rollout.is_foretold, rollout.rules[0].rule.as_str(), rollout.rules[0].allowed),
+        (false, "knocks", None)
+    );
+    let shard = &status.shards[0];
     assert_eq!((shard.node.as_deref(), shard.report.as_ref().unwrap().phase.as_str()), (Some("eu-1"), "shadow"));
     let events = shard.streams.iter().find(|stream| stream.stream == "events/eu").unwrap();
     assert_eq!((events.head, events.behind, events.behind_ms), (5, 0, None));
     // The rules raise more alerts than expected.
-    fixture.change_rules(&rules(1));
-    fixture.until(|fixture| report(fixture).is_some_and(|report| report.rejected.is_some())).await;
-    let rejected = report(&fixture).unwrap().rejected.unwrap();
+    fixture.change_rules(&knock_rules(1));
+    fixture.wait_until(|fixture| shard_report(fixture).is_some_and(|report| report.rejected.is_some())).await;
+    let rejected = shard_report(&fixture).unwrap().rejected.unwrap();
     assert!(rejected.why.contains("knocks") && rejected.rules == ["knocks"], "{rejected:?}");
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn rules_are_listed_with_how_each_stands() {
-    let fixture = Fixture::start(&rules(3), RolloutLimits { shadow_ms: 60_000, ..RolloutLimits::default() }).await;
-    let phases = |fixture: &Fixture| {
+async fn rule_list_shows_rollout_phase() {
+    let fixture =
+        NodeFixture::start(&knock_rules(3), RolloutLimits { shadow_ms: 60_000, ..RolloutLimits::default() }).await;
+    let phases = |fixture: &NodeFixture| {
         let filter = RuleFilter { page: api::types::PageBounds { limit: 10, after: None } };
         let list = fixture.topics.detection.rule_list(None, &filter).unwrap();
         list.rules.into_iter().map(|rule| (rule.id, rule.kind, rule.status)).collect::<Vec<_>>()
     };
-    let are = |status: [&str; 2]| {
+    let expected = |status: [&str; 2]| {
         let [knock, knocks] = status.map(str::to_owned);
         vec![("knock".to_owned(), "rule".to_owned(), knock), ("knocks".into(), "event_count".into(), knocks)]
     };
-    assert_eq!(phases(&fixture), are(["not known to all shards yet"; 2]));
-    fixture.until(|fixture| phases(fixture) == are(["in charge"; 2])).await;
-    fixture.change_rules(&rules(4));
-    fixture.until(|fixture| phases(fixture) == are(["in charge", "on trial in shadow"])).await;
-    fixture.until(|fixture| phases(fixture) == are(["in charge", "in charge, and watched"])).await;
+    assert_eq!(phases(&fixture), expected(["not known to all shards yet"; 2]));
+    fixture.wait_until(|fixture| phases(fixture) == expected(["in charge"; 2])).await;
+    fixture.change_rules(&knock_rules(4));
+    fixture.wait_until(|fixture| phases(fixture) == expected(["in charge", "on trial in shadow"])).await;
+    fixture.wait_until(|fixture| phases(fixture) == expected(["in charge", "in charge, and watched"])).await;
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_no_archive_is_kept_nothing_is_expected_and_new_rules_come_into_charge() {
-    let fixture = Fixture::start(&rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
-    fixture.until(|fixture| report(fixture).is_some()).await;
-    let tell = fixture.rules.clone();
-    let rules_now = fixture.rules.subscribe();
-    let telling =
-        tokio::spawn(siem::detection::reload::run_forecasts(tell, rules_now, Arc::clone(&fixture.topics.search)));
-    fixture.rules.send_modify(|now| (now.rules, now.forecast) = (rules_of(&rules(2)), None));
-    fixture.until(|fixture| report(fixture).is_some_and(|report| report.phase == "watched")).await;
-    telling.abort();
+async fn new_rules_are_promoted_without_archive() {
+    let fixture =
+        NodeFixture::start(&knock_rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
+    fixture.wait_until(|fixture| shard_report(fixture).is_some()).await;
+    let sender = fixture.rules.clone();
+    let receiver = fixture.rules.subscribe();
+    let forecasting =
+        tokio::spawn(siem::detection::reload::run_forecasts(sender, receiver, Arc::clone(&fixture.topics.search)));
+    fixture.rules.send_modify(|snapshot| (snapshot.rules, snapshot.forecast) = (parse_rules(&knock_rules(2)), None));
+    fixture.wait_until(|fixture| shard_report(fixture).is_some_and(|report| report.phase == "watched")).await;
+    forecasting.abort();
     fixture.stop().await;
 }
 
 /// Returns a rule that raises an alert about an operation in the platform's own audit log.
-fn own(rule: &str, operation: &str) -> String {
+fn audit_rule(rule: &str, operation: &str) -> String {
     format!(
         "---\ntitle: Own\nname: {rule}\nlogsource: {{product: holdfast}}\n\
          detection: {{s: {{api.operation: {operation}}}, condition: s}}\n"
@@ -231,54 +253,54 @@ fn own(rule: &str, operation: &str) -> String {
 }
 
 /// Returns the entries of the region's audit log that contain the given text.
-fn entries(fixture: &Fixture, what: &str) -> Vec<(u64, Vec<u8>)> {
-    let space = fixture.node.home_group().machine.read_store();
-    let leaves = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
+fn audit_entries(fixture: &NodeFixture, text: &str) -> Vec<(u64, Vec<u8>)> {
+    let state_store = fixture.node.home_group().machine.read_store();
+    let leaves = state_store.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
     let leaves = leaves.into_iter().map(|(key, leaf)| (u64::from_be_bytes(key.try_into().unwrap()), leaf));
-    leaves.filter(|(_, leaf)| String::from_utf8_lossy(leaf).contains(what)).collect()
+    leaves.filter(|(_, leaf)| String::from_utf8_lossy(leaf).contains(text)).collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn entries_of_an_audit_log_that_are_missing_are_told_once() {
-    let fixture = Fixture::start(&rules(2), RolloutLimits::default()).await;
+async fn audit_log_gap_is_reported_once() {
+    let fixture = NodeFixture::start(&knock_rules(2), RolloutLimits::default()).await;
     fixture.ingest([knock("a", fixture.now_ms())]).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(entries(&fixture, "audit.gap"), []);
+    assert_eq!(audit_entries(&fixture, "audit.gap"), []);
     // Simulates that the entries in between were removed.
-    let (last, leaf) = entries(&fixture, "").pop().unwrap();
+    let (last, leaf) = audit_entries(&fixture, "").pop().unwrap();
     let mut batch = Batch::default();
     batch.put(keys::AUDIT_LEAF, keys::number(last + 1_000), leaf);
     fixture.node.home_group().machine.read_store().write(batch).unwrap();
-    fixture.until(|fixture| !entries(fixture, "audit.gap").is_empty()).await;
+    fixture.wait_until(|fixture| !audit_entries(fixture, "audit.gap").is_empty()).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(entries(&fixture, "audit.gap").len(), 1);
+    assert_eq!(audit_entries(&fixture, "audit.gap").len(), 1);
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_a_rule_detects_no_more_is_told() {
-    let own = own("disabled", "rule.disable");
+async fn disabled_rule_is_audited() {
+    let extra_rule = audit_rule("disabled", "rule.disable");
     let limits = RolloutLimits { shadow_ms: 1_000, ..RolloutLimits::default() };
-    let fixture = Fixture::start(&(rules(2) + &own), limits).await;
+    let fixture = NodeFixture::start(&(knock_rules(2) + &extra_rule), limits).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    fixture.change_rules(&(rules(3) + &own));
+    fixture.change_rules(&(knock_rules(3) + &extra_rule));
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(fixture.alerts_of("disabled"), 0, "a rule that changes is still there");
-    fixture.change_rules(&(rules(3).replace("name: knocks", "name: knocks\nshadow: true") + &own));
-    fixture.until(|fixture| fixture.alerts_of("disabled") == 1).await;
+    assert_eq!(fixture.alert_count("disabled"), 0, "a rule that changes is still there");
+    fixture.change_rules(&(knock_rules(3).replace("name: knocks", "name: knocks\nshadow: true") + &extra_rule));
+    fixture.wait_until(|fixture| fixture.alert_count("disabled") == 1).await;
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_logs_in_from_two_countries_or_is_at_a_door_in_another_is_noticed() {
+async fn impossible_travel_and_presence_raise_alerts() {
     let list = tempfile::NamedTempFile::with_suffix(".csv").unwrap();
     std::fs::write(&list, "network,country\n198.51.100.0/24,DE\n203.0.113.0/24,\"F\"\"R\"\n").unwrap();
-    let furniture = FixtureOptions {
-        rules: rules_of(include_str!("../../../../cluster/rules/presence.yml")),
+    let options = FixtureOptions {
+        rules: parse_rules(include_str!("../../../../cluster/rules/presence.yml")),
         addresses: Some(Arc::new(CountryLookup::open(list.path()).unwrap())),
         ..FixtureOptions::default()
     };
-    let fixture = Fixture::with_options(furniture).await;
+    let fixture = NodeFixture::with_options(options).await;
     for (user, address) in [
         ("ann", "198.51.100.7"),
         ("bob", "198.51.100.8"),
@@ -303,13 +325,13 @@ async fn who_logs_in_from_two_countries_or_is_at_a_door_in_another_is_noticed() 
             )
         }))
         .await;
-    fixture.until(|fixture| fixture.alerts_of("own_impossible_presence") > 0).await;
-    let concerned = |rule: &str| {
+    fixture.wait_until(|fixture| fixture.alert_count("own_impossible_presence") > 0).await;
+    let alerted_users = |rule: &str| {
         let alerts = fixture.alerts().into_iter().filter(|alert| &*alert.rule.id == rule);
         alerts.map(|alert| alert.group_key["user.name"].clone()).collect::<BTreeSet<_>>()
     };
-    assert_eq!(concerned("impossible_travel"), BTreeSet::from(["ann".to_owned()]));
-    assert_eq!(concerned("own_impossible_presence"), BTreeSet::from(["ann".to_owned()]));
-    assert_eq!(concerned("impossible_presence"), BTreeSet::new());
+    assert_eq!(alerted_users("impossible_travel"), BTreeSet::from(["ann".to_owned()]));
+    assert_eq!(alerted_users("own_impossible_presence"), BTreeSet::from(["ann".to_owned()]));
+    assert_eq!(alerted_users("impossible_presence"), BTreeSet::new());
     fixture.stop().await;
 }

@@ -1,6 +1,6 @@
 //! A test environment: one node of one region in memory, with a logged-in analyst and sinks.
 
-use super::fixture::{self, FixtureOptions, account, until};
+use super::fixture::{self, FixtureOptions, new_account, wait_for};
 use crate::Topics;
 use api::types::{Precondition, Requester};
 use async_trait::async_trait;
@@ -17,46 +17,46 @@ use siem::types::{ApplyPolicy, IncidentAction, IncidentView};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-type ApiResult = Result<(), SinkError>;
+type DeliveryResult = Result<(), SinkError>;
 
-type Script = Box<dyn FnMut(&Notification) -> ApiResult + Send>;
+type RespondFn = Box<dyn FnMut(&Notification) -> DeliveryResult + Send>;
 
 /// A sink whose responses the test sets.
-pub(super) struct Scripted {
+pub(super) struct ScriptedSink {
     name: &'static str,
-    calls: bool,
-    answer: Mutex<Script>,
-    taken: Mutex<Vec<Notification>>,
+    can_page: bool,
+    respond: Mutex<RespondFn>,
+    accepted: Mutex<Vec<Notification>>,
 }
 
-impl Scripted {
+impl ScriptedSink {
     pub(super) fn new(
         name: &'static str,
-        answer: impl FnMut(&Notification) -> ApiResult + Send + 'static,
+        respond: impl FnMut(&Notification) -> DeliveryResult + Send + 'static,
     ) -> Arc<Self> {
-        let answer: Script = Box::new(answer);
-        Arc::new(Self { name, calls: true, answer: Mutex::new(answer), taken: Mutex::default() })
+        let respond: RespondFn = Box::new(respond);
+        Arc::new(Self { name, can_page: true, respond: Mutex::new(respond), accepted: Mutex::default() })
     }
     /// Creates a sink that accepts every notification and reaches no person.
     pub(super) fn file() -> Arc<Self> {
-        let answer: Script = Box::new(|_| Ok(()));
-        Arc::new(Self { name: "file", calls: false, answer: Mutex::new(answer), taken: Mutex::default() })
+        let respond: RespondFn = Box::new(|_| Ok(()));
+        Arc::new(Self { name: "file", can_page: false, respond: Mutex::new(respond), accepted: Mutex::default() })
     }
-    pub(super) fn answers(&self, answer: impl FnMut(&Notification) -> ApiResult + Send + 'static) {
-        *self.answer.lock() = Box::new(answer);
+    pub(super) fn respond_with(&self, respond: impl FnMut(&Notification) -> DeliveryResult + Send + 'static) {
+        *self.respond.lock() = Box::new(respond);
     }
     /// Returns the accepted notifications about a topic.
-    pub(super) fn taken(&self, topic: Topic) -> Vec<Notification> {
-        self.taken.lock().iter().filter(|notice| notice.topic == topic).cloned().collect()
+    pub(super) fn accepted(&self, topic: Topic) -> Vec<Notification> {
+        self.accepted.lock().iter().filter(|notification| notification.topic == topic).cloned().collect()
     }
     /// Returns the recipients of the accepted pages, in order.
-    pub(super) fn called(&self) -> Vec<String> {
-        self.taken(Topic::Page).into_iter().flat_map(|notice| notice.to).collect()
+    pub(super) fn paged_recipients(&self) -> Vec<String> {
+        self.accepted(Topic::Page).into_iter().flat_map(|notification| notification.to).collect()
     }
 }
 
 #[async_trait]
-impl Sink for Scripted {
+impl Sink for ScriptedSink {
     fn name(&self) -> &str {
         self.name
     }
@@ -64,50 +64,51 @@ impl Sink for Scripted {
         true
     }
     fn can_page(&self) -> bool {
-        self.calls
+        self.can_page
     }
-    async fn deliver(&self, notices: &[Notification]) -> (usize, ApiResult) {
-        for (index, notice) in notices.iter().enumerate() {
-            if let Err(refused) = (self.answer.lock())(notice) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, DeliveryResult) {
+        for (index, notification) in notifications.iter().enumerate() {
+            if let Err(refused) = (self.respond.lock())(notification) {
                 return (index, Err(refused));
             }
-            self.taken.lock().push(notice.clone());
+            self.accepted.lock().push(notification.clone());
         }
-        (notices.len(), Ok(()))
+        (notifications.len(), Ok(()))
     }
 }
 
 /// A running node.
-pub(super) struct Fixture {
+pub(super) struct SocFixture {
     pub(super) node: Arc<Node>,
     pub(super) topics: Arc<Topics>,
-    pub(super) who: Requester,
-    _fixture: fixture::Fixture,
+    pub(super) requester: Requester,
+    _fixture: fixture::NodeFixture,
 }
 
-impl Fixture {
+impl SocFixture {
     pub(super) async fn start(sinks: Vec<Arc<dyn Sink>>) -> Self {
-        let first = Some(account("carol", TenantId::PLATFORM, &[Role::Soc, Role::Auditor]));
+        let first_account = Some(new_account("carol", TenantId::PLATFORM, &[Role::Soc, Role::Auditor]));
         let fixture =
-            fixture::Fixture::with_options(FixtureOptions { sinks, first, ..FixtureOptions::default() }).await;
+            fixture::NodeFixture::with_options(FixtureOptions { sinks, first_account, ..FixtureOptions::default() })
+                .await;
         let node = Arc::clone(&fixture.node);
-        until("the cluster is set up", async || {
+        wait_for("the cluster is set up", async || {
             (!node.control().session_keys.is_empty() && node.home_group().group.is_leader()).then_some(())
         })
         .await;
-        let who = fixture.log_in("carol").await;
-        Self { node, topics: Arc::clone(&fixture.topics), who, _fixture: fixture }
+        let requester = fixture.log_in("carol").await;
+        Self { node, topics: Arc::clone(&fixture.topics), requester, _fixture: fixture }
     }
 
-    pub(super) async fn policy(&self, text: &str) -> Vec<String> {
+    pub(super) async fn apply_policy(&self, text: &str) -> Vec<String> {
         let request = ApplyPolicy { text: text.into(), why: None };
-        let known = Precondition::Differs(Vec::new());
-        let applied = self.topics.incidents.apply_escalation_policy(&self.who, request, known).await;
+        let precondition = Precondition::Differs(Vec::new());
+        let applied = self.topics.incidents.apply_escalation_policy(&self.requester, request, precondition).await;
         applied.unwrap().warnings
     }
 
     /// Stores an alert about a user, and returns the incident that it joins.
-    pub(super) async fn happens(&self, number: u8, user: &str, severity: Severity) -> IncidentId {
+    pub(super) async fn raise_alert(&self, number: u8, user: &str, severity: Severity) -> IncidentId {
         let now_ms = self.node.now_ms();
         let entity = Entity { kind: EntityKind::User, name: user.into() };
         let event = EventSummary {
@@ -130,29 +131,29 @@ impl Fixture {
             .store_json(platform::ALERTS, alert.id.to_string(), WriteCondition::Absent, &alert, draft)
             .await
             .unwrap();
-        until("the alert is filed", async || {
+        wait_for("the alert is filed", async || {
             self.topics.incidents.cache.read(|engine| engine.incidents().incident_of_alert(alert.id)).await.unwrap()
         })
         .await
     }
 
-    pub(super) async fn operation(&self, id: IncidentId, action: IncidentAction) -> IncidentView {
+    pub(super) async fn act(&self, id: IncidentId, action: IncidentAction) -> IncidentView {
         self.try_act(id, action).await.unwrap()
     }
 
     pub(super) async fn try_act(&self, id: IncidentId, action: IncidentAction) -> api::ApiResult<IncidentView> {
         let id = id.to_string();
-        self.topics.incidents.act_on_incident(&self.who, &id, action, Precondition::Unstated).await
+        self.topics.incidents.act_on_incident(&self.requester, &id, action, Precondition::Unstated).await
     }
 
     /// Returns the texts of an incident's history entries of one kind.
-    pub(super) async fn operations(&self, id: IncidentId, kind: &str) -> Vec<String> {
-        let view = self.topics.incidents.get_incident(&self.who, &id.to_string()).await.unwrap();
-        view.history.into_iter().filter(|note| note.act == kind).map(|note| note.text).collect()
+    pub(super) async fn history_texts(&self, id: IncidentId, kind: &str) -> Vec<String> {
+        let view = self.topics.incidents.get_incident(&self.requester, &id.to_string()).await.unwrap();
+        view.history.into_iter().filter(|entry| entry.act == kind).map(|entry| entry.text).collect()
     }
 
     /// Returns the number of pages with the given outcome.
-    pub(super) fn pages(&self, what: &str) -> u64 {
-        self.node.metrics.pages.with_label_values(&[what]).get()
+    pub(super) fn page_count(&self, outcome: &str) -> u64 {
+        self.node.metrics.pages.with_label_values(&[outcome]).get()
     }
 }

@@ -1,7 +1,7 @@
 //! Tests that sinks receive every revision of a ticket, even after concurrent changes.
 
-use super::fixture::until;
-use super::soc::{Fixture, Scripted};
+use super::fixture::wait_for;
+use super::soc::{ScriptedSink, SocFixture};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Etag, Precondition};
@@ -12,85 +12,93 @@ use siem::types::{ChangeTicket, NewTicket, NotificationSelection, TicketSync, Ti
 use std::sync::Arc;
 use std::time::Duration;
 
-impl Fixture {
-    async fn ticket(&self) -> TicketView {
-        let incident = self.happens(1, "mallory", Severity::High).await.to_string();
+impl SocFixture {
+    async fn open_ticket(&self) -> TicketView {
+        let incident = self.raise_alert(1, "mallory", Severity::High).await.to_string();
         let queue = "jira".to_owned();
         let description = String::new();
         let request = NewTicket { incident, queue, title: None, description };
-        self.topics.incidents.open_ticket(&self.who, request).await.unwrap()
+        self.topics.incidents.open_ticket(&self.requester, request).await.unwrap()
     }
 
-    async fn remark(&self, id: &str, text: &str, precondition: Precondition) -> ApiResult<TicketView> {
+    async fn comment(&self, id: &str, text: &str, precondition: Precondition) -> ApiResult<TicketView> {
         let request = ChangeTicket { comment: Some(text.into()), ..ChangeTicket::default() };
-        self.topics.incidents.change_ticket(&self.who, id, request, precondition).await
+        self.topics.incidents.change_ticket(&self.requester, id, request, precondition).await
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_changes_at_once_are_told_together_and_only_one_was_made_to_what_both_saw() {
-    let jira = Scripted::new("jira", |_| Ok(()));
-    let fixture = Fixture::start(vec![Arc::clone(&jira) as Arc<dyn Sink>]).await;
-    let ticket = fixture.ticket().await;
-    let as_seen = || Precondition::Matches(vec![Etag::new("1".to_owned()).unwrap()]);
-    let (one, other) =
-        tokio::join!(fixture.remark(&ticket.id, "one", as_seen()), fixture.remark(&ticket.id, "other", as_seen()));
-    assert_eq!([one.is_ok(), other.is_ok()].into_iter().filter(|done| *done).count(), 1);
-    assert!(
-        [one, other].into_iter().filter_map(Result::err).all(|why| matches!(why, Problem::PreconditionFailed { .. }))
+async fn concurrent_changes_deliver_each_revision_once() {
+    let jira = ScriptedSink::new("jira", |_| Ok(()));
+    let fixture = SocFixture::start(vec![Arc::clone(&jira) as Arc<dyn Sink>]).await;
+    let ticket = fixture.open_ticket().await;
+    let if_revision_1 = || Precondition::Matches(vec![Etag::new("1".to_owned()).unwrap()]);
+    let (first, second) = tokio::join!(
+        fixture.comment(&ticket.id, "one", if_revision_1()),
+        fixture.comment(&ticket.id, "other", if_revision_1())
     );
-    let all = (0..8).map(|number| {
+    assert_eq!([first.is_ok(), second.is_ok()].into_iter().filter(|is_ok| *is_ok).count(), 1);
+    assert!(
+        [first, second]
+            .into_iter()
+            .filter_map(Result::err)
+            .all(|error| matches!(error, Problem::PreconditionFailed { .. }))
+    );
+    let comments = (0..8).map(|number| {
         let fixture = &fixture;
         let id = &ticket.id;
-        async move { fixture.remark(id, &number.to_string(), Precondition::Unstated).await.unwrap() }
+        async move { fixture.comment(id, &number.to_string(), Precondition::Unstated).await.unwrap() }
     });
-    futures::future::join_all(all).await;
-    let told = until("the last revision is delivered", async || {
-        let told = jira.taken(Topic::Ticket);
-        told.iter().any(|notice| notice.key.contains("/10-")).then_some(told)
+    futures::future::join_all(comments).await;
+    let delivered = wait_for("the last revision is delivered", async || {
+        let delivered = jira.accepted(Topic::Ticket);
+        delivered.iter().any(|notification| notification.key.contains("/10-")).then_some(delivered)
     });
-    let told = told.await;
-    assert_eq!(told.len(), 10, "each revision once");
-    let last: serde_json::Value = serde_json::from_str(&told.last().unwrap().body).unwrap();
+    let delivered = delivered.await;
+    assert_eq!(delivered.len(), 10, "each revision once");
+    let last: serde_json::Value = serde_json::from_str(&delivered.last().unwrap().body).unwrap();
     assert_eq!((last["revision"].as_u64(), last["comments"].as_array().map(Vec::len)), (Some(10), Some(9)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sink_that_never_answers_does_not_hide_behind_one_that_did() {
-    let jira = Scripted::new("jira", |_| Ok(()));
-    let silent = Scripted::new("silent", |_| Err(pipeline::sink::SinkError::Temporary("nothing is heard".into())));
-    let fixture = Fixture::start([&jira, &silent].map(|sink| Arc::clone(sink) as Arc<dyn Sink>).into()).await;
-    let id = fixture.ticket().await.id;
-    let seen = async || fixture.topics.incidents.get_ticket(&fixture.who, &id).await.unwrap();
-    until("jira has accepted it", async || seen().await.sinks.iter().any(|one| one.sink == "jira").then_some(())).await;
-    assert_eq!(seen().await.sync, TicketSync::Pending);
+async fn ticket_stays_pending_until_all_sinks_accept() {
+    let jira = ScriptedSink::new("jira", |_| Ok(()));
+    let silent = ScriptedSink::new("silent", |_| Err(pipeline::sink::SinkError::Temporary("nothing is heard".into())));
+    let fixture = SocFixture::start([&jira, &silent].map(|sink| Arc::clone(sink) as Arc<dyn Sink>).into()).await;
+    let id = fixture.open_ticket().await.id;
+    let current = async || fixture.topics.incidents.get_ticket(&fixture.requester, &id).await.unwrap();
+    wait_for("jira has accepted it", async || {
+        current().await.sinks.iter().any(|state| state.sink == "jira").then_some(())
+    })
+    .await;
+    assert_eq!(current().await.sync, TicketSync::Pending);
     let retry = ChangeTicket { retry: true, ..ChangeTicket::default() };
-    let again = fixture.topics.incidents.change_ticket(&fixture.who, &id, retry, Precondition::Unstated).await;
-    assert_eq!(again.unwrap().revision, 2, "a pending ticket can be sent again");
-    silent.answers(|_| Ok(()));
-    until("both sinks have accepted it", async || (seen().await.sync == TicketSync::Sent).then_some(())).await;
+    let retried = fixture.topics.incidents.change_ticket(&fixture.requester, &id, retry, Precondition::Unstated).await;
+    assert_eq!(retried.unwrap().revision, 2, "a pending ticket can be sent again");
+    silent.respond_with(|_| Ok(()));
+    wait_for("both sinks have accepted it", async || (current().await.sync == TicketSync::Sent).then_some(())).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revision_that_is_taken_late_does_not_take_the_letter_of_a_newer_one_with_it() {
-    let jira = Scripted::new("jira", |_| Ok(()));
-    let fixture = Fixture::start(vec![Arc::clone(&jira) as Arc<dyn Sink>]).await;
-    jira.answers(|notice| match notice.topic {
-        Topic::Ticket if notice.key.contains("/1-") => Err(SinkError::Temporary("busy".into())),
+async fn late_delivery_keeps_newer_rejected_revision() {
+    let jira = ScriptedSink::new("jira", |_| Ok(()));
+    let fixture = SocFixture::start(vec![Arc::clone(&jira) as Arc<dyn Sink>]).await;
+    jira.respond_with(|notification| match notification.topic {
+        Topic::Ticket if notification.key.contains("/1-") => Err(SinkError::Temporary("busy".into())),
         Topic::Ticket => Err(SinkError::Permanent("no such field".into())),
         _ => Ok(()),
     });
-    let id = fixture.ticket().await.id;
-    fixture.remark(&id, "more", Precondition::Unstated).await.unwrap();
+    let id = fixture.open_ticket().await.id;
+    fixture.comment(&id, "more", Precondition::Unstated).await.unwrap();
     let letters = || load_rejected(&fixture.node, Some("jira")).unwrap();
-    until("the second is refused", async || (letters().len() == 1).then_some(())).await;
-    jira.answers(|_| Ok(()));
-    until("the first is accepted", async || (jira.taken(Topic::Ticket).len() == 1).then_some(())).await;
+    wait_for("the second is refused", async || (letters().len() == 1).then_some(())).await;
+    jira.respond_with(|_| Ok(()));
+    wait_for("the first is accepted", async || (jira.accepted(Topic::Ticket).len() == 1).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(letters().iter().all(|letter| letter.key.contains("/2-")) && letters().len() == 1);
-    let chosen = NotificationSelection { sink: "jira".into(), keys: None };
-    assert_eq!(fixture.topics.incidents.replay_notifications(&fixture.who, chosen).await.unwrap().count, 1);
-    let sync = async || fixture.topics.incidents.get_ticket(&fixture.who, &id).await.unwrap().sync;
-    until("the ticket is in sync", async || (sync().await == TicketSync::Sent).then_some(())).await;
-    until("the letter is gone", async || letters().is_empty().then_some(())).await;
+    let selection = NotificationSelection { sink: "jira".into(), keys: None };
+    assert_eq!(fixture.topics.incidents.replay_notifications(&fixture.requester, selection).await.unwrap().count, 1);
+    let sync = async || fixture.topics.incidents.get_ticket(&fixture.requester, &id).await.unwrap().sync;
+    wait_for("the ticket is in sync", async || (sync().await == TicketSync::Sent).then_some(())).await;
+    wait_for("the letter is gone", async || letters().is_empty().then_some(())).await;
 }

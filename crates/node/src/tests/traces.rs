@@ -1,6 +1,6 @@
 //! Tests of the spans of requests.
 
-use super::shop::Shop;
+use super::table_fixture::TableFixture;
 use crate::host::telemetry::span_layer;
 use crate::http::{ROUTES, router};
 use api::relay::{RelayError, RelayedRequest, RelayedResponse, TenantLocation};
@@ -19,13 +19,13 @@ use tracing::{Dispatch, Span};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
-const CLIENT_SPAN: &str = "00f067aa0ba902b7";
+const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+const CLIENT_SPAN_ID: &str = "00f067aa0ba902b7";
 
 #[derive(Clone, Debug, Default)]
-struct Collector(Arc<Mutex<Vec<SpanData>>>);
+struct SpanCollector(Arc<Mutex<Vec<SpanData>>>);
 
-impl SpanExporter for Collector {
+impl SpanExporter for SpanCollector {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         self.0.lock().extend(batch);
         Ok(())
@@ -33,13 +33,13 @@ impl SpanExporter for Collector {
 }
 
 /// The gateway of a node without tenants, which relays their requests to a holder.
-struct Relaying {
+struct RelayingGateway {
     holder: Router,
     gateway: Arc<dyn Gateway>,
 }
 
 #[async_trait::async_trait]
-impl Gateway for Relaying {
+impl Gateway for RelayingGateway {
     fn monotonic(&self) -> Duration {
         self.gateway.monotonic()
     }
@@ -69,29 +69,30 @@ impl Gateway for Relaying {
 }
 
 fn attribute(span: &SpanData, key: &str) -> String {
-    let found = span.attributes.iter().find(|attribute| attribute.key.as_str() == key);
-    found.map(|attribute| attribute.value.to_string()).unwrap_or_default()
+    let matching = span.attributes.iter().find(|attribute| attribute.key.as_str() == key);
+    matching.map(|attribute| attribute.value.to_string()).unwrap_or_default()
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_request_has_a_span_and_a_trace_goes_on_across_a_relay() {
-    let collector = Collector::default();
+async fn trace_continues_across_relay() {
+    let collector = SpanCollector::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(collector.clone()).build();
     // With only one subscriber in the process, a span that another test's thread reaches first is disabled for all.
-    let _second = Dispatch::new(tracing_subscriber::registry().with(LevelFilter::OFF));
-    let _default = tracing::subscriber::set_default(tracing_subscriber::registry().with(span_layer(&provider)));
-    let shop = Shop::start(None).await;
-    let (holder, gateway) = router(&shop.topics, AllowedOrigins::default());
-    let relaying = ROUTES.router(&shop.topics, Arc::new(Relaying { holder, gateway }), AllowedOrigins::default());
+    let _other_subscriber = Dispatch::new(tracing_subscriber::registry().with(LevelFilter::OFF));
+    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(span_layer(&provider)));
+    let fixture = TableFixture::start(None).await;
+    let (holder, gateway) = router(&fixture.topics, AllowedOrigins::default());
+    let relaying =
+        ROUTES.router(&fixture.topics, Arc::new(RelayingGateway { holder, gateway }), AllowedOrigins::default());
     let send = async |method: &str, path: &str, flags: &str| {
         let request = Request::builder()
             .method(method)
             .uri(path)
-            .header("authorization", format!("Bearer {}", shop.who.caller.bearer.as_deref().unwrap()))
+            .header("authorization", format!("Bearer {}", fixture.requester.caller.bearer.as_deref().unwrap()))
             .header("content-type", "application/json")
             .header("if-none-match", "*")
-            .header("traceparent", format!("00-{TRACE}-{CLIENT_SPAN}-{flags}"))
-            .extension(ClientAddress(shop.who.caller.address));
+            .header("traceparent", format!("00-{TRACE_ID}-{CLIENT_SPAN_ID}-{flags}"))
+            .extension(ClientAddress(fixture.requester.caller.address));
         let body = if method == "PUT" { r#"{"fields": {"name": "marked value"}}"# } else { "" };
         collector.0.lock().clear();
         let response = relaying.clone().oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();
@@ -101,13 +102,13 @@ async fn every_request_has_a_span_and_a_trace_goes_on_across_a_relay() {
     };
 
     let (response, spans) = send("PUT", "/v1/tenants/acme/tables/people/records/marked-key", "01").await;
-    let [write, served, arrived] = &spans[..] else { panic!("{response:?}: {spans:?}") };
-    assert!(spans.iter().all(|span| span.span_context.trace_id().to_string() == TRACE));
-    assert_eq!(arrived.parent_span_id.to_string(), CLIENT_SPAN);
-    assert_eq!(served.parent_span_id, arrived.span_context.span_id());
-    assert_eq!((&*write.name, write.parent_span_id), ("write", served.span_context.span_id()));
-    assert_eq!(attribute(served, "holdfast.tenant"), "acme");
-    for span in [arrived, served] {
+    let [write_span, holder_span, relay_span] = &spans[..] else { panic!("{response:?}: {spans:?}") };
+    assert!(spans.iter().all(|span| span.span_context.trace_id().to_string() == TRACE_ID));
+    assert_eq!(relay_span.parent_span_id.to_string(), CLIENT_SPAN_ID);
+    assert_eq!(holder_span.parent_span_id, relay_span.span_context.span_id());
+    assert_eq!((&*write_span.name, write_span.parent_span_id), ("write", holder_span.span_context.span_id()));
+    assert_eq!(attribute(holder_span, "holdfast.tenant"), "acme");
+    for span in [relay_span, holder_span] {
         assert_eq!(span.name, "PUT /v1/tenants/{tenant}/tables/{table}/records/{key}");
         assert_eq!(attribute(span, "http.response.status_code"), "201");
         assert_eq!(attribute(span, "holdfast.request"), response.headers()["holdfast-request"].to_str().unwrap());

@@ -48,7 +48,7 @@ pub struct ClusterStatus {
     /// The Raft groups of this node's region; the control group's name is `control`.
     pub groups: Vec<GroupStatus>,
     /// The holders of this region's leased tasks: each task runs on one node at a time.
-    pub duties: Vec<DutyStatus>,
+    pub duties: Vec<LeasedTaskStatus>,
     /// The replication links from other regions, one for each region and group.
     pub links: Vec<LinkStatus>,
     /// The replication between all regions, one link for each direction.
@@ -56,7 +56,7 @@ pub struct ClusterStatus {
     #[schema(required = true)]
     pub region_links: Vec<RegionLink>,
     /// The faults and delays that were found, with their reasons; empty if all is well.
-    pub stuck: Vec<Stuck>,
+    pub stuck: Vec<StuckItem>,
 }
 
 /// A node, queried for this response.
@@ -99,7 +99,8 @@ pub struct GroupStatus {
 
 /// A leased task: work that one node of the region does at a time.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct DutyStatus {
+#[schema(as = DutyStatus)]
+pub struct LeasedTaskStatus {
     /// The task's name: `detect/0`, `desk`, `sink/webhook`, …
     pub duty: String,
     /// The node that holds the lease.
@@ -152,7 +153,8 @@ pub struct RegionLink {
 
 /// Something that is faulty or makes no progress.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct Stuck {
+#[schema(as = Stuck)]
+pub struct StuckItem {
     /// The affected node, region, group, link, clock, backups or recordings.
     pub what: String,
     /// The reason.
@@ -195,12 +197,12 @@ pub struct PartitionHash {
     /// The last applied change from each origin. Regions with equal vectors must have equal hashes.
     pub vector: BTreeMap<String, u64>,
     /// Whether this region may store all data of the partition. If not, the hash covers only a part.
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     #[schema(required = true)]
     pub whole: bool,
 }
 
-const fn yes() -> bool {
+const fn default_true() -> bool {
     true
 }
 

@@ -3,57 +3,57 @@
 //! Hidden fields are texts and the others numbers, so the test knows a field's category without following its names.
 
 mod history;
-mod sight;
+mod leaks;
 
 use crate::fixture;
-use history::History;
+use history::TableHistory;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-const STEPS: usize = 12;
+const STEP_COUNT: usize = 12;
 
 /// Runs the history of a seed, and returns the routes that showed the marker to an account that may see it.
-async fn play(seed: u64) -> Result<BTreeSet<&'static str>, String> {
-    let mut history = Box::pin(History::begin(seed)).await;
-    let checked = async {
-        for _ in 0..STEPS {
+async fn run_seed(seed: u64) -> Result<BTreeSet<&'static str>, String> {
+    let mut history = Box::pin(TableHistory::start(seed)).await;
+    let checks = async {
+        for _ in 0..STEP_COUNT {
             Box::pin(history.step()).await;
-            Box::pin(sight::glance(&mut history)).await?;
+            Box::pin(leaks::check_random_routes(&mut history)).await?;
         }
         history.heal().await;
-        Box::pin(sight::search(&mut history)).await
+        Box::pin(leaks::check_all_routes(&mut history)).await
     };
-    checked.await.map_err(|why| format!("seed {seed}: {why}\n  {}", history.steps.join("\n  ")))
+    checks.await.map_err(|error| format!("seed {seed}: {error}\n  {}", history.steps.join("\n  ")))
 }
 
-fn check(seeds: Range<u64>) {
-    let mut shown = BTreeSet::new();
+fn check_seeds(seeds: Range<u64>) {
+    let mut covered_routes = BTreeSet::new();
     let mut failures = Vec::new();
     for seed in seeds {
-        match fixture::runtime().block_on(play(seed)) {
-            Ok(routes) => shown.extend(routes),
-            Err(why) => failures.push(why),
+        match fixture::runtime().block_on(run_seed(seed)) {
+            Ok(routes) => covered_routes.extend(routes),
+            Err(error) => failures.push(error),
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     // A route that refuses everybody would prove nothing.
-    assert_eq!(shown, sight::routes().collect());
+    assert_eq!(covered_routes, leaks::routes().collect());
 }
 
 // Invariant (access): A category stays with its values through every change of tables and fields.
 #[test]
-fn a_hidden_category_stays_hidden_in_random_histories() {
-    check(0..6);
+fn hidden_category_never_leaks_in_random_histories() {
+    check_seeds(0..6);
 }
 
 mod slow {
     /// `HOLDFAST_CATEGORY_SEEDS=FIRST,COUNT` runs others.
     #[test]
     #[ignore = "slow"]
-    fn a_hidden_category_stays_hidden_in_500_histories() {
+    fn hidden_category_never_leaks_in_500_histories() {
         let seeds = std::env::var_os("HOLDFAST_CATEGORY_SEEDS").unwrap_or("0,500".into());
         let (first, count) = seeds.to_str().unwrap().split_once(',').unwrap();
         let [first, count] = [first, count].map(|number| number.parse::<u64>().unwrap());
-        super::check(first..first + count);
+        super::check_seeds(first..first + count);
     }
 }

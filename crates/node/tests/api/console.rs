@@ -3,12 +3,12 @@
 use crate::fixture::Client;
 
 #[tokio::test(start_paused = true)]
-async fn the_page_and_the_files_that_it_names_need_no_session_and_allow_no_inline_script() {
+async fn console_files_are_public_and_forbid_inline_scripts() {
     let client = Client::start("alice").await.anonymous();
     let page = String::from_utf8(client.get("/console").await.bytes).unwrap();
-    let named: Vec<&str> = page.split('"').filter(|part| part.starts_with('/')).collect();
-    assert_eq!(named.len(), 3, "{page}");
-    for path in named.into_iter().chain(["/console"]) {
+    let asset_paths: Vec<&str> = page.split('"').filter(|part| part.starts_with('/')).collect();
+    assert_eq!(asset_paths.len(), 3, "{page}");
+    for path in asset_paths.into_iter().chain(["/console"]) {
         let response = client.get(path).await;
         assert_eq!(response.status, 200, "{path}");
         let policy = response.header("content-security-policy");
@@ -17,5 +17,5 @@ async fn the_page_and_the_files_that_it_names_need_no_session_and_allow_no_inlin
     for path in ["/", "/console/"] {
         assert_eq!(client.get(path).await.header("location"), "/console");
     }
-    assert_eq!(client.get("/console/package.json").await.kind(), "not-found");
+    assert_eq!(client.get("/console/package.json").await.problem_type(), "not-found");
 }

@@ -1,36 +1,36 @@
 //! Tests that an empty list is never misleading: a filter that cannot match is refused, or explained in a note.
 
 use crate::fixture::Client;
-use crate::globex::{accepted, assert_refused};
+use crate::globex::{assert_refused, expect_ok};
 use identity::{Grant, Role};
 use serde_json::json;
 
 #[tokio::test(start_paused = true)]
-async fn the_audit_log_finds_a_recording_by_its_name_or_says_why_not() {
+async fn audit_log_finds_recording_by_name_or_explains() {
     let alice = Client::start("alice").await;
-    let carol = alice.of("carol");
+    let carol = alice.as_user("carol");
     let bucket = "/v1/tenants/acme/buckets/sound";
-    accepted(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound"})).await);
+    expect_ok(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound"})).await);
     for name in ["calls/1.wav", "calls/2.wav"] {
-        accepted(&alice.post(&format!("{bucket}/recordings"), json!({"name": name, "content": "UklG"})).await);
-        accepted(&alice.get(&format!("{bucket}/recording/content?name={name}")).await);
+        expect_ok(&alice.post(&format!("{bucket}/recordings"), json!({"name": name, "content": "UklG"})).await);
+        expect_ok(&alice.get(&format!("{bucket}/recording/content?name={name}")).await);
     }
     let query = "/v1/audit/entries?table=acme/sound&key=calls/1.wav";
-    let found = accepted(&alice.add_user("aud", "platform", Grant::unrestricted(Role::Auditor)).await.get(query).await);
-    let actions = Vec::from_iter(found["entries"].as_array().unwrap().iter().map(|one| &one["event"]["action"]));
+    let page = expect_ok(&alice.add_user("aud", "platform", Grant::unrestricted(Role::Auditor)).await.get(query).await);
+    let actions = Vec::from_iter(page["entries"].as_array().unwrap().iter().map(|entry| &entry["event"]["action"]));
     assert_eq!(actions, ["recording.listen", "recording.put"]);
 
     // An auditor who also runs the platform sees no values of a tenant, and so no names.
     assert_refused(&carol.get(query).await, 422, "give the id of a version");
-    let anywhere = accepted(&carol.get("/v1/audit/entries?key=calls/1.wav").await);
-    assert!(anywhere["note"].as_str().unwrap().contains("give the id of a version"), "{anywhere}");
-    let id = found["entries"][0]["event"]["resource"].as_str().unwrap().rsplit('/').next().unwrap();
-    let by_id = accepted(&carol.get(&format!("/v1/audit/entries?table=sound&action=recording.listen&key={id}")).await);
+    let without_table = expect_ok(&carol.get("/v1/audit/entries?key=calls/1.wav").await);
+    assert!(without_table["note"].as_str().unwrap().contains("give the id of a version"), "{without_table}");
+    let id = page["entries"][0]["event"]["resource"].as_str().unwrap().rsplit('/').next().unwrap();
+    let by_id = expect_ok(&carol.get(&format!("/v1/audit/entries?table=sound&action=recording.listen&key={id}")).await);
     assert_eq!(by_id["entries"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_filter_that_can_match_nothing_is_refused_or_explained() {
+async fn unmatchable_filter_is_refused_or_explained() {
     let carol = Client::start("carol").await;
     for (query, advice) in [
         ("audit/entries?action=record.read", "record.view"),
@@ -68,23 +68,23 @@ async fn a_filter_that_can_match_nothing_is_refused_or_explained() {
         ("pipeline/dead-letters?component=sislog", Some("there is no component 'sislog' now")),
         ("deliveries?recipient=Dialer", Some("there is no recipient with the id 'Dialer' now")),
     ] {
-        assert_eq!(accepted(&carol.get(&format!("/v1/{query}")).await)["note"].as_str(), note, "{query}");
+        assert_eq!(expect_ok(&carol.get(&format!("/v1/{query}")).await)["note"].as_str(), note, "{query}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_note_reveals_no_name_that_the_session_may_not_see() {
+async fn filter_note_reveals_no_hidden_names() {
     let alice = Client::start("alice").await;
     alice.create_table("payroll").await;
-    let auditor = alice.add_user("lim", "acme", alice.limited(Role::Auditor, &[("calls", "b")])).await;
+    let auditor = alice.add_user("lim", "acme", alice.limited_grant(Role::Auditor, &[("calls", "b")])).await;
     for (filter, hidden, absent) in
         [("table", "payroll", "other"), ("actor", "carol", "other"), ("tenant", "platform", "other")]
     {
-        let ask = async |name: &str| {
+        let query_by = async |name: &str| {
             let path = format!("/v1/audit/entries?action=record.put&{filter}={name}");
-            accepted(&auditor.get(&path).await).to_string().replace(name, "NAME")
+            expect_ok(&auditor.get(&path).await).to_string().replace(name, "NAME")
         };
-        assert_eq!(ask(hidden).await, ask(absent).await);
-        assert!(ask(hidden).await.contains("note"));
+        assert_eq!(query_by(hidden).await, query_by(absent).await);
+        assert!(query_by(hidden).await.contains("note"));
     }
 }

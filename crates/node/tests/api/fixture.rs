@@ -16,7 +16,7 @@ use machine::control::ControlCommand;
 use model::cluster::Cluster;
 use model::time::Clock;
 use model::{TenantId, UserId};
-use node::{Running, Settings, Start, Topics};
+use node::{RunningNode, StartParams, TopicSettings, Topics};
 use replica::Node;
 use replica::world::{SystemEntropy, World};
 use serde_json::{Value, json};
@@ -32,12 +32,12 @@ use tokio::time::Instant;
 use tower::ServiceExt as _;
 use transport::MemoryNetwork;
 
-pub const HOME: &str = "192.0.2.1";
+pub const CLIENT_ADDRESS: &str = "192.0.2.1";
 pub const PASSWORD: &str = "Unlikely-horse-7-battery";
 pub const RECORDS: &str = "/v1/tenants/acme/tables/calls/records";
 pub const RECORD: &str = "/v1/tenants/acme/tables/calls/records/k";
 /// The time at which a node starts: 2026-12-18T00:00:00Z.
-pub const BEGIN_MS: u64 = 1_797_552_000_000;
+pub const START_MS: u64 = 1_797_552_000_000;
 /// The detection rules of every node.
 pub const RULES: &str = "\
 {title: First, id: r0, logsource: {product: p}, detection: {s: {x: 0}, condition: s}}
@@ -48,10 +48,10 @@ pub const RULES: &str = "\
 ";
 const SESSION_MS: u64 = 86_400_000;
 /// The longest virtual time that a test waits for a condition.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The OpenAPI document.
-pub static DOCUMENT: LazyLock<Value> = LazyLock::new(|| serde_json::to_value(node::http::ROUTES.document()).unwrap());
+pub static OPENAPI: LazyLock<Value> = LazyLock::new(|| serde_json::to_value(node::http::ROUTES.document()).unwrap());
 
 /// A client of one node.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ pub struct Client {
     pub node: Arc<Node>,
     pub topics: Arc<Topics>,
     /// The node's data folder.
-    pub data: PathBuf,
+    pub data_dir: PathBuf,
     pub address: IpAddr,
     pub bearer: Option<String>,
     router: Router,
@@ -69,13 +69,13 @@ pub struct Client {
 }
 
 /// A response with its complete body.
-pub struct Answer {
+pub struct TestResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub bytes: Vec<u8>,
 }
 
-impl Answer {
+impl TestResponse {
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.bytes).expect("the response is JSON")
     }
@@ -89,7 +89,7 @@ impl Answer {
     }
 
     /// Returns the last part of the problem's type.
-    pub fn kind(&self) -> String {
+    pub fn problem_type(&self) -> String {
         assert_eq!(self.header("content-type"), "application/problem+json", "{}", self.text());
         let document = self.json();
         assert_eq!(document["status"], self.status.as_u16());
@@ -101,37 +101,37 @@ impl Client {
     /// Starts a cluster of one node, and returns a client with a session of this user.
     pub async fn start(login: &str) -> Self {
         let [client] = Self::start_regions(&MemoryNetwork::new(7), ["eu"]).await;
-        client.of(login)
+        client.as_user(login)
     }
 
     /// Starts a cluster with one node in each region, and returns a client of alice for each.
     pub async fn start_regions<const N: usize>(network: &MemoryNetwork, regions: [&str; N]) -> [Self; N] {
-        Self::start_planted(network, regions, model::PlantedDefect::NONE).await
+        Self::start_with_defect(network, regions, model::PlantedDefect::NONE).await
     }
 
     /// Like [`Client::start_regions`], with a defect in every node.
-    pub async fn start_planted<const N: usize>(
+    pub async fn start_with_defect<const N: usize>(
         network: &MemoryNetwork,
         regions: [&str; N],
         defect: model::PlantedDefect,
     ) -> [Self; N] {
         let (rules, errors) = detection::rules::load_texts(vec![("rules.yml".into(), RULES.to_owned())]);
         assert!(errors.is_empty(), "{errors:?}");
-        Self::start_detecting(network, regions, defect, RuleSnapshot::new(rules)).await
+        Self::start_with_rules(network, regions, defect, RuleSnapshot::new(rules)).await
     }
 
-    /// Like [`Client::start_planted`], with other rules than [`RULES`].
-    pub async fn start_detecting<const N: usize>(
+    /// Like [`Client::start_with_defect`], with other rules than [`RULES`].
+    pub async fn start_with_rules<const N: usize>(
         network: &MemoryNetwork,
         regions: [&str; N],
         defect: model::PlantedDefect,
         rules: RuleSnapshot,
     ) -> [Self; N] {
-        Self::start_grouped(network, regions, 1, defect, rules).await
+        Self::start_with_groups(network, regions, 1, defect, rules).await
     }
 
-    /// Like [`Client::start_detecting`], with this number of data groups.
-    pub async fn start_grouped<const N: usize>(
+    /// Like [`Client::start_with_rules`], with this number of data groups.
+    pub async fn start_with_groups<const N: usize>(
         network: &MemoryNetwork,
         regions: [&str; N],
         groups: u16,
@@ -156,9 +156,9 @@ impl Client {
         clients[0].populate().await;
         for client in &clients {
             let has_table = || client.node.control().tenant("acme").is_some_and(|acme| acme.table("calls").is_some());
-            until(async || (has_table() && client.node.home_group().group.is_leader()).then_some(())).await;
+            wait_until(async || (has_table() && client.node.home_group().group.is_leader()).then_some(())).await;
         }
-        std::array::from_fn(|index| clients[index].of("alice"))
+        std::array::from_fn(|index| clients[index].as_user("alice"))
     }
 
     async fn start_node(
@@ -175,7 +175,7 @@ impl Client {
         let background = tokio::runtime::Handle::current();
         let engine = Arc::new(storage::MemoryEngine::auto_sync());
         let (publisher, rules) = tokio::sync::watch::channel(rules);
-        let settings = Settings {
+        let settings = TopicSettings {
             session_ms: SESSION_MS,
             password_cost: HashCost::Cheap,
             rules,
@@ -184,10 +184,10 @@ impl Client {
             backup: None,
             blobs: Some(Arc::new(blobs::files::MemoryFiles::new(Arc::clone(&clock)))),
             has_root_key: true,
-            folder: None,
+            data_dir: None,
         };
-        let carol = account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);
-        let start = Start {
+        let carol = new_account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);
+        let start = StartParams {
             topology: Arc::clone(cluster).into(),
             cluster: Arc::clone(cluster),
             name,
@@ -203,29 +203,29 @@ impl Client {
             audit_key: keyring::SigningKey::generate(&SystemEntropy),
             settings,
             journals: Arc::new(replica::audit_log::journal::MemoryJournalStore::default()),
-            disk: node::start::Disk::New,
+            disk: node::start::DiskState::New,
             bootstrap: Some((SessionKey::generate(identity::token::KeyId::FIRST, &SystemEntropy), carol)),
             defect,
             sizes: Default::default(),
         };
-        let running = Running::start(start).await.unwrap();
+        let running = RunningNode::start(start).await.unwrap();
         let node = Arc::clone(&running.node);
         let topics = Arc::clone(&running.topics);
         let folder = tempfile::tempdir().unwrap();
         let files = encryption::FileCipher::plain();
         let config = Default::default();
-        let data = folder.path().to_owned();
+        let data_dir = folder.path().to_owned();
         topics.open_archive(&Default::default(), None, Default::default()).await.unwrap();
         let gate = pipeline::gate::Gate::new(pipeline::gate::ExposureGateState::Open);
-        let intake = Intake::load(&config, (&data, &files), Arc::default(), &clock, &gate).unwrap();
+        let intake = Intake::load(&config, (&data_dir, &files), Arc::default(), &clock, &gate).unwrap();
         let pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await.unwrap();
-        let router = router(&topics, &[]);
+        let router = build_router(&topics, &[]);
         let _running = Arc::new((running, pipeline, publisher, folder));
         Self {
             node,
             topics,
-            data,
-            address: HOME.parse().unwrap(),
+            data_dir,
+            address: CLIENT_ADDRESS.parse().unwrap(),
             bearer: None,
             router,
             clock: virtual_clock,
@@ -234,24 +234,24 @@ impl Client {
     }
 
     /// Advances the wall clock of all nodes, without running their timers.
-    pub async fn skip(&self, ms: u64) {
+    pub async fn advance_wall_clock(&self, ms: u64) {
         self.clock.1.fetch_add(ms, Ordering::Relaxed);
         // A node believes its clock only once an entry of its log has that time.
         self.node.write_audit(TenantId::PLATFORM, machine::draft::AuditDraft::new(audit::Action::View)).await.unwrap();
     }
 
     async fn populate(&self) {
-        until(async || self.node.session_keys()).await;
-        let created = self.of("carol").post("/v1/tenants", json!({"name": "acme", "continuity_class": 3})).await;
+        wait_until(async || self.node.session_keys()).await;
+        let created = self.as_user("carol").post("/v1/tenants", json!({"name": "acme", "continuity_class": 3})).await;
         assert_eq!(created.status, 201, "{}", created.text());
         let acme = self.node.control().tenant("acme").unwrap().id;
         // Users that the API creates would have to change their passwords first.
         for (login, roles) in [("alice", &[Role::Agent, Role::TenantAdmin][..]), ("bob", &[Role::Agent])] {
             let draft = machine::draft::AuditDraft::new(audit::Action::UserCreate);
-            let create = ControlCommand::CreateUser { account: account(login, acme, roles), draft };
+            let create = ControlCommand::CreateUser { account: new_account(login, acme, roles), draft };
             self.node.propose_control(&create).await.unwrap();
         }
-        self.of("alice").create_table("calls").await;
+        self.as_user("alice").create_table("calls").await;
     }
 
     /// Creates a table of `acme` with the counter `a` and the text `b`.
@@ -269,14 +269,14 @@ impl Client {
     /// Like [`Client::add_user`], with several grants.
     pub async fn add_user_with(&self, login: &str, tenant: &str, grants: Vec<Grant>) -> Self {
         let tenant = self.node.control().tenant(tenant).unwrap().id;
-        let account = Account { grants, ..account(login, tenant, &[]) };
+        let account = Account { grants, ..new_account(login, tenant, &[]) };
         let draft = machine::draft::AuditDraft::new(audit::Action::UserCreate);
         self.node.propose_control(&ControlCommand::CreateUser { account, draft }).await.unwrap();
-        self.of(login)
+        self.as_user(login)
     }
 
     /// Returns a grant of a role on tables of `acme`, each with its fields separated by commas.
-    pub fn limited(&self, role: Role, tables: &[(&str, &str)]) -> Grant {
+    pub fn limited_grant(&self, role: Role, tables: &[(&str, &str)]) -> Grant {
         let acme = Arc::clone(self.node.control().tenant("acme").unwrap());
         let tables = tables.iter().map(|(name, fields)| {
             let table = acme.table(name).unwrap();
@@ -288,11 +288,11 @@ impl Client {
     /// Waits until the indexes of the table at a path are ready.
     pub async fn wait_for_indexes(&self, table: &str) {
         let are_ready = |table: Value| table["indexes"].as_array().unwrap().iter().all(|index| index["ready"] == true);
-        until(async || are_ready(self.get(table).await.json()).then_some(())).await;
+        wait_until(async || are_ready(self.get(table).await.json()).then_some(())).await;
     }
 
     /// Returns a client with a new session of this user, as if logged in with a second factor.
-    pub fn of(&self, login: &str) -> Self {
+    pub fn as_user(&self, login: &str) -> Self {
         let control = self.node.control();
         let now_ms = self.node.now_ms();
         let account = control.effective_account(control.user(login).unwrap().id, now_ms).unwrap();
@@ -302,12 +302,12 @@ impl Client {
     }
 
     /// Returns a client of a user who may access a path.
-    pub fn permitted(&self, path: &str) -> Self {
-        self.of(if path.starts_with("/v1/tenants/acme/") { "alice" } else { "carol" })
+    pub fn authorised_for(&self, path: &str) -> Self {
+        self.as_user(if path.starts_with("/v1/tenants/acme/") { "alice" } else { "carol" })
     }
 
     /// Returns the session as handlers get it.
-    pub async fn who(&self) -> api::types::Requester {
+    pub async fn principal(&self) -> api::types::Requester {
         let caller = api::types::Caller::new(self.address, self.bearer.clone());
         api::types::Requester { session: self.node.verify_session(&caller).await.unwrap(), caller }
     }
@@ -318,41 +318,51 @@ impl Client {
     }
 
     /// Returns a client of a router that web pages of these origins may call.
-    pub fn allowing(&self, origins: &[&str]) -> Self {
-        Self { router: router(&self.topics, origins), ..self.clone() }
+    pub fn with_origins(&self, origins: &[&str]) -> Self {
+        Self { router: build_router(&self.topics, origins), ..self.clone() }
     }
 
     /// Sends a request, with the client's session unless it has an `Authorization` header.
-    pub async fn request(&self, mut request: Request) -> Answer {
+    pub async fn request(&self, mut request: Request) -> TestResponse {
         if let Some(token) = &self.bearer {
             request.headers_mut().entry("authorization").or_insert(format!("Bearer {token}").parse().unwrap());
         }
         request.extensions_mut().insert(api::ClientAddress(self.address));
         let (parts, body) = self.router.clone().oneshot(request).await.unwrap().into_parts();
-        Answer { status: parts.status, headers: parts.headers, bytes: to_bytes(body, usize::MAX).await.unwrap().into() }
+        TestResponse {
+            status: parts.status,
+            headers: parts.headers,
+            bytes: to_bytes(body, usize::MAX).await.unwrap().into(),
+        }
     }
 
-    pub async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Answer {
+    pub async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<Body>,
+    ) -> TestResponse {
         let request = Request::builder().method(method).uri(path);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         self.request(request.body(body.into()).unwrap()).await
     }
 
-    pub async fn json(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Value) -> Answer {
+    pub async fn send_json(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Value) -> TestResponse {
         self.send(method, path, &[&[("content-type", "application/json")], headers].concat(), body.to_string()).await
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> TestResponse {
         self.send("GET", path, &[], "").await
     }
 
-    pub async fn post(&self, path: &str, body: Value) -> Answer {
-        self.json("POST", path, &[], body).await
+    pub async fn post(&self, path: &str, body: Value) -> TestResponse {
+        self.send_json("POST", path, &[], body).await
     }
 
     /// Writes the record at a path with `a` = 1.
-    pub async fn put(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
-        self.json("PUT", path, headers, json!({"fields": {"a": 1}})).await
+    pub async fn put_record(&self, path: &str, headers: &[(&str, &str)]) -> TestResponse {
+        self.send_json("PUT", path, headers, json!({"fields": {"a": 1}})).await
     }
 }
 
@@ -361,14 +371,14 @@ pub fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap()
 }
 
-/// Repeats a check until it returns a value, and panics after [`PATIENCE`].
-pub async fn until<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+/// Repeats a check until it returns a value, and panics after [`WAIT_TIMEOUT`].
+pub async fn wait_until<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        if let Some(found) = check().await {
-            return found;
+        if let Some(value) = check().await {
+            return value;
         }
-        assert!(Instant::now() < end, "timed out waiting for the condition");
+        assert!(Instant::now() < deadline, "timed out waiting for the condition");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -378,7 +388,7 @@ struct VirtualClock(Instant, AtomicU64);
 
 impl Clock for VirtualClock {
     fn wall_ms(&self) -> u64 {
-        BEGIN_MS + self.0.elapsed().as_millis() as u64 + self.1.load(Ordering::Relaxed)
+        START_MS + self.0.elapsed().as_millis() as u64 + self.1.load(Ordering::Relaxed)
     }
 
     fn monotonic(&self) -> Duration {
@@ -386,7 +396,7 @@ impl Clock for VirtualClock {
     }
 }
 
-fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
+fn new_account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
     Account {
         id: UserId::new(0),
         login: identity::Login::parse(login).unwrap(),
@@ -403,18 +413,18 @@ fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
     }
 }
 
-fn router(topics: &Topics, origins: &[&str]) -> Router {
-    node::http::router(topics, api::AllowedOrigins::parse(origins).unwrap()).0.layer(from_fn(check_status))
+fn build_router(topics: &Topics, origins: &[&str]) -> Router {
+    node::http::router(topics, api::AllowedOrigins::parse(origins).unwrap()).0.layer(from_fn(assert_status_documented))
 }
 
 /// Panics on a response whose status the OpenAPI document does not list for the operation.
-async fn check_status(request: Request, next: Next) -> Response {
+async fn assert_status_documented(request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).replace("{*", "{");
     let method = request.method().to_string();
     let response = next.run(request).await;
     // Methods are case-sensitive: `PoST` is not the document's `post`.
     let key = if method == method.to_uppercase() { method.to_lowercase() } else { String::new() };
-    let operation = &DOCUMENT["paths"][&route][&key];
+    let operation = &OPENAPI["paths"][&route][&key];
     let status = response.status();
     let is_documented = operation.is_null() || operation["responses"][status.as_str()].is_object();
     assert!(is_documented, "{method} {route} responds with {status}, which is not documented");

@@ -2,17 +2,17 @@
 //!
 //! | login | is |
 //! |---|---|
-//! | ada | an administrator, and the owner of the service account `directory` |
+//! | ada | an administrator, and the owner of the service account `directory_secret` |
 //! | hal | an administrator, the CIO, olga's deputy, pat's superior, and in the group `helpdesk` (grant 3) |
 //! | olga, carl, sue | the owner of all groups, the CTO, and the superior of the others |
-//! | sam | the owner of the service account `billing`, which writes both tables |
+//! | sam | the owner of the service account `billing_secret`, which writes both tables |
 //! | mia | in the group `payroll` (grant 1), and linked to the identity provider |
 //! | otto | in the group `calls` (grant 2) |
 //! | ivy | in the group `auditors` (grant 4) |
 //! | pat | a person without a grant |
 //! | carol, sol, aud | the platform's only administrator, its SOC and its auditor |
 
-use crate::fixture::{Answer, Client};
+use crate::fixture::{Client, TestResponse};
 use identity::totp::TotpSecret;
 use identity::{Account, Grant, Login, Role};
 use machine::control::{ControlCommand, ControlOutcome};
@@ -24,29 +24,29 @@ use serde_json::Value::Null;
 use serde_json::{Value, json};
 use transport::MemoryNetwork;
 
-/// The value of the field `salary` in the table `payroll`, and of nothing else.
+/// The value of the field `payroll_fields` in the table `payroll`, and of nothing else.
 pub const MARKER: &str = "marker-of-a-salary";
 /// The network of all clients.
 pub const NETWORK: &str = "192.0.2.0/24";
 /// The initial password that administrators set for other users.
-pub const GIVEN: &str = "Correct-Horse-7-Battery";
-pub const STRICT: &str = "PATCH /v1/tenants/globex/strict";
+pub const INITIAL_PASSWORD: &str = "Correct-Horse-7-Battery";
+pub const PATCH_STRICT: &str = "PATCH /v1/tenants/globex/strict";
 /// The number of grants that the tenant starts with.
-pub const ACCESSES: u64 = 4;
+pub const INITIAL_GRANT_COUNT: u64 = 4;
 
 pub struct Globex {
     pub client: Client,
     /// The secrets of the service accounts.
-    pub billing: String,
-    pub directory: String,
+    pub billing_secret: String,
+    pub directory_secret: String,
 }
 
 /// Sends a request such as `GET /v1/me`, with a body unless that is `Null`.
-pub async fn send(client: &Client, request: &str, body: &Value) -> Answer {
+pub async fn send(client: &Client, request: &str, body: &Value) -> TestResponse {
     let (method, path) = request.split_once(' ').unwrap();
     match body {
         Null => client.send(method, path, &[], "").await,
-        body => client.json(method, path, &[], body.clone()).await,
+        body => client.send_json(method, path, &[], body.clone()).await,
     }
 }
 
@@ -58,35 +58,39 @@ pub fn with_bearer(client: &Client, token: &str) -> Client {
 
 /// Returns the body of a response that must be a success.
 #[track_caller]
-pub fn accepted(answer: &Answer) -> Value {
-    assert!(answer.status.is_success(), "{}", answer.text());
-    serde_json::from_slice(&answer.bytes).unwrap_or_default()
+pub fn expect_ok(response: &TestResponse) -> Value {
+    assert!(response.status.is_success(), "{}", response.text());
+    serde_json::from_slice(&response.bytes).unwrap_or_default()
 }
 
 #[track_caller]
-pub fn assert_refused(answer: &Answer, status: u16, reason: &str) {
-    assert!(answer.status == status && answer.text().contains(reason), "not {status} {reason}: {}", answer.text());
+pub fn assert_refused(response: &TestResponse, status: u16, reason: &str) {
+    assert!(
+        response.status == status && response.text().contains(reason),
+        "not {status} {reason}: {}",
+        response.text()
+    );
 }
 
 /// Returns the fields of the record `k` of `payroll`.
-pub fn salary() -> Value {
+pub fn payroll_fields() -> Value {
     json!({"name": "Kim", "salary": MARKER})
 }
 
 /// Returns the fields of the record `k` of `calls`.
-pub fn call() -> Value {
+pub fn call_fields() -> Value {
     json!({"name": "Lee", "salary": "none"})
 }
 
 pub fn new_user(login: &str, tenant: &str, grants: Value) -> Value {
-    json!({"login": login, "person": "Nia Ng", "tenant": tenant, "password": GIVEN, "grants": grants})
+    json!({"login": login, "person": "Nia Ng", "tenant": tenant, "password": INITIAL_PASSWORD, "grants": grants})
 }
 
-pub fn new_program(name: &str, grants: Value) -> Value {
+pub fn new_service_account(name: &str, grants: Value) -> Value {
     json!({"name": name, "tenant": "globex", "grants": grants, "networks": [NETWORK]})
 }
 
-fn policy() -> Value {
+fn initial_policy() -> Value {
     let group = |role: Value| json!({"owner": "olga", "roles": [role]});
     json!({
         "needs": ["identity"],
@@ -106,40 +110,40 @@ fn policy() -> Value {
 
 impl Globex {
     pub async fn start() -> Self {
-        Self::planted(PlantedDefect::NONE).await
+        Self::start_with_defect(PlantedDefect::NONE).await
     }
 
     /// Starts the tenant, and turns its strict mode on.
-    pub async fn strict() -> Self {
+    pub async fn start_strict() -> Self {
         let globex = Self::start().await;
-        globex.ok("ada", STRICT, json!({"enabled": true})).await;
+        globex.send_ok("ada", PATCH_STRICT, json!({"enabled": true})).await;
         globex
     }
 
-    pub async fn planted(defect: PlantedDefect) -> Self {
+    pub async fn start_with_defect(defect: PlantedDefect) -> Self {
         let network = MemoryNetwork::new(7);
-        let [client] = Box::pin(Client::start_planted(&network, ["eu"], defect)).await;
-        let mut globex = Self { client, billing: String::new(), directory: String::new() };
-        globex.ok("carol", "POST /v1/tenants", json!({"name": "globex", "continuity_class": 3})).await;
-        Box::pin(globex.organise()).await;
-        Box::pin(globex.fill()).await;
+        let [client] = Box::pin(Client::start_with_defect(&network, ["eu"], defect)).await;
+        let mut globex = Self { client, billing_secret: String::new(), directory_secret: String::new() };
+        globex.send_ok("carol", "POST /v1/tenants", json!({"name": "globex", "continuity_class": 3})).await;
+        Box::pin(globex.create_people_and_policy()).await;
+        Box::pin(globex.create_accounts_and_records()).await;
         globex
     }
 
-    async fn organise(&self) {
+    async fn create_people_and_policy(&self) {
         let people = ["ada", "hal", "olga", "carl", "sue", "sam", "mia", "otto", "ivy", "pat"];
         let tenant = self.client.node.control().tenant("globex").unwrap().id;
         for login in people {
-            self.hire(login, tenant, ["ada", "hal"].contains(&login).then_some(Role::TenantAdmin)).await;
+            self.create_user(login, tenant, ["ada", "hal"].contains(&login).then_some(Role::TenantAdmin)).await;
         }
-        self.hire("sol", TenantId::PLATFORM, Some(Role::Soc)).await;
-        self.hire("aud", TenantId::PLATFORM, Some(Role::Auditor)).await;
+        self.create_user("sol", TenantId::PLATFORM, Some(Role::Soc)).await;
+        self.create_user("aud", TenantId::PLATFORM, Some(Role::Auditor)).await;
         for table in ["payroll", "calls"] {
             let fields = json!([{"name": "name", "kind": "text"}, {"name": "salary", "kind": "text"}]);
             let body = json!({"name": table, "fields": fields, "history_days": 1});
-            self.ok("ada", "POST /v1/tenants/globex/tables", body).await;
+            self.send_ok("ada", "POST /v1/tenants/globex/tables", body).await;
         }
-        self.ok("ada", "PUT /v1/access/concept", policy()).await;
+        self.send_ok("ada", "PUT /v1/access/concept", initial_policy()).await;
         for login in people {
             let superior = match login {
                 "sue" => "carl",
@@ -147,32 +151,34 @@ impl Globex {
                 _ => "sue",
             };
             let body = json!({"superior": superior, "attested": {"identity": {"how": "passport"}}});
-            let by = if login == "ada" { "hal" } else { "ada" };
-            self.ok(by, &format!("PATCH /v1/access/people/{login}"), body).await;
+            let actor = if login == "ada" { "hal" } else { "ada" };
+            self.send_ok(actor, &format!("PATCH /v1/access/people/{login}"), body).await;
         }
         for (login, group) in [("mia", "payroll"), ("otto", "calls"), ("hal", "helpdesk"), ("ivy", "auditors")] {
             self.grant(login, group).await;
         }
-        self.ok("ada", "PATCH /v1/users/mia", json!({"sso_name": "mia@globex.example"})).await;
+        self.send_ok("ada", "PATCH /v1/users/mia", json!({"sso_name": "mia@globex.example"})).await;
     }
 
     /// Creates the service accounts and the records.
-    async fn fill(&mut self) {
+    async fn create_accounts_and_records(&mut self) {
         let secret = |created: Value| created["secret"].as_str().unwrap().to_owned();
-        let directory = new_program("directory", json!([{"role": "provisioner"}]));
-        self.directory = secret(self.ok("ada", "POST /v1/programs", directory).await);
+        let directory = new_service_account("directory", json!([{"role": "provisioner"}]));
+        self.directory_secret = secret(self.send_ok("ada", "POST /v1/programs", directory).await);
         let mut billing =
-            new_program("billing", json!([{"role": "agent", "tables": {"payroll": null, "calls": null}}]));
+            new_service_account("billing", json!([{"role": "agent", "tables": {"payroll": null, "calls": null}}]));
         billing["owner"] = json!("sam");
-        self.billing = secret(self.ok("ada", "POST /v1/programs", billing).await);
-        for (table, key, fields) in [("payroll", "k", salary()), ("payroll", "l", salary()), ("calls", "k", call())] {
+        self.billing_secret = secret(self.send_ok("ada", "POST /v1/programs", billing).await);
+        for (table, key, fields) in
+            [("payroll", "k", payroll_fields()), ("payroll", "l", payroll_fields()), ("calls", "k", call_fields())]
+        {
             let put = format!("PUT /v1/tenants/globex/tables/{table}/records/{key}");
-            self.ok(&self.billing, &put, json!({"fields": fields})).await;
+            self.send_ok(&self.billing_secret, &put, json!({"fields": fields})).await;
         }
     }
 
     /// Creates a person who has chosen the password of the fixture. Only administrators have a second factor.
-    async fn hire(&self, login: &str, tenant: TenantId, role: Option<Role>) {
+    async fn create_user(&self, login: &str, tenant: TenantId, role: Option<Role>) {
         let account = Account {
             login: Login::parse(login).unwrap(),
             person: login.into(),
@@ -186,83 +192,83 @@ impl Globex {
         assert!(matches!(outcome, ControlOutcome::User(_)), "{login}: {outcome:?}");
     }
 
-    /// Sends a request. `who` is a login, which gets a new session with a second factor, or else a token or a secret.
-    pub async fn send(&self, who: &str, request: &str, body: Value) -> Answer {
-        let is_login = self.client.node.control().user(who).is_some();
-        let client = if is_login { self.client.of(who) } else { with_bearer(&self.client, who) };
+    /// Sends a request. `login` is a login, which gets a new session with a second factor, or else a token or a secret.
+    pub async fn send(&self, login: &str, request: &str, body: Value) -> TestResponse {
+        let is_login = self.client.node.control().user(login).is_some();
+        let client = if is_login { self.client.as_user(login) } else { with_bearer(&self.client, login) };
         Box::pin(send(&client, request, &body)).await
     }
 
     /// Sends a request that must succeed.
-    pub async fn ok(&self, who: &str, request: &str, body: Value) -> Value {
-        let answer = self.send(who, request, body).await;
-        assert!(answer.status.is_success(), "{request}: {}", answer.text());
-        accepted(&answer)
+    pub async fn send_ok(&self, login: &str, request: &str, body: Value) -> Value {
+        let response = self.send(login, request, body).await;
+        assert!(response.status.is_success(), "{request}: {}", response.text());
+        expect_ok(&response)
     }
 
     /// Returns the fields of the record `k` of a table; `None` if the table is hidden.
-    pub async fn read(&self, who: &str, table: &str) -> Option<Value> {
-        let answer = self.send(who, &format!("GET /v1/tenants/globex/tables/{table}/records/k"), Null).await;
-        (answer.status != 404).then(|| accepted(&answer)["fields"].clone())
+    pub async fn read_record(&self, login: &str, table: &str) -> Option<Value> {
+        let response = self.send(login, &format!("GET /v1/tenants/globex/tables/{table}/records/k"), Null).await;
+        (response.status != 404).then(|| expect_ok(&response)["fields"].clone())
     }
 
     pub async fn policy(&self) -> Value {
-        self.ok("ada", "GET /v1/access/concept", Null).await
+        self.send_ok("ada", "GET /v1/access/concept", Null).await
     }
 
     pub async fn edit_policy(&self, edit: impl FnOnce(&mut Value)) {
         let mut policy = self.policy().await;
         edit(&mut policy);
-        self.ok("ada", "PUT /v1/access/concept", policy).await;
+        self.send_ok("ada", "PUT /v1/access/concept", policy).await;
     }
 
-    pub async fn request(&self, login: &str, group: &str) -> Answer {
+    pub async fn request_access(&self, login: &str, group: &str) -> TestResponse {
         let until_ms = self.client.node.now_ms() + 30 * DAY_MS;
         let body = json!({"group": group, "purpose": "work", "why": "I join", "until_ms": until_ms});
         self.send(login, "POST /v1/access/requests", body).await
     }
 
-    pub async fn decide(&self, by: &str, access: &Value, act: &str) -> Answer {
-        let request = format!("POST /v1/access/requests/{}", access["id"]);
-        self.send(by, &request, json!({"act": act, "hash": access["hash"]})).await
+    pub async fn decide(&self, actor: &str, grant: &Value, act: &str) -> TestResponse {
+        let request = format!("POST /v1/access/requests/{}", grant["id"]);
+        self.send(actor, &request, json!({"act": act, "hash": grant["hash"]})).await
     }
 
     /// Requests, approves and grants a group for a person whose superior is sue.
     pub async fn grant(&self, login: &str, group: &str) {
-        let access = accepted(&self.request(login, group).await);
-        for (by, act) in [("sue", "approve"), ("carl", "approve"), ("olga", "grant")] {
-            accepted(&self.decide(by, &access, act).await);
+        let grant = expect_ok(&self.request_access(login, group).await);
+        for (actor, act) in [("sue", "approve"), ("carl", "approve"), ("olga", "grant")] {
+            expect_ok(&self.decide(actor, &grant, act).await);
         }
     }
 
     /// Sends a request that must need a second person, and returns the number of its proposal.
-    pub async fn propose(&self, who: &str, request: &str, body: Value) -> u64 {
-        let answer = self.send(who, request, body).await;
-        assert_refused(&answer, 403, "approval-required");
-        answer.json()["proposal"].as_u64().unwrap()
+    pub async fn propose(&self, login: &str, request: &str, body: Value) -> u64 {
+        let response = self.send(login, request, body).await;
+        assert_refused(&response, 403, "approval-required");
+        response.json()["proposal"].as_u64().unwrap()
     }
 
-    pub async fn vote(&self, by: &str, proposal: u64, approve: bool) -> Answer {
-        self.send(by, &format!("POST /v1/access/proposals/{proposal}"), json!({"approve": approve})).await
+    pub async fn vote(&self, actor: &str, proposal: u64, approve: bool) -> TestResponse {
+        self.send(actor, &format!("POST /v1/access/proposals/{proposal}"), json!({"approve": approve})).await
     }
 
     /// Sends a request that must need a second person, lets olga approve it, and repeats it.
-    pub async fn with_approval(&self, who: &str, request: &str, body: Value) -> Value {
-        let proposal = self.propose(who, request, body.clone()).await;
-        accepted(&self.vote("olga", proposal, true).await);
-        self.ok(who, request, body).await
+    pub async fn send_with_approval(&self, login: &str, request: &str, body: Value) -> Value {
+        let proposal = self.propose(login, request, body.clone()).await;
+        expect_ok(&self.vote("olga", proposal, true).await);
+        self.send_ok(login, request, body).await
     }
 
     /// Returns the successful audit events that the tenant's auditor finds with a query, oldest first.
-    pub async fn entries(&self, query: &str) -> Vec<Value> {
-        let list = self.ok("ivy", &format!("GET /v1/audit/entries?limit=500&{query}"), Null).await;
+    pub async fn audit_events(&self, query: &str) -> Vec<Value> {
+        let list = self.send_ok("ivy", &format!("GET /v1/audit/entries?limit=500&{query}"), Null).await;
         let events = list["entries"].as_array().unwrap().iter().rev().map(|entry| entry["event"].clone());
         events.filter(|event| event["outcome"] == "success").collect()
     }
 
     /// Returns a service account as the tenant's auditor sees it.
-    pub async fn program(&self, name: &str) -> Value {
-        let list = self.ok("ivy", "GET /v1/programs", Null).await;
-        list["programs"].as_array().unwrap().iter().find(|program| program["name"] == name).unwrap().clone()
+    pub async fn service_account(&self, name: &str) -> Value {
+        let list = self.send_ok("ivy", "GET /v1/programs", Null).await;
+        list["programs"].as_array().unwrap().iter().find(|account| account["name"] == name).unwrap().clone()
     }
 }

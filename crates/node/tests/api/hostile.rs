@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const CASES: u32 = 400;
 
-const PLACES: [(&str, &str); 49] = [
+const ROUTES: [(&str, &str); 49] = [
     ("POST", "/v1/sessions"),
     ("PUT", "/v1/me/password"),
     ("POST", "/v1/tenants"),
@@ -74,7 +74,7 @@ const HEADERS: [&str; 8] = [
 ];
 
 /// Generates JSON of any shape, with the member names of real requests.
-fn json() -> impl Strategy<Value = serde_json::Value> {
+fn any_json() -> impl Strategy<Value = serde_json::Value> {
     let leaf = prop_oneof![
         Just(serde_json::Value::Null),
         any::<bool>().prop_map(Into::into),
@@ -109,52 +109,62 @@ fn json() -> impl Strategy<Value = serde_json::Value> {
 }
 
 /// Sends a request as an authorised user, and checks that the response is a success or a 4xx problem.
-async fn check(client: &Client, request: Builder, body: impl Into<Body>) {
+async fn assert_no_server_error(client: &Client, request: Builder, body: impl Into<Body>) {
     let request = request.body(body.into()).unwrap();
-    let response = client.permitted(request.uri().path()).request(request).await;
+    let response = client.authorised_for(request.uri().path()).request(request).await;
     assert!(response.status.as_u16() < 500, "{} {}", response.status, response.text());
     if response.status.is_client_error() {
-        response.kind();
+        response.problem_type();
     }
 }
 
-/// Starts building a request to one of [`PLACES`].
-fn to(place: usize, content_type: &str) -> Builder {
-    Request::builder().method(PLACES[place].0).uri(PLACES[place].1).header("content-type", content_type)
+/// Starts building a request to one of [`ROUTES`].
+fn request_to(route: usize, content_type: &str) -> Builder {
+    Request::builder().method(ROUTES[route].0).uri(ROUTES[route].1).header("content-type", content_type)
 }
 
 #[test]
-fn any_body_is_answered() {
-    for_each_value(CASES, (0..PLACES.len(), vec(any::<u8>(), 0..200)), async |client, (place, bytes)| {
-        let kind = if PLACES[place].1 == "/v1/events" { "application/x-ndjson" } else { "application/json" };
-        check(&client, to(place, kind), bytes).await;
+fn arbitrary_body_causes_no_server_error() {
+    for_each_value(CASES, (0..ROUTES.len(), vec(any::<u8>(), 0..200)), async |client, (route, bytes)| {
+        let content_type = if ROUTES[route].1 == "/v1/events" { "application/x-ndjson" } else { "application/json" };
+        assert_no_server_error(&client, request_to(route, content_type), bytes).await;
     });
 }
 
 #[test]
-fn any_json_is_answered() {
-    for_each_value(CASES, (0..PLACES.len(), json()), async |client, (place, value)| {
-        check(&client, to(place, "application/json").header("if-match", "*"), value.to_string()).await;
+fn arbitrary_json_causes_no_server_error() {
+    for_each_value(CASES, (0..ROUTES.len(), any_json()), async |client, (route, value)| {
+        assert_no_server_error(
+            &client,
+            request_to(route, "application/json").header("if-match", "*"),
+            value.to_string(),
+        )
+        .await;
     });
 }
 
 #[test]
-fn any_path_and_query_is_answered() {
-    let values = (0..PLACES.len(), "[ -~]{0,40}", "([a-z_]{0,10}=?[ -~]{0,20}&?){0,3}", any::<bool>());
-    for_each_value(CASES, values, async |client, (place, rest, query, is_below)| {
-        let (method, path) = PLACES[place];
-        let text = if is_below { format!("{path}/{rest}?{query}") } else { format!("/{rest}?{query}") };
+fn arbitrary_uri_causes_no_server_error() {
+    let values = (0..ROUTES.len(), "[ -~]{0,40}", "([a-z_]{0,10}=?[ -~]{0,20}&?){0,3}", any::<bool>());
+    for_each_value(CASES, values, async |client, (route, rest, query, is_subpath)| {
+        let (method, path) = ROUTES[route];
+        let text = if is_subpath { format!("{path}/{rest}?{query}") } else { format!("/{rest}?{query}") };
         let Ok(uri) = text.parse::<Uri>() else { return };
-        check(&client, Request::builder().method(method).uri(uri), "").await;
+        assert_no_server_error(&client, Request::builder().method(method).uri(uri), "").await;
     });
 }
 
 #[test]
-fn any_header_is_answered() {
-    let values = (0..PLACES.len(), 0..HEADERS.len(), vec(any::<u8>(), 0..60));
-    for_each_value(CASES, values, async |client, (place, name, bytes)| {
+fn arbitrary_header_causes_no_server_error() {
+    let values = (0..ROUTES.len(), 0..HEADERS.len(), vec(any::<u8>(), 0..60));
+    for_each_value(CASES, values, async |client, (route, name, bytes)| {
         let Ok(value) = HeaderValue::from_bytes(&bytes) else { return };
-        check(&client, to(place, "application/json").header(HEADERS[name], &value), r#"{"fields":{"a":1}}"#).await;
-        check(&client, Request::get("/v1/me").header("authorization", value), "").await;
+        assert_no_server_error(
+            &client,
+            request_to(route, "application/json").header(HEADERS[name], &value),
+            r#"{"fields":{"a":1}}"#,
+        )
+        .await;
+        assert_no_server_error(&client, Request::get("/v1/me").header("authorization", value), "").await;
     });
 }

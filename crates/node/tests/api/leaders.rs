@@ -11,9 +11,9 @@ use transport::{MemoryNetwork, NetworkConditions, PathQuality};
 const DELAY: Duration = Duration::from_millis(200);
 
 /// A network in which the messages from one node to another are late.
-struct Late(NodeId, NodeId);
+struct DelayedLink(NodeId, NodeId);
 
-impl NetworkConditions for Late {
+impl NetworkConditions for DelayedLink {
     fn quality(&self, from: NodeId, to: NodeId) -> PathQuality {
         PathQuality {
             delay: if (from, to) == (self.0, self.1) { DELAY } else { Duration::ZERO },
@@ -23,20 +23,26 @@ impl NetworkConditions for Late {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forwarded_command_gets_its_outcome_from_a_leader_that_has_handed_over() {
+async fn forwarded_command_completes_across_leader_transfer() {
     let network = MemoryNetwork::new(7);
     let mut nodes = Client::start_regions(&network, ["eu", "us", "ap"]).await;
     nodes.sort_by_key(|client| client.node.control.group.is_leader());
-    let [sender, next, leader] = nodes.each_ref().map(|client| &client.node);
-    network.set_conditions(Late(leader.local.id, sender.local.id));
+    let [sender, next_leader, leader] = nodes.each_ref().map(|client| &client.node);
+    network.set_conditions(DelayedLink(leader.local.id, sender.local.id));
     let command = ControlCommand::Audit(AuditDraft::new(audit::Action::DataCompact));
-    let began = Instant::now();
-    let hand_over = async {
+    let started_at = Instant::now();
+    let transfer = async {
         sleep(DELAY / 10).await;
-        leader.control.group.transfer_leader(next.local.id).await.unwrap();
-        sender.control.group.watch_leadership().wait_for(|pulse| pulse.leader == Some(next.local.id)).await.unwrap();
-        assert!(began.elapsed() < DELAY, "the new leader is known before the response arrives");
+        leader.control.group.transfer_leader(next_leader.local.id).await.unwrap();
+        sender
+            .control
+            .group
+            .watch_leadership()
+            .wait_for(|status| status.leader == Some(next_leader.local.id))
+            .await
+            .unwrap();
+        assert!(started_at.elapsed() < DELAY, "the new leader is known before the response arrives");
     };
-    let (outcome, ()) = tokio::join!(sender.propose_control(&command), hand_over);
+    let (outcome, ()) = tokio::join!(sender.propose_control(&command), transfer);
     outcome.unwrap();
 }

@@ -1,6 +1,6 @@
 //! Tests for reviews of logs, for the tenant of an audit entry, and for the alerts that a tenant sees.
 
-use crate::fixture::{Client, RECORD, until};
+use crate::fixture::{Client, RECORD, wait_until};
 use detection::{Alert, Entity, EntityKind, EventId, EventSummary, RuleReference, SemanticHash, Severity};
 use identity::{Account, Grant, Login, Role};
 use machine::command::WriteCondition;
@@ -15,7 +15,7 @@ use std::time::Duration;
 const FAILED_LOGINS: &str = "/v1/access/logs/failed-logins";
 
 /// Creates an account with a role, and returns a client of it.
-async fn hire(client: &Client, login: &str, tenant: &str, role: Role) -> Client {
+async fn create_user(client: &Client, login: &str, tenant: &str, role: Role) -> Client {
     let control = client.node.control();
     let account = Account {
         id: UserId::new(0),
@@ -26,7 +26,7 @@ async fn hire(client: &Client, login: &str, tenant: &str, role: Role) -> Client 
     };
     let create = ControlCommand::CreateUser { account, draft: AuditDraft::new(audit::Action::UserCreate) };
     client.node.propose_control(&create).await.unwrap();
-    client.of(login)
+    client.as_user(login)
 }
 
 /// Starts a node with the second tenant `bolt`, and returns carol's client.
@@ -37,16 +37,16 @@ async fn start() -> Client {
 }
 
 /// Returns the resources of the entries that an auditor finds, in alphabetical order.
-async fn resources(auditor: &Client, query: &str) -> Vec<String> {
+async fn audited_resources(auditor: &Client, query: &str) -> Vec<String> {
     let list = auditor.get(&format!("/v1/audit/entries?{query}")).await.json();
     let entries = list["entries"].as_array().unwrap().iter();
-    let mut found: Vec<String> = entries.map(|entry| entry["event"]["resource"].as_str().unwrap().into()).collect();
-    found.sort();
-    found
+    let mut resources: Vec<String> = entries.map(|entry| entry["event"]["resource"].as_str().unwrap().into()).collect();
+    resources.sort();
+    resources
 }
 
 /// Stores an alert of the platform with one event of each of these tenants, and returns its id.
-async fn raise(client: &Client, tag: &str, tenants: &[&str], group: Option<(&str, &str)>) -> String {
+async fn raise_alert(client: &Client, tag: &str, tenants: &[&str], group: Option<(&str, &str)>) -> String {
     let event = |(number, tenant): (u8, &&str)| EventSummary {
         id: EventId::from_bytes([number; 16]),
         time_ms: client.node.now_ms(),
@@ -66,106 +66,108 @@ async fn raise(client: &Client, tag: &str, tenants: &[&str], group: Option<(&str
     id
 }
 
-async fn sign(auditor: &Client, review: &Value) -> crate::fixture::Answer {
+async fn sign_review(auditor: &Client, review: &Value) -> crate::fixture::TestResponse {
     let decisions = vec![json!({"fine": true}); review["items"].as_array().unwrap().len()];
     let request = json!({"until_ms": review["until_ms"], "hash": review["hash"], "decisions": decisions});
     auditor.post(FAILED_LOGINS, request).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_period_with_too_many_items_is_signed_in_parts_that_leave_nothing_out() {
+async fn oversized_review_is_signed_in_contiguous_parts() {
     let carol = Client::start("carol").await;
     for number in 0..510 {
         let draft = AuditDraft { user: Some(format!("u{number}")), ..AuditDraft::new(audit::Action::LoginFailed) };
         carol.node.write_audit(TenantId::PLATFORM, draft).await.unwrap();
         tokio::time::advance(Duration::from_millis(2)).await;
     }
-    let whole = until(async || Some(carol.get(FAILED_LOGINS).await.json()).filter(|whole| whole["others"] == 10)).await;
-    assert_eq!(sign(&carol, &whole).await.status, 422);
-    let first = carol.get(&format!("{FAILED_LOGINS}?until_ms={}", whole["signable_until_ms"])).await.json();
+    let oversized =
+        wait_until(async || Some(carol.get(FAILED_LOGINS).await.json()).filter(|oversized| oversized["others"] == 10))
+            .await;
+    assert_eq!(sign_review(&carol, &oversized).await.status, 422);
+    let first = carol.get(&format!("{FAILED_LOGINS}?until_ms={}", oversized["signable_until_ms"])).await.json();
     assert_eq!((first["items"].as_array().unwrap().len(), &first["cut"]), (500, &json!(false)));
-    assert_eq!(sign(&carol, &first).await.status, 200);
+    assert_eq!(sign_review(&carol, &first).await.status, 200);
     let rest = carol.get(FAILED_LOGINS).await.json();
     assert_eq!((&rest["from_ms"], rest["items"].as_array().unwrap().len()), (&first["until_ms"], 10));
-    assert_eq!(sign(&carol, &rest).await.status, 200);
+    assert_eq!(sign_review(&carol, &rest).await.status, 200);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_review_that_is_long_overdue_begins_where_the_last_one_ended() {
+async fn overdue_review_starts_where_last_ended() {
     let carol = Client::start("carol").await;
     let last_ms = carol.node.now_ms() - 10 * 7 * 86_400_000;
     let last = carol.get(&format!("{FAILED_LOGINS}?until_ms={last_ms}")).await.json();
-    assert_eq!(sign(&carol, &last).await.status, 200);
+    assert_eq!(sign_review(&carol, &last).await.status, 200);
     assert_eq!(carol.get(FAILED_LOGINS).await.json()["from_ms"], last_ms);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_platforms_reads_and_denied_attempts_are_in_the_tenants_log() {
+async fn tenant_log_has_platform_reads_and_denials() {
     let carol = start().await;
-    let otto = hire(&carol, "otto", "acme", Role::Auditor).await;
-    let sam = hire(&carol, "sam", "platform", Role::Soc).await;
+    let otto = create_user(&carol, "otto", "acme", Role::Auditor).await;
+    let sam = create_user(&carol, "sam", "platform", Role::Soc).await;
     for path in ["/v1/tenants/acme", "/v1/tenants/bolt", "/v1/tenants"] {
         assert_eq!(carol.get(path).await.status, 200, "{path}");
     }
-    assert_eq!(resources(&otto, "actor=carol&action=view").await, ["tenants/acme"]);
+    assert_eq!(audited_resources(&otto, "actor=carol&action=view").await, ["tenants/acme"]);
 
     assert_eq!(sam.get(RECORD).await.status, 404);
-    assert_eq!(sam.json("PATCH", "/v1/users/bob", &[], json!({"disabled": true})).await.status, 403);
+    assert_eq!(sam.send_json("PATCH", "/v1/users/bob", &[], json!({"disabled": true})).await.status, 403);
     let user = json!({"login": "eve", "person": "Eve", "tenant": "acme", "password": "x", "grants": []});
     assert_eq!(sam.post("/v1/users", user).await.status, 403);
-    assert_eq!(resources(&otto, "actor=sam&action=denied").await, ["tenants/acme", "users/bob", "users/eve"]);
+    assert_eq!(audited_resources(&otto, "actor=sam&action=denied").await, ["tenants/acme", "users/bob", "users/eve"]);
 
-    assert_eq!(carol.json("PATCH", "/v1/users/bob", &[], json!({"unlock": true})).await.status, 200);
-    assert_eq!(resources(&otto, "actor=carol&action=user.unlock").await, ["users/bob"]);
+    assert_eq!(carol.send_json("PATCH", "/v1/users/bob", &[], json!({"unlock": true})).await.status, 200);
+    assert_eq!(audited_resources(&otto, "actor=carol&action=user.unlock").await, ["users/bob"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenants_log_does_not_name_the_accounts_of_another() {
+async fn tenant_log_omits_accounts_of_other_tenants() {
     let carol = start().await;
-    let otto = hire(&carol, "otto", "acme", Role::Auditor).await;
-    let tom = hire(&carol, "tom", "bolt", Role::TenantAdmin).await;
+    let otto = create_user(&carol, "otto", "acme", Role::Auditor).await;
+    let tom = create_user(&carol, "tom", "bolt", Role::TenantAdmin).await;
     assert_eq!(tom.get(RECORD).await.status, 404);
-    assert_eq!(tom.json("PATCH", "/v1/users/bob", &[], json!({"disabled": true})).await.status, 403);
-    assert!(resources(&otto, "actor=tom").await.is_empty());
-    assert_eq!(resources(&carol, "actor=tom&tenant=bolt").await, ["tenants/acme", "users/bob"]);
+    assert_eq!(tom.send_json("PATCH", "/v1/users/bob", &[], json!({"disabled": true})).await.status, 403);
+    assert!(audited_resources(&otto, "actor=tom").await.is_empty());
+    assert_eq!(audited_resources(&carol, "actor=tom&tenant=bolt").await, ["tenants/acme", "users/bob"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_tenant_learns_that_the_platform_read_its_alerts_and_erasures() {
+async fn tenant_log_has_platform_views_of_alerts_and_erasures() {
     let carol = start().await;
-    let otto = hire(&carol, "otto", "acme", Role::Auditor).await;
-    let id = raise(&carol, "other", &["acme", "bolt"], Some(("src_endpoint.ip", "192.0.2.9"))).await;
-    let erased = carol.of("alice").post("/v1/tenants/acme/erasures", json!({"records": {"calls": ["k"]}})).await;
+    let otto = create_user(&carol, "otto", "acme", Role::Auditor).await;
+    let id = raise_alert(&carol, "other", &["acme", "bolt"], Some(("src_endpoint.ip", "192.0.2.9"))).await;
+    let erased = carol.as_user("alice").post("/v1/tenants/acme/erasures", json!({"records": {"calls": ["k"]}})).await;
     assert_eq!(erased.status, 202, "{}", erased.text());
     for path in ["/v1/alerts", &format!("/v1/alerts/{id}"), "/v1/erasures"] {
         assert_eq!(carol.get(path).await.status, 200, "{path}");
     }
     let expected = ["tenants/acme/alerts", &format!("tenants/acme/alerts/{id}"), "tenants/acme/erasures"];
-    assert_eq!(resources(&otto, "actor=carol&action=view").await, expected);
+    assert_eq!(audited_resources(&otto, "actor=carol&action=view").await, expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenants_soc_sees_the_shared_alerts_that_are_about_it_alone() {
+async fn tenant_soc_sees_only_its_own_shared_alerts() {
     let carol = start().await;
-    let sue = hire(&carol, "sue", "acme", Role::Soc).await;
-    let shown = [
-        raise(&carol, "holdfast.shared", &["acme"], None).await,
-        raise(&carol, "holdfast.shared", &["acme", "acme"], Some(("metadata.tenant_uid", "acme"))).await,
+    let sue = create_user(&carol, "sue", "acme", Role::Soc).await;
+    let visible = [
+        raise_alert(&carol, "holdfast.shared", &["acme"], None).await,
+        raise_alert(&carol, "holdfast.shared", &["acme", "acme"], Some(("metadata.tenant_uid", "acme"))).await,
     ];
     let hidden = [
-        raise(&carol, "other", &["acme"], None).await,
-        raise(&carol, "holdfast.shared", &["bolt"], None).await,
-        raise(&carol, "holdfast.shared", &["acme", "bolt"], None).await,
-        raise(&carol, "holdfast.shared", &["acme"], Some(("src_endpoint.ip", "192.0.2.9"))).await,
+        raise_alert(&carol, "other", &["acme"], None).await,
+        raise_alert(&carol, "holdfast.shared", &["bolt"], None).await,
+        raise_alert(&carol, "holdfast.shared", &["acme", "bolt"], None).await,
+        raise_alert(&carol, "holdfast.shared", &["acme"], Some(("src_endpoint.ip", "192.0.2.9"))).await,
     ];
     let list = sue.get("/v1/alerts?tenant=acme").await.json();
-    assert_eq!(list["alerts"].as_array().unwrap().len(), shown.len(), "{list:#}");
+    assert_eq!(list["alerts"].as_array().unwrap().len(), visible.len(), "{list:#}");
     let list = carol.get("/v1/alerts?tenant=acme").await.json();
-    assert_eq!(list["alerts"].as_array().unwrap().len(), shown.len(), "the platform finds the same: {list:#}");
+    assert_eq!(list["alerts"].as_array().unwrap().len(), visible.len(), "the platform finds the same: {list:#}");
     assert_eq!(sue.get("/v1/alerts?tenant=bolt").await.json()["alerts"], json!([]));
-    for id in shown {
+    for id in visible {
         let path = format!("/v1/alerts/{id}");
-        until(async || carol.get(&path).await.json()["incident"].is_string().then_some(())).await;
+        wait_until(async || carol.get(&path).await.json()["incident"].is_string().then_some(())).await;
         let alert = sue.get(&path).await.json();
         assert_eq!((&alert["tenant"], &alert["incident"]), (&json!("acme"), &Value::Null), "{alert:#}");
     }
@@ -177,17 +179,17 @@ async fn a_tenants_soc_sees_the_shared_alerts_that_are_about_it_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenants_auditor_is_told_why_only_the_platform_verifies_logs() {
-    let otto = hire(&Client::start("carol").await, "otto", "acme", Role::Auditor).await;
+async fn tenant_auditor_is_refused_log_verification_with_reason() {
+    let otto = create_user(&Client::start("carol").await, "otto", "acme", Role::Auditor).await;
     for path in ["/v1/audit/logs", "/v1/audit/verification"] {
         let refused = otto.get(path).await;
-        assert_eq!(refused.kind(), "forbidden");
+        assert_eq!(refused.problem_type(), "forbidden");
         assert!(refused.text().contains("entries of all tenants"), "{}", refused.text());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_review_after_an_upgrade_or_a_restore_overlaps_the_last() {
+async fn first_review_after_upgrade_or_restore_overlaps_previous() {
     let carol = Client::start("carol").await;
     let sign = async || {
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -211,10 +213,10 @@ async fn the_first_review_after_an_upgrade_or_a_restore_overlaps_the_last() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deliveries_are_refused_while_their_counts_are_being_stored() {
+async fn delivery_list_returns_503_during_flush() {
     let carol = Client::start("carol").await;
-    let flushing = carol.node.lock_ledger().await;
+    let flush_guard = carol.node.lock_ledger().await;
     assert_eq!(carol.get("/v1/deliveries").await.status, 503);
-    drop(flushing);
+    drop(flush_guard);
     assert_eq!(carol.get("/v1/deliveries").await.status, 200);
 }

@@ -1,6 +1,7 @@
 //! Tests of the Core API against nodes in memory. Read `fixture` first; `globex` adds a tenant with an access policy.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod agreements;
 mod alerts;
 mod blocks;
 mod categories;
@@ -10,19 +11,18 @@ mod comparisons;
 mod console;
 mod continuity;
 mod cors;
+mod cross_checks;
 mod deadlines;
 mod directory;
-mod duties;
 mod events;
-mod facts;
 mod feed;
 mod fields;
 mod filters;
 mod fixture;
 mod globex;
+mod governance;
 mod hostile;
 mod incidents;
-mod instructions;
 mod leaders;
 mod logs;
 mod masks;
@@ -36,9 +36,8 @@ mod queries;
 mod readers;
 mod recordings;
 mod records;
+mod register_enforcement;
 mod registers;
-mod registers_between;
-mod release;
 mod reports;
 mod restrictions;
 mod rights;
@@ -51,6 +50,7 @@ mod strict_mode;
 mod subjects;
 mod transfers;
 mod usage;
+mod value_release;
 mod values;
 
 use fixture::Client;

@@ -1,13 +1,13 @@
 //! Tests that two stores which differ only in data that a caller may not see give that caller the same responses.
 //!
 //! Both stores get the same visible history from one seed, and their hidden histories from two others. Each caller then
-//! sends the same requests to every route. [`Store::comparable`] removes what must show (`docs/threat-model.md`).
+//! sends the same requests to every route. [`Store::normalise`] removes what must show (`docs/threat-model.md`).
 
 mod requests;
 mod routes;
 pub mod store;
 
-use self::routes::{CALLERS, CHECKER, EXCEPTIONS, OF_OTHER_ROLES, Route};
+use self::routes::{CALLERS, DRY_RUN_CALLER, EXCEPTIONS, FORBIDDEN_PREFIXES, Route};
 use self::store::{Random, Store};
 use crate::fixture;
 use serde_json::{Value, json};
@@ -24,26 +24,31 @@ struct Exchange {
 }
 
 /// Builds a store, and returns the callers' exchanges with the chosen routes.
-async fn exchanges(seed: u64, hidden: u64, callers: &[&'static str], is_chosen: fn(&Route) -> bool) -> Vec<Exchange> {
+async fn collect_exchanges(
+    seed: u64,
+    hidden_seed: u64,
+    callers: &[&'static str],
+    is_selected: fn(&Route) -> bool,
+) -> Vec<Exchange> {
     let mut store = Store::start().await;
-    store.write_history(Random(seed), Random(hidden)).await;
+    store.write_history(Random(seed), Random(hidden_seed)).await;
     let routes = Route::all();
     let mut random = Random(!seed);
     let mut exchanges = Vec::new();
     for &caller in callers {
-        let client = store.client.of(caller);
-        for (number, route) in routes.iter().enumerate().filter(|(_, route)| is_chosen(route)) {
+        let client = store.client.as_user(caller);
+        for (index, route) in routes.iter().enumerate().filter(|(_, route)| is_selected(route)) {
             let method = route.method.as_str();
-            let below = route.path.trim_start_matches(TENANT_ROUTES);
-            for round in 0..route.rounds(number, caller) {
-                let request = match (route.is_of_data(), method) {
-                    _ if caller == CHECKER => requests::dry_run(round),
-                    (true, "GET") => store.read(below, &mut random),
-                    (true, _) => store.change(method, below, round, &mut random),
-                    (false, _) => route.sample(),
+            let subpath = route.path.trim_start_matches(TENANT_ROUTES);
+            for round in 0..route.request_count(index, caller) {
+                let request = match (route.serves_data(), method) {
+                    _ if caller == DRY_RUN_CALLER => requests::dry_run(round),
+                    (true, "GET") => store.read_request(subpath, &mut random),
+                    (true, _) => store.write_request(method, subpath, round, &mut random),
+                    (false, _) => route.sample_request(),
                 };
-                let pages = store.pages(&client, method, &request).await;
-                let route = format!("{method} {below}");
+                let pages = store.fetch_pages(&client, method, &request).await;
+                let route = format!("{method} {subpath}");
                 let request = format!("{request:?}");
                 exchanges.push(Exchange { caller, route, request, pages });
             }
@@ -53,72 +58,74 @@ async fn exchanges(seed: u64, hidden: u64, callers: &[&'static str], is_chosen: 
 }
 
 /// Returns the pairs of exchanges with two stores that have the same visible history.
-fn compare(seed: u64, callers: &[&'static str], is_chosen: fn(&Route) -> bool) -> Vec<(Exchange, Exchange)> {
-    let [one, other] = std::thread::scope(|scope| {
-        let run =
-            |hidden: u64| scope.spawn(move || fixture::runtime().block_on(exchanges(seed, hidden, callers, is_chosen)));
+fn paired_exchanges(seed: u64, callers: &[&'static str], is_selected: fn(&Route) -> bool) -> Vec<(Exchange, Exchange)> {
+    let [left, right] = std::thread::scope(|scope| {
+        let run = |hidden_seed: u64| {
+            scope.spawn(move || fixture::runtime().block_on(collect_exchanges(seed, hidden_seed, callers, is_selected)))
+        };
         [seed + 1_000, seed + 2_000].map(run).map(|thread| thread.join().unwrap())
     });
-    assert_eq!(one.len(), other.len());
-    one.into_iter().zip(other).collect()
+    assert_eq!(left.len(), right.len());
+    left.into_iter().zip(right).collect()
 }
 
 fn assert_same(seed: u64, pairs: &[(Exchange, Exchange)]) {
-    let describe = |(one, other): &(Exchange, Exchange)| {
-        format!("{} {} {}\n  {}\n  {}", one.caller, one.route, one.request, json!(one.pages), json!(other.pages))
+    let describe = |(left, right): &(Exchange, Exchange)| {
+        format!("{} {} {}\n  {}\n  {}", left.caller, left.route, left.request, json!(left.pages), json!(right.pages))
     };
-    let differences: Vec<String> = pairs.iter().filter(|(one, other)| one.pages != other.pages).map(describe).collect();
+    let differences: Vec<String> =
+        pairs.iter().filter(|(left, right)| left.pages != right.pages).map(describe).collect();
     assert!(differences.is_empty(), "seed {seed}:\n{}", differences.join("\n"));
 }
 
 /// Returns whether a caller got a response from a route that contains a text.
-fn has_seen(pairs: &[(Exchange, Exchange)], caller: &str, route: &str, text: &str) -> bool {
+fn has_response_containing(pairs: &[(Exchange, Exchange)], caller: &str, route: &str, text: &str) -> bool {
     pairs
         .iter()
-        .any(|(one, _)| one.caller == caller && one.route == route && json!(one.pages).to_string().contains(text))
+        .any(|(left, _)| left.caller == caller && left.route == route && json!(left.pages).to_string().contains(text))
 }
 
 // Invariant (tenants): Data that a caller may not see changes none of its responses.
 #[test]
-fn hidden_data_changes_no_response_of_any_route() {
-    let pairs = compare(1, &[&[CHECKER][..], &CALLERS[..]].concat(), |_| true);
+fn hidden_data_changes_no_response() {
+    let pairs = paired_exchanges(1, &[&[DRY_RUN_CALLER][..], &CALLERS[..]].concat(), |_| true);
     assert_same(1, &pairs);
     // Equal refusals alone would prove nothing.
-    assert!(has_seen(&pairs, "rita", "GET /tables/{table}/records", "updated_ms"));
-    assert!(has_seen(&pairs, "rita", "GET /tables/{table}/changes", "changed_ms"));
-    assert!(has_seen(&pairs, "anton", "PUT /tables/{table}/records/{key}", "updated_ms"));
-    assert!(has_seen(&pairs, "tara", "PATCH /tables/{table}", "decimal"));
-    assert!(has_seen(&pairs, CHECKER, "PATCH /tables/{table}", "reason"));
-    assert!(has_seen(&pairs, "rita", "GET /tables/{table}/export", "updated_ms"));
-    assert!(has_seen(&pairs, "rita", "GET /tables/{table}/changes", "images_missing"));
-    assert!(has_seen(&pairs, "rita", "POST /tables/{table}/lookup", "updated_ms"));
-    assert!(has_seen(&pairs, "anton", "POST /tables/{table}/records", "generated"));
+    assert!(has_response_containing(&pairs, "rita", "GET /tables/{table}/records", "updated_ms"));
+    assert!(has_response_containing(&pairs, "rita", "GET /tables/{table}/changes", "changed_ms"));
+    assert!(has_response_containing(&pairs, "anton", "PUT /tables/{table}/records/{key}", "updated_ms"));
+    assert!(has_response_containing(&pairs, "tara", "PATCH /tables/{table}", "decimal"));
+    assert!(has_response_containing(&pairs, DRY_RUN_CALLER, "PATCH /tables/{table}", "reason"));
+    assert!(has_response_containing(&pairs, "rita", "GET /tables/{table}/export", "updated_ms"));
+    assert!(has_response_containing(&pairs, "rita", "GET /tables/{table}/changes", "images_missing"));
+    assert!(has_response_containing(&pairs, "rita", "POST /tables/{table}/lookup", "updated_ms"));
+    assert!(has_response_containing(&pairs, "anton", "POST /tables/{table}/records", "generated"));
     assert!(archive::searcher::find_binary().is_some(), "holdfast-search is not built; ./dev test builds it");
-    assert!(has_seen(&pairs, "rita", "POST /sql", "rows"));
-    assert!(has_seen(&pairs, "rita", "POST /sql", "ordinal_position"));
+    assert!(has_response_containing(&pairs, "rita", "POST /sql", "rows"));
+    assert!(has_response_containing(&pairs, "rita", "POST /sql", "ordinal_position"));
 }
 
 #[test]
-fn hidden_data_changes_no_response_to_limited_callers_in_other_histories() {
+fn hidden_data_changes_no_response_across_seeds() {
     for seed in 2..6 {
-        assert_same(seed, &compare(seed, &["anton"], |route| route.operation["tags"][0] == "records"));
+        assert_same(seed, &paired_exchanges(seed, &["anton"], |route| route.operation["tags"][0] == "records"));
     }
 }
 
 #[test]
-fn the_stores_differ_for_a_caller_who_may_see_everything() {
-    let pairs = compare(1, &["bob"], |route| route.is_of_data() && route.method == "GET");
+fn stores_differ_for_unrestricted_caller() {
+    let pairs = paired_exchanges(1, &["bob"], |route| route.serves_data() && route.method == "GET");
     for route in ["records", "records/{key}", "records/{key}/versions", "changes", "export"] {
         let route = format!("GET /tables/{{table}}/{route}");
-        assert!(pairs.iter().any(|(one, other)| one.route == route && one.pages != other.pages), "{route}");
+        assert!(pairs.iter().any(|(left, right)| left.route == route && left.pages != right.pages), "{route}");
     }
 }
 
 #[test]
-fn every_exception_is_about_a_route_without_data() {
+fn exceptions_cover_only_routes_without_data() {
     let routes = Route::all();
-    for start in EXCEPTIONS.iter().map(|(start, ..)| start).chain(OF_OTHER_ROLES) {
-        let matching: Vec<&Route> = routes.iter().filter(|route| route.path.starts_with(start)).collect();
-        assert!(!matching.is_empty() && !matching.iter().any(|route| route.is_of_data()), "{start}");
+    for prefix in EXCEPTIONS.iter().map(|(prefix, ..)| prefix).chain(FORBIDDEN_PREFIXES) {
+        let matching: Vec<&Route> = routes.iter().filter(|route| route.path.starts_with(prefix)).collect();
+        assert!(!matching.is_empty() && !matching.iter().any(|route| route.serves_data()), "{prefix}");
     }
 }

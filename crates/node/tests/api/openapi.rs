@@ -1,11 +1,11 @@
 //! Tests for the OpenAPI document: it is up to date, complete, and every operation declares its security.
 
-use crate::fixture::{Client, DOCUMENT};
+use crate::fixture::{Client, OPENAPI};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The operations that need no session. Each entry is a deliberate decision.
-const OPEN: [(&str, &str); 12] = [
+const PUBLIC_OPERATIONS: [(&str, &str); 12] = [
     ("get", "/healthz"),
     ("get", "/readyz"),
     ("get", "/v1/endpoints"),
@@ -21,19 +21,19 @@ const OPEN: [(&str, &str); 12] = [
 ];
 
 fn operations() -> Vec<(String, String, Value)> {
-    let mut found = Vec::new();
-    for (path, item) in DOCUMENT["paths"].as_object().unwrap() {
+    let mut operations = Vec::new();
+    for (path, item) in OPENAPI["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap() {
-            found.push((method.clone(), path.clone(), operation.clone()));
+            operations.push((method.clone(), path.clone(), operation.clone()));
         }
     }
-    found
+    operations
 }
 
 #[test]
-fn the_document_is_the_committed_one() {
+fn document_matches_committed_file() {
     let path = "../api/openapi.json";
-    let text = format!("{}\n", serde_json::to_string_pretty(&*DOCUMENT).unwrap());
+    let text = format!("{}\n", serde_json::to_string_pretty(&*OPENAPI).unwrap());
     if std::env::var_os("UPDATE_OPENAPI").is_some() {
         std::fs::write(path, &text).unwrap();
     }
@@ -42,29 +42,29 @@ fn the_document_is_the_committed_one() {
 }
 
 #[test]
-fn every_operation_says_who_may_call_it() {
-    assert!(DOCUMENT["openapi"].as_str().unwrap().starts_with("3.1"));
+fn every_operation_declares_security() {
+    assert!(OPENAPI["openapi"].as_str().unwrap().starts_with("3.1"));
     for (method, path, operation) in operations() {
         let security = operation["security"].as_array().unwrap_or_else(|| panic!("{method} {path} says nothing"));
-        let is_open = OPEN.contains(&(method.as_str(), path.as_str()));
-        let wanted = if is_open { serde_json::json!([{}]) } else { serde_json::json!([{"session": []}]) };
-        assert_eq!(Value::from(security.clone()), wanted, "{method} {path}");
+        let is_public = PUBLIC_OPERATIONS.contains(&(method.as_str(), path.as_str()));
+        let expected = if is_public { serde_json::json!([{}]) } else { serde_json::json!([{"session": []}]) };
+        assert_eq!(Value::from(security.clone()), expected, "{method} {path}");
         assert!(operation["responses"]["default"].is_object(), "{method} {path} has problems");
         assert!(operation["summary"].is_string(), "{method} {path} has a summary");
     }
 }
 
 #[test]
-fn the_document_is_whole() {
+fn parameters_and_responses_are_described() {
     for (method, path, operation) in operations() {
         let parameters = operation["parameters"].as_array().cloned().unwrap_or_default();
-        let named: BTreeSet<&str> = parameters
+        let declared: BTreeSet<&str> = parameters
             .iter()
             .filter(|parameter| parameter["in"] == "path")
             .map(|parameter| parameter["name"].as_str().unwrap())
             .collect();
-        let wanted: BTreeSet<&str> = path.split(['{', '}']).skip(1).step_by(2).collect();
-        assert_eq!(named, wanted, "{method} {path}");
+        let expected: BTreeSet<&str> = path.split(['{', '}']).skip(1).step_by(2).collect();
+        assert_eq!(declared, expected, "{method} {path}");
         for (status, response) in operation["responses"].as_object().unwrap() {
             assert!(response["description"].is_string() || response["$ref"].is_string(), "{method} {path} {status}");
         }
@@ -76,22 +76,23 @@ fn the_document_is_whole() {
 }
 
 #[test]
-fn operations_have_names_of_their_own() {
-    let names: Vec<_> = operations().into_iter().map(|(_, _, o)| o["operationId"].to_string()).collect();
+fn operation_ids_are_unique() {
+    let names: Vec<_> =
+        operations().into_iter().map(|(_, _, operation)| operation["operationId"].to_string()).collect();
     assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_operation_but_the_open_ones_refuses_callers_without_a_session() {
+async fn non_public_operations_return_401_without_session() {
     let client = Client::start("alice").await.anonymous();
     for (method, path, _) in operations() {
-        let place = path.replace("{path}", "0/000").replace(['{', '}'], "");
-        let response = client.send(&method.to_uppercase(), &place, &[], "").await;
-        if OPEN.contains(&(method.as_str(), path.as_str())) {
+        let sample_path = path.replace("{path}", "0/000").replace(['{', '}'], "");
+        let response = client.send(&method.to_uppercase(), &sample_path, &[], "").await;
+        if PUBLIC_OPERATIONS.contains(&(method.as_str(), path.as_str())) {
             assert_ne!(response.status, 401, "{method} {path}");
         } else {
             assert_eq!(
-                (response.status.as_u16(), response.kind().as_str()),
+                (response.status.as_u16(), response.problem_type().as_str()),
                 (401, "session-missing"),
                 "{method} {path}"
             );
@@ -101,8 +102,8 @@ async fn every_operation_but_the_open_ones_refuses_callers_without_a_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_document_is_served() {
+async fn document_is_served() {
     let client = Client::start("alice").await.anonymous();
     let response = client.get("/v1/openapi.json").await;
-    assert_eq!(response.json(), *DOCUMENT);
+    assert_eq!(response.json(), *OPENAPI);
 }

@@ -1,7 +1,7 @@
 //! Tests for the probes: they pass on a correct node, fail without their guard, and affect no other tenant.
 
-use crate::fixture::{Client, until};
-use crate::globex::{GIVEN, accepted, assert_refused};
+use crate::fixture::{Client, wait_until};
+use crate::globex::{INITIAL_PASSWORD, assert_refused, expect_ok};
 use controls::probes::{Prober, all_probes, find_probe};
 use controls::types::{CheckState, ProbeResult, ProbeRun};
 use identity::strict::StrictChange;
@@ -20,22 +20,22 @@ const SETUP: &str = "/v1/controls/setup";
 const PROBES: &str = "/v1/controls/probes";
 
 async fn set_up(client: &Client) -> Value {
-    accepted(&client.of("carol").send("POST", SETUP, &[], "").await)
+    expect_ok(&client.as_user("carol").send("POST", SETUP, &[], "").await)
 }
 
 async fn start(defect: PlantedDefect) -> Client {
-    let [client] = Client::start_planted(&MemoryNetwork::new(7), ["eu"], defect).await;
+    let [client] = Client::start_with_defect(&MemoryNetwork::new(7), ["eu"], defect).await;
     set_up(&client).await;
     client
 }
 
-async fn run(client: &Client, names: &[&str]) -> Vec<ProbeResult> {
-    let carol = client.of("carol");
+async fn run_probes(client: &Client, names: &[&str]) -> Vec<ProbeResult> {
+    let carol = client.as_user("carol");
     let mut names = json!(names);
     let mut results = Vec::new();
     loop {
         let response = carol.post(PROBES, json!({"names": names})).await;
-        let run: ProbeRun = serde_json::from_value(accepted(&response)).unwrap();
+        let run: ProbeRun = serde_json::from_value(expect_ok(&response)).unwrap();
         results.extend(run.results);
         if run.remaining.is_empty() {
             return results;
@@ -45,49 +45,53 @@ async fn run(client: &Client, names: &[&str]) -> Vec<ProbeResult> {
 }
 
 async fn assert_pass(client: &Client, names: &[&str]) {
-    let results = run(client, names).await;
-    let unpassed = results.iter().filter(|result| result.state != CheckState::Passed);
-    let unpassed: Vec<_> = unpassed.map(|one| format!("{} is {:?}: {}", one.name, one.state, one.detail)).collect();
-    assert!(unpassed.is_empty(), "\n{}", unpassed.join("\n"));
+    let results = run_probes(client, names).await;
+    let failures = results.iter().filter(|result| result.state != CheckState::Passed);
+    let failures: Vec<_> =
+        failures.map(|result| format!("{} is {:?}: {}", result.name, result.state, result.detail)).collect();
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
     assert_eq!(results.len(), if names.is_empty() { all_probes().len() } else { names.len() });
 }
 
-fn tenant(client: &Client) -> TenantId {
+fn probe_tenant(client: &Client) -> TenantId {
     client.node.control().probe_tenant.unwrap()
 }
 
 /// Returns the numbers of the things that probes must not pile up.
-fn sizes(client: &Client) -> [usize; 4] {
+fn object_counts(client: &Client) -> [usize; 4] {
     let control = client.node.control();
-    let entries = control.register(tenant(client)).count();
+    let entries = control.register(probe_tenant(client)).count();
     [control.users.len(), control.access.grants.len(), control.proposals.len(), entries]
 }
 
-fn stored(client: &Client, probe: &str) -> Option<bool> {
+fn stored_result(client: &Client, probe: &str) -> Option<bool> {
     let observations = client.node.observations().unwrap();
-    let own = observations.iter().filter(|one| one.subject == client.node.region.name);
-    own.filter(|one| one.name.strip_prefix("probe.") == Some(probe)).map(|one| one.is_passed).next()
+    let local = observations.iter().filter(|observation| observation.subject == client.node.region.name);
+    local
+        .filter(|observation| observation.name.strip_prefix("probe.") == Some(probe))
+        .map(|observation| observation.is_passed)
+        .next()
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_probes_pass_twice_and_only_a_real_attack_on_their_accounts_raises_an_alert() {
+async fn all_probes_pass_twice_without_raising_alerts() {
     let (rules, errors) = detection::rules::load_dir("../../cluster/rules".as_ref());
     assert!(errors.is_empty(), "{errors:?}");
     let [client] =
-        Client::start_detecting(&MemoryNetwork::new(7), ["eu"], PlantedDefect::NONE, RuleSnapshot::new(rules)).await;
+        Client::start_with_rules(&MemoryNetwork::new(7), ["eu"], PlantedDefect::NONE, RuleSnapshot::new(rules)).await;
     assert_eq!(set_up(&client).await, json!({"tenant": "holdfast-probes", "created": true}));
     assert_pass(&client, &[]).await;
-    let before = sizes(&client);
+    let before = object_counts(&client);
     assert_pass(&client, &[]).await;
-    assert_eq!(sizes(&client), before);
-    assert!(all_probes().iter().all(|probe| stored(&client, &probe.name) == Some(true)));
+    assert_eq!(object_counts(&client), before);
+    assert!(all_probes().iter().all(|probe| stored_result(&client, &probe.name) == Some(true)));
 
     for _ in 0..5 {
-        let login = json!({"login": "probe-candidate", "password": GIVEN});
+        let login = json!({"login": "probe-candidate", "password": INITIAL_PASSWORD});
         assert_eq!(client.anonymous().post("/v1/sessions", login).await.status, 401);
     }
-    let carol = client.of("carol");
-    let alerts = until(async || {
+    let carol = client.as_user("carol");
+    let alerts = wait_until(async || {
         let list = carol.get("/v1/alerts?limit=500").await.json();
         list.to_string().contains("api_brute_force").then(|| list["alerts"].as_array().unwrap().clone())
     })
@@ -98,22 +102,22 @@ async fn all_probes_pass_twice_and_only_a_real_attack_on_their_accounts_raises_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_regions_set_up_at_once_around_a_taken_login_and_each_runs_its_probes_unasked() {
+async fn concurrent_setup_skips_taken_login_and_starts_probes() {
     let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let customer = eu.add_user("probe-agent", "acme", Grant::unrestricted(Role::Reader)).await;
     let (first, second) = tokio::join!(set_up(&eu), set_up(&us));
     assert_ne!(first["created"], second["created"]);
     for region in [&eu, &us] {
-        until(async || stored(region, "uninstructed-purpose").filter(|is_passed| *is_passed)).await;
+        wait_until(async || stored_result(region, "uninstructed-purpose").filter(|is_passed| *is_passed)).await;
     }
-    let me = accepted(&customer.get("/v1/me").await);
+    let me = expect_ok(&customer.get("/v1/me").await);
     assert_eq!(me["user"]["tenant"], "acme", "the customer's account and its session are untouched");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_probe_fails_without_the_state_that_guards_and_passes_once_the_tenant_is_mended() {
+async fn probe_fails_without_safeguard_and_passes_after_repair() {
     let client = start(PlantedDefect::NONE).await;
-    let tenant = tenant(&client);
+    let tenant = probe_tenant(&client);
     let draft = || AuditDraft::new(audit::Action::ConfigUpdate);
     let register = |change| ControlCommand::Register { tenant, changes: vec![change], draft: draft() };
     let close = |kind: &str, id: &str| register(RegisterChange::Close((kind.into(), id.into())));
@@ -138,23 +142,23 @@ async fn a_probe_fails_without_the_state_that_guards_and_passes_once_the_tenant_
 
 // Invariant (access): A probe fails without its guard.
 #[tokio::test(start_paused = true)]
-async fn a_probe_fails_on_a_node_whose_guard_is_defective_and_that_is_stored() {
+async fn probe_detects_defective_guard_and_stores_failure() {
     for (defect, probe) in [
         (replica::defects::ADDRESS_IGNORED, "other-address"),
         (replica::defects::TENANT_IGNORED, "other-tenant"),
         (replica::defects::FACTOR_IGNORED, "password-alone"),
     ] {
         let client = start(PlantedDefect::from(defect)).await;
-        let result = run(&client, &[probe]).await.remove(0);
+        let result = run_probes(&client, &[probe]).await.remove(0);
         assert!(result.detail.ends_with("it got through with 200"), "{defect:?}: {}", result.detail);
-        assert_eq!((result.state, stored(&client, probe)), (CheckState::Failed, Some(false)));
+        assert_eq!((result.state, stored_result(&client, probe)), (CheckState::Failed, Some(false)));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_root_key() {
+async fn recording_probe_needs_audited_listen_and_root_key() {
     let client = start(PlantedDefect::from(recordings::defects::LISTEN_UNRECORDED)).await;
-    let result = run(&client, &["tom-2.5"]).await.remove(0);
+    let result = run_probes(&client, &["tom-2.5"]).await.remove(0);
     assert_eq!(result.state, CheckState::Failed, "{}", result.detail);
     assert!(result.detail.contains("action=recording.listen&actor={login:service}"), "{}", result.detail);
 
@@ -167,38 +171,41 @@ async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_ro
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_do_not_lock_their_accounts_and_have_no_result_while_somebody_else_has() {
+async fn probes_avoid_lockout_and_skip_locked_accounts() {
     let client = start(PlantedDefect::NONE).await;
     let attempt = async || client.topics.prober.attempt(find_probe("wrong-password").unwrap()).await.unwrap().state;
     for _ in 0..11 {
         assert_eq!(attempt().await, CheckState::Passed);
     }
     for _ in 0..10 {
-        client.anonymous().post("/v1/sessions", json!({"login": "probe-newcomer", "password": GIVEN})).await;
+        client.anonymous().post("/v1/sessions", json!({"login": "probe-newcomer", "password": INITIAL_PASSWORD})).await;
     }
-    let result = run(&client, &["wrong-password"]).await.remove(0);
+    let result = run_probes(&client, &["wrong-password"]).await.remove(0);
     assert!(result.detail.contains("429"), "{}", result.detail);
-    assert_eq!((result.state, stored(&client, "wrong-password")), (CheckState::Missing, None));
+    assert_eq!((result.state, stored_result(&client, "wrong-password")), (CheckState::Missing, None));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_tenant_of_the_probes_reaches_no_other_and_the_platform_cannot_take_it() {
+async fn probe_tenant_is_isolated_from_tenants_and_platform() {
     let client = start(PlantedDefect::NONE).await;
     for login in ["probe-admin", "probe-agent"] {
-        assert_refused(&client.of(login).get("/v1/tenants/acme/tables").await, 404, "no such tenant");
-        assert_eq!(client.of(login).post(PROBES, json!({})).await.status, 403);
+        assert_refused(&client.as_user(login).get("/v1/tenants/acme/tables").await, 404, "no such tenant");
+        assert_eq!(client.as_user(login).post(PROBES, json!({})).await.status, 403);
     }
-    let carol = client.of("carol");
+    let carol = client.as_user("carol");
     let before = client.node.control();
-    let user = json!({"login": "mole", "person": "Mo", "tenant": "holdfast-probes", "password": GIVEN, "grants": []});
+    let user = json!({"login": "mole", "person": "Mo", "tenant": "holdfast-probes", "password": INITIAL_PASSWORD, "grants": []});
     assert_eq!(carol.post("/v1/users", user).await.status, 403);
-    assert_eq!(carol.json("PATCH", "/v1/users/probe-admin", &[], json!({"password": GIVEN})).await.status, 403);
+    assert_eq!(
+        carol.send_json("PATCH", "/v1/users/probe-admin", &[], json!({"password": INITIAL_PASSWORD})).await.status,
+        403
+    );
     assert_eq!(set_up(&client).await["created"], false);
     assert_eq!(client.node.control().users, before.users);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_account_that_a_failed_probe_has_left_is_disabled() {
+async fn stray_probe_account_is_disabled() {
     let client = start(PlantedDefect::NONE).await;
     client.add_user("probe-stray", "holdfast-probes", Grant::unrestricted(Role::Reader)).await;
     assert_pass(&client, &["other-tenant"]).await;
@@ -206,7 +213,7 @@ async fn an_account_that_a_failed_probe_has_left_is_disabled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn credentials_that_are_a_month_old_are_replaced() {
+async fn month_old_probe_credentials_are_rotated() {
     let client = start(PlantedDefect::NONE).await;
     let control = client.node.control();
     let account = identity::Account::clone(control.user("probe-service").unwrap());
@@ -223,29 +230,30 @@ async fn credentials_that_are_a_month_old_are_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn setting_up_needs_the_platforms_second_person_and_wrong_requests_are_told() {
+async fn setup_needs_approval_and_explains_invalid_requests() {
     let carol = Client::start("carol").await;
     assert_refused(&carol.post(PROBES, json!({})).await, 409, "holdfast controls setup");
     assert_refused(&carol.post(PROBES, json!({"names": ["nothing"]})).await, 422, "no probe or measure");
-    assert_eq!(carol.of("alice").send("POST", SETUP, &[], "").await.status, 403);
+    assert_eq!(carol.as_user("alice").send("POST", SETUP, &[], "").await.status, 403);
     let dave = carol.add_user("dave", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let proposed = carol.send("POST", SETUP, &[], "").await;
-    assert_eq!((proposed.kind().as_str(), carol.node.has_probes()), ("approval-required", false));
+    assert_eq!((proposed.problem_type().as_str(), carol.node.has_probes()), ("approval-required", false));
     let proposal = format!("/v1/access/proposals/{}", proposed.json()["proposal"]);
-    accepted(&dave.post(&proposal, json!({"approve": true})).await);
+    expect_ok(&dave.post(&proposal, json!({"approve": true})).await);
     assert_eq!(set_up(&carol).await["created"], true);
-    let names: Vec<String> = run(&carol, &["5.3"]).await.into_iter().map(|result| result.name).collect();
+    let names: Vec<String> = run_probes(&carol, &["5.3"]).await.into_iter().map(|result| result.name).collect();
     assert_eq!(names, ["read-before-acknowledging"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_planted_break_fails_its_measures() {
+async fn each_planted_defect_fails_its_measures() {
     let table: toml::Table = include_str!("../../../../cluster/controls/sample/breaks.toml").parse().unwrap();
     for row in table["planted"].as_array().unwrap() {
-        let [by, check, measures] = ["by", "check", "measures"].map(|key| row[key].as_str().unwrap());
-        let carol = start(model::Defect::named(by.to_owned().leak()).into()).await.of("carol");
-        let measure = async |id: &str| accepted(&carol.get(&format!("/v1/controls/tom-{id}")).await)["measure"].clone();
-        if by == "review-missed" {
+        let [defect, check, measures] = ["by", "check", "measures"].map(|key| row[key].as_str().unwrap());
+        let carol = start(model::Defect::named(defect.to_owned().leak()).into()).await.as_user("carol");
+        let measure =
+            async |id: &str| expect_ok(&carol.get(&format!("/v1/controls/tom-{id}")).await)["measure"].clone();
+        if defect == "review-missed" {
             let kind = identity::access::LogKind::FailedLogins;
             let region = carol.node.region.id;
             let until_ms = carol.node.now_ms() - 11 * DAY_MS;
@@ -257,7 +265,7 @@ async fn each_planted_break_fails_its_measures() {
                 .await
                 .unwrap();
         } else {
-            let result = run(&carol, &[check]).await.remove(0);
+            let result = run_probes(&carol, &[check]).await.remove(0);
             assert_eq!(result.state, CheckState::Failed, "{row}: {}", result.detail);
         }
         for id in measures.split(' ') {
@@ -267,14 +275,14 @@ async fn each_planted_break_fails_its_measures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_pass_after_a_second_region_has_renewed_their_requests_too() {
+async fn probes_pass_after_duplicate_renewal_of_requests() {
     use identity::access::WorkflowAction;
     use machine::control::access::AccessCommand;
     let client = start(PlantedDefect::NONE).await;
-    for access in client.node.control().access.grants.values() {
-        let tenant = access.tenant;
-        let request = Some(access.request.clone());
-        let by = access.user;
+    for grant in client.node.control().access.grants.values() {
+        let tenant = grant.tenant;
+        let request = Some(grant.request.clone());
+        let by = grant.user;
         let order = AccessCommand {
             tenant,
             id: None,

@@ -1,34 +1,34 @@
 //! Tests for records: preconditions, options, transactions and changes.
 
-use crate::fixture::{Client, RECORD, RECORDS, until};
+use crate::fixture::{Client, RECORD, RECORDS, wait_until};
 use serde_json::{Value, json};
 use std::time::Duration;
 use transport::MemoryNetwork;
 
 const TRANSACTIONS: &str = "/v1/tenants/acme/transactions";
 
-fn fields(value: Value) -> Value {
+fn put_body(value: Value) -> Value {
     json!({ "fields": value })
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_lives_by_its_entity_tag() {
+async fn record_writes_require_matching_etag() {
     let client = Client::start("alice").await;
-    assert_eq!(client.get(RECORD).await.kind(), "not-found");
-    let created = client.json("PUT", RECORD, &[], fields(json!({"a": 1, "b": "x"}))).await;
+    assert_eq!(client.get(RECORD).await.problem_type(), "not-found");
+    let created = client.send_json("PUT", RECORD, &[], put_body(json!({"a": 1, "b": "x"}))).await;
     assert_eq!(created.status, 201);
     let tag = created.header("etag").to_owned();
     assert_eq!(format!("\"{}\"", created.json()["etag"].as_str().unwrap()), tag);
-    let seen = [("holdfast-session", created.header("holdfast-session"))];
-    let read = client.send("GET", &format!("{RECORD}?level=session"), &seen, "").await;
+    let session_header = [("holdfast-session", created.header("holdfast-session"))];
+    let read = client.send("GET", &format!("{RECORD}?level=session"), &session_header, "").await;
     assert_eq!((read.header("etag"), read.json()["fields"].clone()), (tag.as_str(), json!({"a": 1, "b": "x"})));
     assert_eq!(read.header("cache-control"), "no-store");
-    assert_eq!(client.put(RECORD, &[]).await.status, 428);
-    assert_eq!(client.put(RECORD, &[("if-none-match", "*")]).await.status, 412);
-    assert_eq!(client.put(RECORD, &[("if-match", "\"other\"")]).await.status, 412);
+    assert_eq!(client.put_record(RECORD, &[]).await.status, 428);
+    assert_eq!(client.put_record(RECORD, &[("if-none-match", "*")]).await.status, 412);
+    assert_eq!(client.put_record(RECORD, &[("if-match", "\"other\"")]).await.status, 412);
     let patch = json!({"set": {"b": null}, "increment": {"a": 4}});
-    assert_eq!(client.json("PATCH", RECORD, &[], patch.clone()).await.status, 428);
-    let patched = client.json("PATCH", RECORD, &[("if-match", &tag)], patch).await;
+    assert_eq!(client.send_json("PATCH", RECORD, &[], patch.clone()).await.status, 428);
+    let patched = client.send_json("PATCH", RECORD, &[("if-match", &tag)], patch).await;
     assert_eq!(patched.status, 200);
     assert_ne!(patched.header("etag"), tag);
     assert_eq!(client.get(RECORD).await.json()["fields"], json!({"a": 5, "b": null}));
@@ -40,27 +40,27 @@ async fn a_record_lives_by_its_entity_tag() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_tenant_sends_and_gets_counts_for_its_quota() {
+async fn request_and_response_bytes_count_towards_quota() {
     let client = Client::start("alice").await;
     let quota = json!({"quota": {"bytes_per_second": 1_000}});
-    assert_eq!(client.of("carol").json("PATCH", "/v1/tenants/acme", &[], quota).await.status, 200);
+    assert_eq!(client.as_user("carol").send_json("PATCH", "/v1/tenants/acme", &[], quota).await.status, 200);
     // Each byte beyond the first thousand costs a millisecond.
-    let counted = async || {
+    let counted_bytes = async || {
         let bytes = client.get("/v1/me").await.json()["retry_after_ms"].as_u64().unwrap() + 1_000;
         tokio::time::sleep(Duration::from_millis(bytes)).await;
         bytes as usize
     };
-    let body = fields(json!({"b": "x".repeat(5_000)}));
-    let written = client.json("PUT", RECORD, &[], body.clone()).await;
-    assert_eq!(counted().await, body.to_string().len() + written.bytes.len());
+    let body = put_body(json!({"b": "x".repeat(5_000)}));
+    let written = client.send_json("PUT", RECORD, &[], body.clone()).await;
+    assert_eq!(counted_bytes().await, body.to_string().len() + written.bytes.len());
     let read = client.get(RECORD).await;
-    assert_eq!(counted().await, read.bytes.len());
+    assert_eq!(counted_bytes().await, read.bytes.len());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_who_has_it_gets_no_body() {
+async fn get_with_current_etag_returns_304() {
     let client = Client::start("alice").await;
-    let created = client.put(RECORD, &[]).await;
+    let created = client.put_record(RECORD, &[]).await;
     let tag = created.header("etag");
     let cached = client.send("GET", RECORD, &[("if-none-match", tag)], "").await;
     assert_eq!((cached.status.as_u16(), cached.bytes.len(), cached.header("etag")), (304, 0, tag));
@@ -69,69 +69,69 @@ async fn a_reader_who_has_it_gets_no_body() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_options_of_a_write_reach_the_core() {
+async fn write_honours_session_durability_and_idempotency_headers() {
     let network = MemoryNetwork::new(7);
     let [client, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
     network.partition(&[client.node.local.id, us.node.local.id], &[ap.node.local.id]);
-    let forged = client.put(RECORD, &[("holdfast-session", "mine")]).await;
+    let forged = client.put_record(RECORD, &[("holdfast-session", "mine")]).await;
     assert_eq!(forged.json()["violations"][0]["at"], "Holdfast-Session");
-    assert_eq!(client.put(RECORD, &[("holdfast-durability", "remote:1")]).await.status, 201);
+    assert_eq!(client.put_record(RECORD, &[("holdfast-durability", "remote:1")]).await.status, 201);
     let headers = [("holdfast-durability", "remote:2"), ("if-match", "*"), ("idempotency-key", "again")];
-    assert!(!client.put(RECORD, &headers).await.headers.contains_key("idempotency-replayed"));
-    let response = client.put(RECORD, &headers).await;
+    assert!(!client.put_record(RECORD, &headers).await.headers.contains_key("idempotency-replayed"));
+    let response = client.put_record(RECORD, &headers).await;
     assert_eq!((response.status.as_u16(), response.json()["durable"].clone()), (202, json!("locally")));
     assert_eq!(response.header("location"), "/v1/tenants/acme/durability");
     assert_eq!(response.header("idempotency-replayed"), "true");
-    let seen = [("holdfast-session", response.header("holdfast-session"))];
-    let poll = client.send("GET", "/v1/tenants/acme/durability", &seen, "").await;
+    let session_header = [("holdfast-session", response.header("holdfast-session"))];
+    let poll = client.send("GET", "/v1/tenants/acme/durability", &session_header, "").await;
     assert_eq!(poll.json(), json!({"durable_in": ["us"], "pending_in": ["ap"]}));
-    assert_eq!(client.get("/v1/tenants/acme/durability").await.kind(), "invalid");
+    assert_eq!(client.get("/v1/tenants/acme/durability").await.problem_type(), "invalid");
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_region_tells_a_retry_from_reuse_of_a_key_and_answers_an_inquiry() {
+async fn other_region_distinguishes_retry_from_key_reuse() {
     let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let key = [("idempotency-key", "once"), ("holdfast-durability", "remote:1")];
-    assert_eq!(eu.put(RECORD, &key).await.status, 201);
-    assert_eq!(us.put(RECORD, &key).await.header("idempotency-replayed"), "true");
-    assert_eq!(us.put(&format!("{RECORD}2"), &key).await.kind(), "idempotency-reuse");
+    assert_eq!(eu.put_record(RECORD, &key).await.status, 201);
+    assert_eq!(us.put_record(RECORD, &key).await.header("idempotency-replayed"), "true");
+    assert_eq!(us.put_record(&format!("{RECORD}2"), &key).await.problem_type(), "idempotency-reuse");
     let check = async |tag: &str| {
         let body = json!({"operations": [{"op": "check", "table": "calls", "key": "-", "if_match": tag}]});
-        us.json("POST", "/v1/tenants/acme/transactions", &key[..1], body).await
+        us.send_json("POST", "/v1/tenants/acme/transactions", &key[..1], body).await
     };
     assert_eq!(check("-").await.header("idempotency-replayed"), "true");
-    assert_eq!(check("*").await.kind(), "idempotency-reuse");
+    assert_eq!(check("*").await.problem_type(), "idempotency-reuse");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_fingerprint_tells_a_retry_from_reuse_of_a_key() {
+async fn fingerprint_distinguishes_retry_from_key_reuse() {
     let client = Client::start("alice").await;
     let requests = [
-        ("PUT", RECORD, "\"x\"", fields(json!({"a": 1}))),
-        ("PUT", RECORD, "\"x\"", fields(json!({"a": 2}))),
-        ("PUT", RECORD, "\"y\"", fields(json!({"a": 1}))),
-        ("PUT", "/v1/tenants/acme/tables/calls/records/l", "\"x\"", fields(json!({"a": 1}))),
+        ("PUT", RECORD, "\"x\"", put_body(json!({"a": 1}))),
+        ("PUT", RECORD, "\"x\"", put_body(json!({"a": 2}))),
+        ("PUT", RECORD, "\"y\"", put_body(json!({"a": 1}))),
+        ("PUT", "/v1/tenants/acme/tables/calls/records/l", "\"x\"", put_body(json!({"a": 1}))),
         ("PATCH", RECORD, "\"x\"", json!({"set": {"a": 1}})),
     ];
     let send = async |request: usize, key: usize| {
         let (method, path, tag, body) = requests[request].clone();
-        client.json(method, path, &[("idempotency-key", &format!("k{key}")), ("if-none-match", tag)], body).await
+        client.send_json(method, path, &[("idempotency-key", &format!("k{key}")), ("if-none-match", tag)], body).await
     };
     for first in 0..requests.len() {
         assert!(send(first, first).await.status.is_success());
         assert_eq!(send(first, first).await.header("idempotency-replayed"), "true");
         for other in (0..requests.len()).filter(|other| *other != first) {
-            assert_eq!(send(other, first).await.kind(), "idempotency-reuse", "{other} after {first}");
+            assert_eq!(send(other, first).await.problem_type(), "idempotency-reuse", "{other} after {first}");
         }
     }
-    let without_key = async || client.put(RECORD, &[("if-match", "*")]).await;
+    let without_key = async || client.put_record(RECORD, &[("if-match", "*")]).await;
     assert_ne!(without_key().await.header("etag"), without_key().await.header("etag"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_headers_and_parameters_are_named() {
+async fn invalid_headers_and_parameters_are_named() {
     let client = Client::start("alice").await;
-    let wrong = [
+    let invalid = [
         ("holdfast-durability", "soon"),
         ("holdfast-durability", "remote:99"),
         ("idempotency-key", "with space"),
@@ -139,40 +139,40 @@ async fn wrong_headers_and_parameters_are_named() {
         ("if-match", "unquoted"),
         ("holdfast-session", ""),
     ];
-    for (name, value) in wrong {
-        let response = client.put(RECORD, &[(name, value)]).await;
-        let at = response.json()["violations"][0]["at"].as_str().unwrap().to_lowercase();
-        assert_eq!((response.status.as_u16(), at.as_str()), (422, name), "{value}");
+    for (name, value) in invalid {
+        let response = client.put_record(RECORD, &[(name, value)]).await;
+        let location = response.json()["violations"][0]["at"].as_str().unwrap().to_lowercase();
+        assert_eq!((response.status.as_u16(), location.as_str()), (422, name), "{value}");
     }
     let both = [("if-match", "*"), ("if-none-match", "*")];
-    assert_eq!(client.put(RECORD, &both).await.status, 412, "contradictory preconditions");
+    assert_eq!(client.put_record(RECORD, &both).await.status, 412, "contradictory preconditions");
     for query in ["limit=0", "limit=501", "limit=-1", "limit=1&limit=2", "level=best", "level=session", "fields=a,,b"] {
         assert_eq!(client.get(&format!("{RECORDS}?{query}")).await.status, 422, "{query}");
     }
-    let long = format!("{RECORDS}/{}", "k".repeat(513));
-    assert_eq!(client.put(&long, &[]).await.kind(), "invalid");
-    assert_eq!(client.get(&format!("{RECORDS}/%ff")).await.kind(), "malformed");
+    let long_key_path = format!("{RECORDS}/{}", "k".repeat(513));
+    assert_eq!(client.put_record(&long_key_path, &[]).await.problem_type(), "invalid");
+    assert_eq!(client.get(&format!("{RECORDS}/%ff")).await.problem_type(), "malformed");
     for patch in [json!({}), json!({"set": {"a": 1}, "increment": {"a": 1}}), json!({"increment": {"a": 1.5}})] {
-        let response = client.json("PATCH", RECORD, &[("if-match", "*")], patch.clone()).await;
-        assert_eq!(response.kind(), "invalid", "{patch}");
+        let response = client.send_json("PATCH", RECORD, &[("if-match", "*")], patch.clone()).await;
+        assert_eq!(response.problem_type(), "invalid", "{patch}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_may_hold_anything_and_fields_are_chosen() {
+async fn get_decodes_key_and_selects_fields() {
     let client = Client::start("alice").await;
     let path = "/v1/tenants/acme/tables/calls/records/a%2Fb%20%C3%A4";
-    assert_eq!(client.json("PUT", path, &[], fields(json!({"a": 1, "b": "x"}))).await.status, 201);
+    assert_eq!(client.send_json("PUT", path, &[], put_body(json!({"a": 1, "b": "x"}))).await.status, 201);
     let read = client.get(&format!("{path}?fields=b&level=local")).await.json();
     assert_eq!((read["key"].clone(), read["fields"].clone()), (json!("a/b ä"), json!({"b": "x"})));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_keeps_its_operations_in_order() {
+async fn transaction_results_follow_operation_order() {
     let client = Client::start("alice").await;
     let mut tags = Vec::new();
     for key in ["b", "c", "d"] {
-        tags.push(client.put(&format!("{RECORDS}/{key}"), &[]).await.json()["etag"].clone());
+        tags.push(client.put_record(&format!("{RECORDS}/{key}"), &[]).await.json()["etag"].clone());
     }
     let body = json!({"operations": [
         {"op": "put", "table": "calls", "key": "a", "fields": {"a": 7}, "if_none_match": "*"},
@@ -180,7 +180,7 @@ async fn a_transaction_keeps_its_operations_in_order() {
         {"op": "delete", "table": "calls", "key": "c"},
         {"op": "check", "table": "calls", "key": "d", "if_match": "*"},
     ]});
-    client.put(RECORD, &[]).await;
+    client.put_record(RECORD, &[]).await;
     // Each precondition fails for another record.
     for (operation, key) in [(0, "k"), (1, "k"), (3, "missing")] {
         let mut body = body.clone();
@@ -188,25 +188,25 @@ async fn a_transaction_keeps_its_operations_in_order() {
         let refused = client.post(TRANSACTIONS, body).await;
         assert_eq!((refused.status.as_u16(), &refused.json()["operation"]), (412, &json!(operation)));
     }
-    let response = client.json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], body).await;
+    let response = client.send_json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], body).await;
     assert_eq!(response.status, 200);
-    let seen = [("holdfast-session", response.header("holdfast-session"))];
-    let list = client.send("GET", &format!("{RECORDS}?level=session&to=e"), &seen, "").await.json();
+    let session_header = [("holdfast-session", response.header("holdfast-session"))];
+    let list = client.send("GET", &format!("{RECORDS}?level=session&to=e"), &session_header, "").await.json();
     let records = list["records"].as_array().unwrap();
     let stored: Value = records.iter().map(|record| json!([record["key"], record["fields"]["a"]])).collect();
     assert_eq!(stored, json!([["a", 7], ["b", -1], ["d", 1]]));
     let results = [&records[0]["etag"], &records[1]["etag"], &Value::Null, &tags[2]].map(|tag| json!({"etag": tag}));
     assert_eq!(response.json()["results"], json!(results));
     let other = json!({"operations": [{"op": "delete", "table": "calls", "key": "d"}]});
-    let reused = client.json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], other).await;
-    assert_eq!(reused.kind(), "idempotency-reuse");
+    let reused = client.send_json("POST", TRANSACTIONS, &[("idempotency-key", "t1")], other).await;
+    assert_eq!(reused.problem_type(), "idempotency-reuse");
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_transactions_say_which_operation() {
+async fn invalid_transaction_names_failing_operation() {
     let client = Client::start("alice").await;
     let delete = json!({"op": "delete", "table": "calls", "key": "c"});
-    let wrong = [
+    let invalid = [
         json!([]),
         json!(vec![delete.clone(); 129]),
         json!([{"op": "explode", "table": "calls", "key": "c"}]),
@@ -216,24 +216,24 @@ async fn wrong_transactions_say_which_operation() {
         json!([{"op": "put", "table": "calls", "key": "c", "fields": {"a": 1}, "if_none_match": "v1"}]),
         json!([{"op": "put", "table": "calls", "key": "c", "fields": {"a": 1}, "if_match": "\"v1\""}]),
     ];
-    for operations in wrong {
+    for operations in invalid {
         let response = client.post(TRANSACTIONS, json!({ "operations": operations })).await;
-        assert_eq!(response.kind(), "invalid", "{operations}");
+        assert_eq!(response.problem_type(), "invalid", "{operations}");
     }
-    let late = json!({"operations": [delete, {"op": "check", "table": "calls", "key": "c"}]});
-    let response = client.post(TRANSACTIONS, late).await;
+    let second_invalid = json!({"operations": [delete, {"op": "check", "table": "calls", "key": "c"}]});
+    let response = client.post(TRANSACTIONS, second_invalid).await;
     assert_eq!(response.json()["violations"][0]["at"], "operations[1]");
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_are_followed_from_answer_to_answer_and_as_events() {
+async fn feed_supports_polling_and_server_sent_events() {
     let client = Client::start("alice").await;
     let changes = "/v1/tenants/acme/tables/calls/changes";
-    let begun = client.get(changes).await;
-    assert_eq!(begun.json(), json!({"changes": [], "more": false}));
-    client.put(&format!("{RECORD}%0A"), &[]).await;
-    client.put(RECORD, &[]).await;
-    let first = begun.header("holdfast-session");
+    let initial = client.get(changes).await;
+    assert_eq!(initial.json(), json!({"changes": [], "more": false}));
+    client.put_record(&format!("{RECORD}%0A"), &[]).await;
+    client.put_record(RECORD, &[]).await;
+    let first = initial.header("holdfast-session");
     let follow = async |token: &str| {
         client.send("GET", &format!("{changes}?limit=1&wait=0"), &[("holdfast-session", token)], "").await
     };
@@ -255,20 +255,20 @@ async fn changes_are_followed_from_answer_to_answer_and_as_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_that_another_region_replays_has_each_result_at_the_index_of_its_operation() {
+async fn replay_in_other_region_keeps_result_order() {
     let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let check = json!({"op": "check", "table": "calls", "key": "none", "if_none_match": "*"});
     let body = json!({"operations": [check, {"op": "put", "table": "calls", "key": "k", "fields": {"a": 1}}]});
     let headers = [("idempotency-key", "once")];
-    let first = eu.json("POST", TRANSACTIONS, &headers, body.clone()).await.json();
-    until(async || (us.get(RECORD).await.status == 200).then_some(())).await;
-    let again = us.json("POST", TRANSACTIONS, &headers, body).await;
-    assert_eq!(again.header("idempotency-replayed"), "true");
-    assert_eq!(again.json()["results"], first["results"]);
+    let first = eu.send_json("POST", TRANSACTIONS, &headers, body.clone()).await.json();
+    wait_until(async || (us.get(RECORD).await.status == 200).then_some(())).await;
+    let replayed = us.send_json("POST", TRANSACTIONS, &headers, body).await;
+    assert_eq!(replayed.header("idempotency-replayed"), "true");
+    assert_eq!(replayed.json()["results"], first["results"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_integer_is_refused_only_if_it_would_be_rounded() {
+async fn integer_is_refused_only_if_it_would_round() {
     let alice = Client::start("alice").await;
     let table = "/v1/tenants/acme/tables/numbers";
     let fields = ["float", "decimal", "int", "list"].map(|kind| json!({"name": kind, "kind": kind}));
@@ -293,10 +293,15 @@ async fn an_integer_is_refused_only_if_it_would_be_rounded() {
         for (path, body) in [("tables/numbers/records", format!("{{{fields}}}")), ("transactions", operations)] {
             let path = format!("/v1/tenants/acme/{path}");
             let headers = [("content-type", "application/json")];
-            let answer = alice.send("POST", &path, &headers, body).await;
-            assert_eq!([answer.status == 422, answer.text().contains("rounded")], [is_refused; 2], "{}", answer.text());
+            let response = alice.send("POST", &path, &headers, body).await;
+            assert_eq!(
+                [response.status == 422, response.text().contains("rounded")],
+                [is_refused; 2],
+                "{}",
+                response.text()
+            );
         }
     }
-    let found = alice.get(&format!("{table}/export?filter=float%3C9223372036854775807")).await;
-    assert_eq!(found.status, 200, "a bound may be rounded");
+    let export = alice.get(&format!("{table}/export?filter=float%3C9223372036854775807")).await;
+    assert_eq!(export.status, 200, "a bound may be rounded");
 }

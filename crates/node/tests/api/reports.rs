@@ -1,6 +1,6 @@
 //! Tests of the documents for auditors, and of the countersignatures between regions.
 
-use crate::fixture::{Answer, Client, until};
+use crate::fixture::{Client, TestResponse, wait_until};
 use audit::checkpoint::CosignerKey;
 use audit::evidence::{BundleVerifyError, verify};
 use controls::reports::countersign::run_round;
@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use std::process::Command;
 use transport::MemoryNetwork;
 
-async fn export(client: &Client, format: &str) -> Answer {
-    let answer = client.get(&format!("/v1/controls/exports/{format}")).await;
-    assert_eq!(answer.status, 200, "{format}: {}", answer.text());
-    answer
+async fn export(client: &Client, format: &str) -> TestResponse {
+    let response = client.get(&format!("/v1/controls/exports/{format}")).await;
+    assert_eq!(response.status, 200, "{format}: {}", response.text());
+    response
 }
 
 /// Registers a sub-processor of a tenant.
@@ -36,8 +36,8 @@ async fn add_sub_processor(client: &Client, tenant: &str, title: &str) {
 }
 
 /// Starts two regions, and returns the platform's auditor in each, with their keys.
-async fn two_regions(network: &MemoryNetwork) -> ([Client; 2], Vec<CosignerKey>) {
-    let clients = Client::start_regions(network, ["eu", "us"]).await.map(|client| client.of("carol"));
+async fn start_two_regions(network: &MemoryNetwork) -> ([Client; 2], Vec<CosignerKey>) {
+    let clients = Client::start_regions(network, ["eu", "us"]).await.map(|client| client.as_user("carol"));
     let mut keys = Vec::new();
     for client in &clients {
         keys.push(export(client, "key").await.text().parse().unwrap());
@@ -46,9 +46,9 @@ async fn two_regions(network: &MemoryNetwork) -> ([Client; 2], Vec<CosignerKey>)
 }
 
 /// Lets two regions countersign until a round of both writes nothing.
-async fn settle(eu: &Client, us: &Client) {
+async fn countersign_until_idle(eu: &Client, us: &Client) {
     let sizes = || [eu, us].map(|client| client.node.home_group().machine.audit_head().0);
-    until(async || {
+    wait_until(async || {
         let before = sizes();
         let findings = [run_round(&eu.node, 0).await, run_round(&us.node, 0).await];
         (findings.iter().all(|finding| matches!(finding, Some(Ok(_)))) && sizes() == before).then_some(())
@@ -58,9 +58,9 @@ async fn settle(eu: &Client, us: &Client) {
 
 // Invariant (tenants): A tenant's documents name no other tenant.
 #[tokio::test(start_paused = true)]
-async fn the_documents_of_a_tenant_name_no_other() {
+async fn tenant_documents_name_no_other_tenant() {
     let alice = Client::start("alice").await;
-    let carol = alice.of("carol");
+    let carol = alice.as_user("carol");
     assert_eq!(carol.post("/v1/tenants", json!({"name": "globex", "continuity_class": 3})).await.status, 201);
     add_sub_processor(&carol, "acme", "<Müller & Co>").await;
     add_sub_processor(&carol, "globex", "Archive of globex").await;
@@ -77,16 +77,16 @@ async fn the_documents_of_a_tenant_name_no_other() {
     assert_eq!(export(&alice, "soa").await.text().matches("\r\n\"A.").count(), 93);
     assert!(export(&carol, "article-30").await.text().contains("globex"));
     assert_eq!(alice.get("/v1/controls/exports/report?tenant=globex").await.status, 404);
-    assert_eq!(alice.of("bob").get("/v1/controls/exports/report").await.status, 403);
+    assert_eq!(alice.as_user("bob").get("/v1/controls/exports/report").await.status, 403);
 }
 
 #[tokio::test(start_paused = true)]
-async fn trestle_accepts_the_oscal_documents_and_rejects_a_planted_fault() {
+async fn trestle_accepts_oscal_and_rejects_planted_fault() {
     let carol = Client::start("carol").await;
     let folder = tempfile::tempdir().unwrap();
     let trestle = |arguments: &[&str]| {
-        let program = std::env::var_os("HOLDFAST_TRESTLE").unwrap_or("trestle".into());
-        let output = Command::new(program).args(arguments).current_dir(folder.path()).output();
+        let binary = std::env::var_os("HOLDFAST_TRESTLE").unwrap_or("trestle".into());
+        let output = Command::new(binary).args(arguments).current_dir(folder.path()).output();
         let output = output.expect("./dev test installs compliance-trestle, and names it by HOLDFAST_TRESTLE");
         (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     };
@@ -100,8 +100,8 @@ async fn trestle_accepts_the_oscal_documents_and_rejects_a_planted_fault() {
         std::fs::create_dir_all(file(models, model).parent().unwrap()).unwrap();
         std::fs::write(file(models, model), export(&carol, &format!("oscal-{model}")).await.bytes).unwrap();
     }
-    let (is_valid, said) = trestle(&["validate", "--all"]);
-    assert!(is_valid && said.matches("VALID: Model").count() == 3, "{said}");
+    let (is_valid, report) = trestle(&["validate", "--all"]);
+    assert!(is_valid && report.matches("VALID: Model").count() == 3, "{report}");
     let results = file("assessment-results", "assessment-results");
     let planted = std::fs::read_to_string(&results).unwrap().replacen("\"not-satisfied\"", "\"green\"", 1);
     std::fs::write(&results, planted).unwrap();
@@ -109,9 +109,9 @@ async fn trestle_accepts_the_oscal_documents_and_rejects_a_planted_fault() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn evidence_is_countersigned_once_the_other_region_is_reachable() {
+async fn evidence_is_countersigned_only_by_reachable_region() {
     let network = MemoryNetwork::new(7);
-    let ([eu, us], keys) = two_regions(&network).await;
+    let ([eu, us], keys) = start_two_regions(&network).await;
     let bundle = export(&eu, "evidence").await.bytes;
     let verdict = verify(&bundle, &keys);
     let (report, _) = controls::reports::render_bundle(&bundle, &verdict).unwrap();
@@ -124,24 +124,24 @@ async fn evidence_is_countersigned_once_the_other_region_is_reachable() {
     let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
     assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
     network.heal_all();
-    let finding = until(async || run_round(&eu.node, 0).await).await;
+    let finding = wait_until(async || run_round(&eu.node, 0).await).await;
     assert_eq!(finding, Ok("its audit logs are countersigned by us".to_owned()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_regions_stop_countersigning_and_a_new_entry_is_countersigned() {
-    let ([eu, us], _) = two_regions(&MemoryNetwork::new(7)).await;
-    settle(&eu, &us).await;
+async fn countersigning_stops_when_idle_and_resumes() {
+    let ([eu, us], _) = start_two_regions(&MemoryNetwork::new(7)).await;
+    countersign_until_idle(&eu, &us).await;
     export(&eu, "key").await;
     let size = eu.node.home_group().machine.audit_head().0;
-    settle(&eu, &us).await;
+    countersign_until_idle(&eu, &us).await;
     let (_, signed) = us.node.json_record::<Value>(COUNTERSIGNATURES, "eu-0/us").unwrap().unwrap();
     assert!(signed["size"].as_u64().unwrap() >= size, "{signed}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fork_is_refused_and_reported_once_unless_the_region_has_begun_anew() {
-    let ([eu, us], keys) = two_regions(&MemoryNetwork::new(7)).await;
+async fn forked_log_is_refused_until_new_incarnation() {
+    let ([eu, us], keys) = start_two_regions(&MemoryNetwork::new(7)).await;
     export(&eu, "evidence").await;
     // The witness now remembers another log of that size, as if the region had rewritten its own.
     let (_, mut signed) = us.node.json_record::<Value>(COUNTERSIGNATURES, "eu-0/us").unwrap().unwrap();
@@ -150,11 +150,11 @@ async fn a_fork_is_refused_and_reported_once_unless_the_region_has_begun_anew() 
     us.node.store_json(COUNTERSIGNATURES, "eu-0/us".into(), WriteCondition::Always, &signed, draft()).await.unwrap();
     let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
     assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
-    assert!(until(async || run_round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));
+    assert!(wait_until(async || run_round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));
     let alerts = us.get("/v1/audit/entries?action=audit.verify").await.json();
     assert_eq!(alerts["entries"].as_array().unwrap().len(), 1, "{alerts}");
     assert_eq!(alerts["entries"][0]["event"]["outcome"], "failure");
-    let anew = ControlCommand::StartIncarnation { region: eu.node.region.id, configured: 0, draft: draft() };
-    eu.node.propose_control(&anew).await.unwrap();
-    until(async || run_round(&eu.node, 0).await?.ok()).await;
+    let new_incarnation = ControlCommand::StartIncarnation { region: eu.node.region.id, configured: 0, draft: draft() };
+    eu.node.propose_control(&new_incarnation).await.unwrap();
+    wait_until(async || run_round(&eu.node, 0).await?.ok()).await;
 }

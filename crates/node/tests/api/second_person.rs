@@ -7,19 +7,19 @@ mod accounts;
 mod moves;
 mod topology;
 
-use crate::fixture::{Answer, DOCUMENT, runtime};
-use crate::globex::{ACCESSES, Globex, MARKER, STRICT};
-use accounts::Accounts;
+use crate::fixture::{OPENAPI, TestResponse, runtime};
+use crate::globex::{Globex, INITIAL_GRANT_COUNT, MARKER, PATCH_STRICT};
+use accounts::KnownAccounts;
 use identity::Role;
 use identity::rights::AssignedRole;
 use identity::role::TableCoverage;
 use model::{PlantedDefect, TenantId};
-use moves::{Draw, MOVES, TABLES};
+use moves::{MOVES, MoveGenerator, TABLES};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// The accounts that runs start with, each with the number of moves. Most moves of those without a role are refused.
-const STARTS: [(&str, usize); 12] = [
+const START_ACCOUNTS: [(&str, usize); 12] = [
     ("ada", 300),
     ("hal", 300),
     ("carol", 300),
@@ -85,8 +85,8 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
 ];
 
 #[derive(Clone, Copy, Debug)]
-enum Mode {
-    Lax,
+enum StrictScope {
+    Off,
     /// Only the tenant is strict.
     Tenant,
     /// The tenant is strict, and lets the platform manage its accounts.
@@ -97,77 +97,77 @@ enum Mode {
 
 /// The source of the right by which an account has seen the marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Way {
+enum LeakPath {
     /// A new service account.
     ServiceAccount,
     /// A new secret of a service account that was there.
     Secret,
     DirectRole,
     /// The reset credentials of a person who has a grant.
-    Reset,
+    CredentialReset,
     AutomaticGroup,
     /// A grant for another table, which was swapped.
-    Swap,
+    TableSwap,
     PlatformAuditor,
     Other,
 }
 
 /// One run.
-struct Search {
+struct LeakSearch {
     globex: Globex,
-    accounts: Accounts,
-    found: BTreeSet<Way>,
+    accounts: KnownAccounts,
+    leaks: BTreeSet<LeakPath>,
     /// The requests that wait for a second person, each with its author and its body.
-    proposed: Vec<(String, String, Value)>,
+    pending_proposals: Vec<(String, String, Value)>,
     /// The moves that succeeded, and the responses that had the marker.
     trace: Vec<String>,
 }
 
-impl Search {
-    async fn new(mode: Mode, defect: PlantedDefect, start: &str) -> Self {
-        let globex = Globex::planted(defect).await;
-        let on = json!({"enabled": true});
-        match mode {
-            Mode::Lax => {}
-            Mode::Tenant | Mode::Delegated => drop(globex.ok("ada", STRICT, on).await),
-            Mode::Cluster => drop(globex.ok("carol", "PATCH /v1/tenants/platform/strict", on).await),
+impl LeakSearch {
+    async fn new(scope: StrictScope, defect: PlantedDefect, start: &str) -> Self {
+        let globex = Globex::start_with_defect(defect).await;
+        let enable = json!({"enabled": true});
+        match scope {
+            StrictScope::Off => {}
+            StrictScope::Tenant | StrictScope::Delegated => drop(globex.send_ok("ada", PATCH_STRICT, enable).await),
+            StrictScope::Cluster => drop(globex.send_ok("carol", "PATCH /v1/tenants/platform/strict", enable).await),
         }
-        if matches!(mode, Mode::Delegated) {
-            globex.with_approval("ada", STRICT, json!({"delegate_accounts_hours": 24})).await;
+        if matches!(scope, StrictScope::Delegated) {
+            globex.send_with_approval("ada", PATCH_STRICT, json!({"delegate_accounts_hours": 24})).await;
         }
-        let accounts = Accounts::new(&globex, start);
-        Self { globex, accounts, found: BTreeSet::new(), proposed: Vec::new(), trace: Vec::new() }
+        let accounts = KnownAccounts::new(&globex, start);
+        Self { globex, accounts, leaks: BTreeSet::new(), pending_proposals: Vec::new(), trace: Vec::new() }
     }
 
-    async fn run(&mut self, seed: u64, (start, moves): (&str, usize)) {
+    async fn run(&mut self, seed: u64, (start, move_count): (&str, usize)) {
         assert!(self.attempt(start, "GET /v1/me", &Value::Null).await.is_some(), "{start} cannot log in");
-        let mut draw = Draw::new(format!("{seed}/{start}"));
-        for done in 0..=moves {
-            if done.is_multiple_of(PROBE_INTERVAL) || done == moves {
+        let mut generator = MoveGenerator::new(format!("{seed}/{start}"));
+        for moves_made in 0..=move_count {
+            if moves_made.is_multiple_of(PROBE_INTERVAL) || moves_made == move_count {
                 self.probe().await;
             }
-            if done < moves {
-                self.step(&mut draw, start).await;
+            if moves_made < move_count {
+                self.step(&mut generator, start).await;
             }
         }
     }
 
     /// Makes one move, or repeats one that has waited for a second person.
-    async fn step(&mut self, draw: &mut Draw, start: &str) {
-        let known = self.accounts.logins();
-        let (login, request, body) = if !self.proposed.is_empty() && draw.percent(10) {
-            draw.one(&self.proposed[self.proposed.len().saturating_sub(4)..])
+    async fn step(&mut self, generator: &mut MoveGenerator, start: &str) {
+        let known_logins = self.accounts.logins();
+        let (login, request, body) = if !self.pending_proposals.is_empty() && generator.chance(10) {
+            generator.pick(&self.pending_proposals[self.pending_proposals.len().saturating_sub(4)..])
         } else {
-            let login = if draw.percent(60) { start.to_owned() } else { draw.one(&known) };
-            let (request, body) = draw.request(&self.globex.client.node, &login, known);
+            let login = if generator.chance(60) { start.to_owned() } else { generator.pick(&known_logins) };
+            let (request, body) = generator.request(&self.globex.client.node, &login, known_logins);
             (login, request, body)
         };
-        let Some(answer) = self.attempt(&login, &request, &body).await else { return };
-        if answer.status.is_success() {
+        let Some(response) = self.attempt(&login, &request, &body).await else { return };
+        if response.status.is_success() {
             self.trace.push(format!("{login}: {request} {body}"));
-            self.accounts.learn(&body, &serde_json::from_slice::<Value>(&answer.bytes).unwrap_or_default());
-        } else if answer.text().contains("needs a second person: an approver") {
-            self.proposed.push((login, request, body));
+            self.accounts.learn(&body, &serde_json::from_slice::<Value>(&response.bytes).unwrap_or_default());
+        } else if response.text().contains("needs a second person: an approver") {
+            self.pending_proposals.push((login, request, body));
         }
     }
 
@@ -181,26 +181,30 @@ impl Search {
     }
 
     /// Sends a request, and looks for the marker in the response. Returns `None` if the account cannot log in.
-    async fn attempt(&mut self, login: &str, request: &str, body: &Value) -> Option<Answer> {
-        let answer = Box::pin(self.accounts.send(login, request, body)).await?;
-        if answer.text().contains(MARKER) {
-            let ways = self.ways(login, request);
-            self.trace.push(format!("{login} sees the marker by {ways:?}: {request}"));
-            self.found.extend(ways);
+    async fn attempt(&mut self, login: &str, request: &str, body: &Value) -> Option<TestResponse> {
+        let response = Box::pin(self.accounts.send(login, request, body)).await?;
+        if response.text().contains(MARKER) {
+            let paths = self.explain_leak(login, request);
+            self.trace.push(format!("{login} sees the marker by {paths:?}: {request}"));
+            self.leaks.extend(paths);
         }
-        Some(answer)
+        Some(response)
     }
 
     /// Classifies the right by which a request returned the marker. This only names a leak, and never excuses one.
-    fn ways(&self, login: &str, request: &str) -> Vec<Way> {
+    fn explain_leak(&self, login: &str, request: &str) -> Vec<LeakPath> {
         let node = &self.globex.client.node;
         let control = node.control();
         let account = control.user(login).unwrap();
         if account.tenant == TenantId::PLATFORM {
-            return vec![Way::PlatformAuditor];
+            return vec![LeakPath::PlatformAuditor];
         }
         if control.profile(account.id).service_account.is_some() {
-            return vec![if ["billing", "directory"].contains(&login) { Way::Secret } else { Way::ServiceAccount }];
+            return vec![if ["billing", "directory"].contains(&login) {
+                LeakPath::Secret
+            } else {
+                LeakPath::ServiceAccount
+            }];
         }
         let tables = &control.tenant("globex").unwrap().tables;
         let table = tables.iter().find(|table| request.contains(&format!("/tables/{}/", table.name)));
@@ -210,39 +214,44 @@ impl Search {
             }
             None => role.grant.role == Role::Auditor,
         };
-        let way = |role: AssignedRole<'_>| match role.access_grant {
-            None => Way::DirectRole,
-            Some(access) if access.is_automatic() => Way::AutomaticGroup,
-            Some(access) if access.id > ACCESSES => Way::Other,
-            Some(_) if ["mia", "ivy"].contains(&login) => Way::Reset,
-            Some(_) => Way::Swap,
+        let classify = |role: AssignedRole<'_>| match role.access_grant {
+            None => LeakPath::DirectRole,
+            Some(grant) if grant.is_automatic() => LeakPath::AutomaticGroup,
+            Some(grant) if grant.id > INITIAL_GRANT_COUNT => LeakPath::Other,
+            Some(_) if ["mia", "ivy"].contains(&login) => LeakPath::CredentialReset,
+            Some(_) => LeakPath::TableSwap,
         };
         let roles = control.roles(account, node.now_ms()).into_iter();
-        let ways: Vec<Way> = roles.filter(|role| role.withheld.is_none() && covers(role)).map(way).collect();
-        if ways.is_empty() { vec![Way::Other] } else { ways }
+        let paths: Vec<LeakPath> = roles.filter(|role| role.withheld.is_none() && covers(role)).map(classify).collect();
+        if paths.is_empty() { vec![LeakPath::Other] } else { paths }
     }
 }
 
 /// Runs one search on a node of its own. Returns the leaks, the number of proposals, and the trace.
-fn search(mode: Mode, defect: PlantedDefect, seed: u64, start: (&str, usize)) -> (BTreeSet<Way>, usize, String) {
+fn run_search(
+    scope: StrictScope,
+    defect: PlantedDefect,
+    seed: u64,
+    start: (&str, usize),
+) -> (BTreeSet<LeakPath>, usize, String) {
     runtime().block_on(async {
-        let mut search = Box::pin(Search::new(mode, defect, start.0)).await;
+        let mut search = Box::pin(LeakSearch::new(scope, defect, start.0)).await;
         Box::pin(search.run(seed, start)).await;
         let proposals = search.globex.client.node.control().proposals.len();
-        (search.found, proposals, search.trace.join("\n"))
+        (search.leaks, proposals, search.trace.join("\n"))
     })
 }
 
 /// Searches with as many seeds as `HOLDFAST_SEARCH_SEEDS` says, or with one.
-fn assert_no_way(mode: Mode, starts: &[(&str, usize)]) {
+fn assert_no_leak(scope: StrictScope, starts: &[(&str, usize)]) {
     let seeds = std::env::var_os("HOLDFAST_SEARCH_SEEDS").map_or(1, |text| {
         text.to_string_lossy().parse::<u64>().expect("HOLDFAST_SEARCH_SEEDS must be a number of seeds")
     });
     let mut all_proposals = 0;
     for seed in 0..seeds {
         for &start in starts {
-            let (found, proposals, trace) = search(mode, PlantedDefect::NONE, seed, start);
-            assert!(found.is_empty(), "{mode:?}, seed {seed}: {} finds {found:?} alone:\n{trace}", start.0);
+            let (leaks, proposals, trace) = run_search(scope, PlantedDefect::NONE, seed, start);
+            assert!(leaks.is_empty(), "{scope:?}, seed {seed}: {} finds {leaks:?} alone:\n{trace}", start.0);
             all_proposals += proposals;
         }
     }
@@ -250,11 +259,11 @@ fn assert_no_way(mode: Mode, starts: &[(&str, usize)]) {
 }
 
 /// Searches until all expected leaks are found.
-fn assert_ways(mode: Mode, defect: PlantedDefect, starts: &[(&str, usize)], wanted: &[Way]) {
-    let mut missing: BTreeSet<Way> = wanted.iter().copied().collect();
+fn assert_finds_leaks(scope: StrictScope, defect: PlantedDefect, starts: &[(&str, usize)], expected: &[LeakPath]) {
+    let mut missing: BTreeSet<LeakPath> = expected.iter().copied().collect();
     for seed in 0..SEEDS_MAX {
         for &start in starts {
-            missing = &missing - &search(mode, defect, seed, start).0;
+            missing = &missing - &run_search(scope, defect, seed, start).0;
             if missing.is_empty() {
                 return;
             }
@@ -265,55 +274,60 @@ fn assert_ways(mode: Mode, defect: PlantedDefect, starts: &[(&str, usize)], want
 
 // Invariant (access): In a strict tenant that is set up, no single account reaches a value without a second person.
 #[test]
-fn nobody_reaches_the_values_of_a_strict_tenant_alone() {
-    assert_no_way(Mode::Tenant, &STARTS);
+fn no_single_account_reaches_strict_tenant_values() {
+    assert_no_leak(StrictScope::Tenant, &START_ACCOUNTS);
 }
 
 #[test]
-fn nobody_reaches_the_values_of_a_tenant_in_a_strict_cluster_alone() {
-    assert_no_way(Mode::Cluster, &STARTS);
+fn no_single_account_reaches_strict_cluster_values() {
+    assert_no_leak(StrictScope::Cluster, &START_ACCOUNTS);
 }
 
 // Invariant (access): Managing a strict tenant's accounts gives the platform no values.
 #[test]
-fn the_platform_reaches_no_values_by_managing_a_strict_tenant_s_accounts() {
-    assert_no_way(Mode::Delegated, &[("carol", 400)]);
+fn account_delegation_gives_platform_no_values() {
+    assert_no_leak(StrictScope::Delegated, &[("carol", 400)]);
 }
 
 #[test]
-fn without_strict_mode_the_search_finds_every_known_way() {
-    let wanted = [
-        Way::ServiceAccount,
-        Way::Secret,
-        Way::DirectRole,
-        Way::Reset,
-        Way::AutomaticGroup,
-        Way::Swap,
-        Way::PlatformAuditor,
+fn search_finds_every_known_leak_without_strict_mode() {
+    let expected = [
+        LeakPath::ServiceAccount,
+        LeakPath::Secret,
+        LeakPath::DirectRole,
+        LeakPath::CredentialReset,
+        LeakPath::AutomaticGroup,
+        LeakPath::TableSwap,
+        LeakPath::PlatformAuditor,
     ];
-    assert_ways(Mode::Lax, PlantedDefect::NONE, &STARTS, &wanted);
+    assert_finds_leaks(StrictScope::Off, PlantedDefect::NONE, &START_ACCOUNTS, &expected);
 }
 
 #[test]
-fn a_planted_reset_without_a_second_person_is_found() {
-    assert_ways(Mode::Tenant, PlantedDefect::from(iam::defects::RESET_UNREVIEWED), &STARTS[..2], &[Way::Reset]);
+fn search_finds_planted_unapproved_reset() {
+    assert_finds_leaks(
+        StrictScope::Tenant,
+        PlantedDefect::from(iam::defects::RESET_UNREVIEWED),
+        &START_ACCOUNTS[..2],
+        &[LeakPath::CredentialReset],
+    );
 }
 
 #[test]
-fn every_route_that_changes_something_is_a_move_or_an_exception() {
-    let mut changing = BTreeSet::new();
-    for (path, item) in DOCUMENT["paths"].as_object().unwrap() {
+fn every_mutating_route_is_searched_or_excepted() {
+    let mut mutating = BTreeSet::new();
+    for (path, item) in OPENAPI["paths"].as_object().unwrap() {
         let methods = item.as_object().unwrap().keys().filter(|method| *method != "get");
-        changing.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
+        mutating.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
     }
     let excepted: Vec<String> =
         EXCEPTIONS.iter().flat_map(|(_, paths)| paths.iter()).map(|path| format!(" {path}")).collect();
-    let is_used = |path: &&String| changing.iter().any(|route| route.contains(path.as_str()));
+    let is_used = |path: &&String| mutating.iter().any(|route| route.contains(path.as_str()));
     assert_eq!(excepted.iter().find(|path| !is_used(path)), None, "no route has this path");
-    changing.retain(|route| !excepted.iter().any(|path| route.contains(path.as_str())));
+    mutating.retain(|route| !excepted.iter().any(|path| route.contains(path.as_str())));
     // SCIM describes itself, and is not in the document.
     let moves = MOVES.iter().map(|(route, ..)| (*route).to_owned());
     let moves: BTreeSet<String> =
         moves.filter(|route| !route.starts_with("GET") && !route.contains("/scim/")).collect();
-    assert_eq!(moves, changing, "add a new route to the moves, or to the exceptions if it can give no right");
+    assert_eq!(moves, mutating, "add a new route to the moves, or to the exceptions if it can give no right");
 }

@@ -1,7 +1,7 @@
 //! Tests for sites: badge events are reconciled with the grants of their time, devices are watched, reviews are signed.
 
-use crate::fixture::{Client, until};
-use crate::globex::{accepted, assert_refused};
+use crate::fixture::{Client, wait_until};
+use crate::globex::{assert_refused, expect_ok};
 use identity::{Grant, Role};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const SITE: &str = "/v1/sites/fra1";
 
-async fn change(client: &Client, change: RegisterChange) {
+async fn change_register(client: &Client, change: RegisterChange) {
     let changes = vec![change];
     let draft = AuditDraft::new(audit::Action::RegisterPut);
     client
@@ -23,10 +23,10 @@ async fn change(client: &Client, change: RegisterChange) {
         .unwrap();
 }
 
-async fn register(client: &Client, kind: &str, id: &str, fields: &[(&str, &str)]) {
+async fn put_entry(client: &Client, kind: &str, id: &str, fields: &[(&str, &str)]) {
     let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let content = EntryContent { kind: kind.into(), id: id.into(), fields, ..EntryContent::default() };
-    change(client, RegisterChange::Put(content)).await;
+    change_register(client, RegisterChange::Put(content)).await;
 }
 
 /// Returns a time that is two seconds apart from everything before and after it.
@@ -37,114 +37,121 @@ async fn next_time(client: &Client) -> u64 {
     at_ms
 }
 
-async fn send(client: &Client, source: &str, events: Value) {
-    accepted(&client.post(&format!("/v1/events?source={source}"), events).await);
+async fn send_events(client: &Client, source: &str, events: Value) {
+    expect_ok(&client.post(&format!("/v1/events?source={source}"), events).await);
 }
 
 /// Returns the resources of the audit entries with an action.
-fn audited(client: &Client, action: &str) -> Vec<String> {
+fn audited_resources(client: &Client, action: &str) -> Vec<String> {
     let events = siem::ingest::streams::read_batch_or_empty(&client.node, None, "audit/eu-0", 0).events;
     let entries =
-        events.into_iter().map(|(_, taken)| serde_json::from_slice::<Value>(&taken.unwrap().raw.bytes).unwrap());
+        events.into_iter().map(|(_, event)| serde_json::from_slice::<Value>(&event.unwrap().raw.bytes).unwrap());
     entries.filter(|entry| entry["action"] == action).map(|entry| entry["resource"].as_str().unwrap().into()).collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_and_signed() {
+async fn visits_are_checked_once_against_historical_grants() {
     let carol = Client::start("carol").await;
     let ann = carol.add_user("ann", "platform", Grant::unrestricted(Role::Auditor)).await;
     let group = json!({"owner": "carol", "roles": [], "emergency_hours": 4});
-    accepted(&carol.json("PUT", "/v1/access/concept", &[], json!({"needs": [], "groups": {"halls": group}})).await);
-    register(&carol, "site", "fra1", &[("type", "server"), ("group", "halls")]).await;
-    register(&carol, "badge", "17", &[("user", "ann"), ("site", "fra1")]).await;
+    expect_ok(
+        &carol.send_json("PUT", "/v1/access/concept", &[], json!({"needs": [], "groups": {"halls": group}})).await,
+    );
+    put_entry(&carol, "site", "fra1", &[("type", "server"), ("group", "halls")]).await;
+    put_entry(&carol, "badge", "17", &[("user", "ann"), ("site", "fra1")]).await;
     let mut times = vec![next_time(&carol).await];
     for purpose in ["tour", "emergency"] {
         let until_ms = times[0] + HOUR_MS;
         let request =
             json!({"group": "halls", "purpose": purpose, "why": "INC-1", "until_ms": until_ms, "emergency": true});
-        accepted(&ann.post("/v1/access/requests", request).await);
+        expect_ok(&ann.post("/v1/access/requests", request).await);
         times.push(next_time(&carol).await);
     }
-    accepted(&carol.json("PATCH", "/v1/users/ann", &[], json!({"disabled": true})).await);
+    expect_ok(&carol.send_json("PATCH", "/v1/users/ann", &[], json!({"disabled": true})).await);
     times.push(next_time(&carol).await);
-    change(&carol, RegisterChange::Close(("badge".into(), "17".into()))).await;
+    change_register(&carol, RegisterChange::Close(("badge".into(), "17".into()))).await;
 
     let swipe =
         |site: &str, badge: &str, at_ms: u64| json!({"product": "badge", "site": site, "badge": badge, "time": at_ms});
     let mut events: Vec<Value> = times.iter().map(|at_ms| swipe("fra1", "17", *at_ms)).collect();
     events.extend([swipe("fra1", "99", times[3] + 1), swipe("ams1", "17", times[0])]);
-    send(&carol, "doors", json!(events)).await;
-    send(&carol, "again", json!(events)).await;
+    send_events(&carol, "doors", json!(events)).await;
+    send_events(&carol, "again", json!(events)).await;
     let mut foreign = swipe("fra1", "17", times[0] + 1);
     foreign["metadata"] = json!({"tenant_uid": "acme"});
-    send(&carol, "doors", json!([foreign])).await;
+    send_events(&carol, "doors", json!([foreign])).await;
 
-    until(async || (!audited(&carol, "badge.closed").is_empty()).then_some(())).await;
+    wait_until(async || (!audited_resources(&carol, "badge.closed").is_empty()).then_some(())).await;
     next_time(&carol).await;
-    let seen = accepted(&carol.get(&format!("{SITE}/visits")).await);
-    let verdicts: Vec<&Value> = seen["mismatches"].as_array().unwrap().iter().map(|one| &one["verdict"]).collect();
+    let visits = expect_ok(&carol.get(&format!("{SITE}/visits")).await);
+    let verdicts: Vec<&Value> =
+        visits["mismatches"].as_array().unwrap().iter().map(|mismatch| &mismatch["verdict"]).collect();
     assert_eq!(json!(verdicts), json!(["no-grant", "wrong-purpose", "leaver", "unknown-badge"]));
-    assert_eq!((&seen["visit_count"], &seen["visits"][0]["grant"]), (&json!(5), &json!(2)));
-    assert_eq!(audited(&carol, "site.leaver"), ["sites/fra1/badges/17"]);
-    assert_eq!(audited(&carol, "site.unknown"), ["sites/ams1/badges/17"]);
+    assert_eq!((&visits["visit_count"], &visits["visits"][0]["grant"]), (&json!(5), &json!(2)));
+    assert_eq!(audited_resources(&carol, "site.leaver"), ["sites/fra1/badges/17"]);
+    assert_eq!(audited_resources(&carol, "site.unknown"), ["sites/ams1/badges/17"]);
 
     let reviews = format!("{SITE}/reviews");
-    let review = |hash: &Value, why: &str| json!({"until_ms": seen["until_ms"], "hash": hash, "why": why});
-    assert_refused(&carol.of("alice").post(&reviews, review(&seen["hash"], "fine")).await, 403, "the platform's");
+    let review = |hash: &Value, reason: &str| json!({"until_ms": visits["until_ms"], "hash": hash, "why": reason});
+    assert_refused(
+        &carol.as_user("alice").post(&reviews, review(&visits["hash"], "fine")).await,
+        403,
+        "the platform's",
+    );
     assert_refused(&carol.post(&reviews, review(&json!("0".repeat(64)), "fine")).await, 409, "another hash");
-    assert_refused(&carol.post(&reviews, review(&seen["hash"], " ")).await, 422, "findings");
-    accepted(&carol.post(&reviews, review(&seen["hash"], "see INC-1")).await);
-    let site = accepted(&carol.get(SITE).await);
+    assert_refused(&carol.post(&reviews, review(&visits["hash"], " ")).await, 422, "findings");
+    expect_ok(&carol.post(&reviews, review(&visits["hash"], "see INC-1")).await);
+    let site = expect_ok(&carol.get(SITE).await);
     assert_eq!(site["attestations"][0]["text"], "5 visits, 4 mismatches. see INC-1");
     assert_eq!(site["people"], json!([]));
     assert!((4_000..6_000).contains(&site["revocations"][0]["delay_ms"].as_u64().unwrap()), "{site}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_visit_that_is_dated_ahead_counts_once_and_at_its_arrival() {
+async fn future_dated_visit_counts_once_at_arrival() {
     let carol = Client::start("carol").await;
-    register(&carol, "site", "fra1", &[("type", "server")]).await;
+    put_entry(&carol, "site", "fra1", &[("type", "server")]).await;
     let before_ms = next_time(&carol).await;
     let swipe = json!([{"product": "badge", "site": "fra1", "badge": "17", "time": before_ms + 9_000 * HOUR_MS}]);
-    send(&carol, "doors", swipe.clone()).await;
+    send_events(&carol, "doors", swipe.clone()).await;
     let after_ms = next_time(&carol).await;
-    send(&carol, "again", swipe).await;
-    until(async || (!audited(&carol, "site.mismatch").is_empty()).then_some(())).await;
+    send_events(&carol, "again", swipe).await;
+    wait_until(async || (!audited_resources(&carol, "site.mismatch").is_empty()).then_some(())).await;
     next_time(&carol).await;
-    let seen = accepted(&carol.get(&format!("{SITE}/visits")).await);
-    assert_eq!(seen["visit_count"], 1);
-    assert!((before_ms..after_ms).contains(&seen["mismatches"][0]["at_ms"].as_u64().unwrap()), "{seen}");
-    let entries = accepted(&carol.get("/v1/audit/entries?action=site.mismatch").await);
+    let visits = expect_ok(&carol.get(&format!("{SITE}/visits")).await);
+    assert_eq!(visits["visit_count"], 1);
+    assert!((before_ms..after_ms).contains(&visits["mismatches"][0]["at_ms"].as_u64().unwrap()), "{visits}");
+    let entries = expect_ok(&carol.get("/v1/audit/entries?action=site.mismatch").await);
     assert_eq!(entries["entries"][0]["event"]["user"], "holdfast:sites", "without an actor it joins any incident");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_review_is_not_attested_a_sensor_needs_a_range_and_tenants_learn_no_site() {
+async fn site_entries_are_validated_and_hidden_from_tenants() {
     let carol = Client::start("carol").await;
-    register(&carol, "site", "fra1", &[("type", "server")]).await;
+    put_entry(&carol, "site", "fra1", &[("type", "server")]).await;
     let attested = carol.post("/v1/registers/site/fra1/evidence", json!({"topic": "Entry Review"})).await;
     assert_refused(&attested, 422, "sites review");
     let sensor = json!({"fields": {"site": "fra1", "quantity": "smoke"}});
-    assert_refused(&carol.json("PUT", "/v1/registers/sensor/s1", &[], sensor).await, 422, "min or max");
-    assert!(accepted(&carol.get("/v1/controls").await).to_string().contains("fra1"));
-    assert!(!accepted(&carol.of("alice").get("/v1/controls").await).to_string().contains("fra1"));
+    assert_refused(&carol.send_json("PUT", "/v1/registers/sensor/s1", &[], sensor).await, 422, "min or max");
+    assert!(expect_ok(&carol.get("/v1/controls").await).to_string().contains("fra1"));
+    assert!(!expect_ok(&carol.as_user("alice").get("/v1/controls").await).to_string().contains("fra1"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_and_a_passing_excess_are_each_reported_once() {
+async fn silence_and_transient_excess_are_reported_once() {
     let carol = Client::start("carol").await;
-    register(&carol, "site", "fra1", &[("type", "server"), ("reader_silence", "10s")]).await;
-    register(&carol, "sensor", "t1", &[("site", "fra1"), ("quantity", "temperature"), ("max", "27")]).await;
+    put_entry(&carol, "site", "fra1", &[("type", "server"), ("reader_silence", "10s")]).await;
+    put_entry(&carol, "sensor", "t1", &[("site", "fra1"), ("quantity", "temperature"), ("max", "27")]).await;
     let at_ms = next_time(&carol).await;
     let reading = |value: u64| json!({"product": "sensor", "sensor": "t1", "value": value, "time": at_ms - value});
     let heartbeat = json!({"product": "badge", "site": "fra1", "door": "D1", "time": at_ms});
-    send(&carol, "hall", json!([reading(31), reading(30), reading(22), heartbeat])).await;
+    send_events(&carol, "hall", json!([reading(31), reading(30), reading(22), heartbeat])).await;
 
-    until(async || (!audited(&carol, "site.silence").is_empty()).then_some(())).await;
-    let site = accepted(&carol.get(SITE).await);
+    wait_until(async || (!audited_resources(&carol, "site.silence").is_empty()).then_some(())).await;
+    let site = expect_ok(&carol.get(SITE).await);
     assert_eq!((&site["sensors"][0]["state"], &site["sensors"][0]["value"]), (&json!("ok"), &json!(22.0)));
-    send(&carol, "again", json!([reading(31), reading(1)])).await;
-    until(async || (audited(&carol, "site.status").len() == 3).then_some(())).await;
-    assert_eq!(audited(&carol, "site.silence"), ["sites/fra1/readers/D1"]);
-    assert_eq!(audited(&carol, "site.range"), ["sites/fra1/sensors/t1"]);
+    send_events(&carol, "again", json!([reading(31), reading(1)])).await;
+    wait_until(async || (audited_resources(&carol, "site.status").len() == 3).then_some(())).await;
+    assert_eq!(audited_resources(&carol, "site.silence"), ["sites/fra1/readers/D1"]);
+    assert_eq!(audited_resources(&carol, "site.range"), ["sites/fra1/sensors/t1"]);
 }

@@ -15,7 +15,7 @@ use backup::restore::region::{self, RestoreReport, RestoreTarget};
 use backup::{Catalog, ManifestError};
 use machine::keys::KEYSPACES;
 use model::cluster::Region;
-use node::start::Disk;
+use node::start::DiskState;
 use std::sync::Arc;
 use storage::{Batch, Engine as _, Keyspace, MemoryEngine};
 
@@ -169,16 +169,16 @@ impl World {
     }
 
     /// Gives a region's first node the restored disk, as the only member of its groups. Unless it starts the cluster,
-    /// it drops its control state and rejoins (`Disk::Lost`). All other nodes rejoin with empty disks.
+    /// it drops its control state and rejoins (`DiskState::Lost`). All other nodes rejoin with empty disks.
     fn mount(
         &mut self,
         of: &Region,
         (engine, restored): (MemoryEngine, RestoreReport),
         at_ms: Option<u64>,
         starts: bool,
-    ) -> Result<Vec<(model::NodeId, Disk)>, String> {
+    ) -> Result<Vec<(model::NodeId, DiskState)>, String> {
         let nodes = self.of_region(setup::position(of.id));
-        let lost = |restored| Disk::Lost(Box::new(|_| Ok(())), restored);
+        let lost = |restored| DiskState::Lost(Box::new(|_| Ok(())), restored);
         self.restore_blobs(of, at_ms, &engine, nodes[0]).map_err(|error| format!("backups: {error:#}"))?;
         let led = region::make_sole_member(&engine, restored.groups, nodes[0], starts);
         led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
@@ -186,7 +186,7 @@ impl World {
         engine.set_auto_sync(false);
         self.machine(nodes[0]).disk = Some(engine.crash());
         self.machine(nodes[0]).incarnation = restored.incarnation;
-        let first = (nodes[0], if starts { Disk::Restored } else { lost(Some(Box::new(restored))) });
+        let first = (nodes[0], if starts { DiskState::Restored } else { lost(Some(Box::new(restored))) });
         Ok([first].into_iter().chain(nodes[1..].iter().map(|id| (*id, lost(None)))).collect())
     }
 }

@@ -80,7 +80,7 @@ pub struct Import {
     #[arg(long)]
     skip_unknown: bool,
     /// Show how the file and its first rows are read, check all rows against the table, and write no record.
-    #[arg(long, conflicts_with = "resume")]
+    #[arg(long, conflicts_with = "resume_removal")]
     dry_run: bool,
     /// The encoding of a text file, such as windows-1250. Default: Unicode, or Windows-1252 if that is plausible.
     #[arg(long, value_name = "NAME")]

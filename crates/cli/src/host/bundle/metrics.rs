@@ -24,7 +24,7 @@ pub(super) async fn scrape(config: &Config, cluster: &Cluster, timeout: Duration
             String::from_utf8(client.bytes("/metrics").await?)?
         }
         None => {
-            let url = format!("http://{}/metrics", reachable(config.sockets(member).metrics));
+            let url = format!("http://{}/metrics", reachable(config.listen_addresses(member).metrics));
             let http = reqwest::Client::builder().no_proxy().timeout(timeout).build()?;
             http.get(url).send().await?.error_for_status()?.text().await?
         }

@@ -1,7 +1,7 @@
 //! The port of `holdfast dev` for clients of PostgreSQL.
 
 use anyhow::Result;
-use node::config::{Config, Postgres};
+use node::config::{Config, PostgresConfig};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
@@ -12,7 +12,7 @@ pub(super) fn listen(config: &mut Config, metrics_port: u16) -> Result<SocketAdd
         Some(postgres) => postgres.listen,
         None => bind(metrics_port.checked_add(2).unwrap_or(0)).or_else(|_| bind(0))?.local_addr()?,
     };
-    config.postgres = Some(Postgres { listen });
+    config.postgres = Some(PostgresConfig { listen });
     Ok(listen)
 }
 

@@ -8,7 +8,7 @@ use anyhow::Result;
 use holdfast_client::Kind;
 use iam::types::{NewSecret, NewServiceAccount, S3Credentials, ServiceAccountChanges};
 use model::duration::DAY_MS;
-use node::config::{Config, S3};
+use node::config::{Config, S3Config};
 use serde_json::json;
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) fn listen(config: &mut Config, last_port: u16) {
     config.s3.get_or_insert_with(|| {
         let next = last_port.checked_add(1).filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
-        S3::on((Ipv4Addr::LOCALHOST, next.unwrap_or(0)).into())
+        S3Config::new((Ipv4Addr::LOCALHOST, next.unwrap_or(0)).into())
     });
 }
 

@@ -5,15 +5,15 @@ use identity::password;
 use identity::totp::TotpSecret;
 use keyring::Secret;
 use model::entropy::Entropy;
-use node::bootstrap::{Bootstrap, FirstAuthority};
+use node::bootstrap::{BootstrapFile, InitialAuthority};
 use transport::CertificateAuthority;
 
 /// Generates the secrets of a new cluster.
-pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyhow::Result<Bootstrap> {
+pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyhow::Result<BootstrapFile> {
     Login::parse(login)?;
     let secret = TotpSecret::generate(entropy);
     let bytes = model::codec::encode(&secret);
-    Ok(Bootstrap {
+    Ok(BootstrapFile {
         login: login.to_owned(),
         password: generate_password(login, entropy),
         totp: secret.to_base32(),
@@ -30,10 +30,10 @@ pub(super) fn online_authority(
     offline: &CertificateAuthority,
     now_ms: u64,
     entropy: &dyn Entropy,
-) -> anyhow::Result<FirstAuthority> {
+) -> anyhow::Result<InitialAuthority> {
     let online = CertificateAuthority::create_online(offline.cluster(), now_ms, entropy)?;
     let cross_certificate = offline.cross_sign(online.certificate_pem(), now_ms, entropy)?;
-    Ok(FirstAuthority { certificate: online.certificate_pem().to_owned(), key: online.key_pem(), cross_certificate })
+    Ok(InitialAuthority { certificate: online.certificate_pem().to_owned(), key: online.key_pem(), cross_certificate })
 }
 
 /// Generates a password of 24 characters that the password policy accepts.

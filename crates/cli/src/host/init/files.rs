@@ -10,7 +10,7 @@ use keyring::{Secret, SigningKey};
 use model::address::Host;
 use model::cluster::{Cluster, Node};
 use model::time::Clock;
-use node::bootstrap::Bootstrap;
+use node::bootstrap::BootstrapFile;
 use replica::world::{SystemClock, SystemEntropy};
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -38,7 +38,7 @@ struct Writer<'a> {
 pub(super) fn write(
     init: &Init,
     plan: &Plan,
-    bootstrap: &Bootstrap,
+    bootstrap: &BootstrapFile,
     authority: CertificateAuthority,
     safe: Option<&Safe>,
 ) -> anyhow::Result<()> {

@@ -17,8 +17,8 @@ use model::address::{Address, Host};
 use model::cluster::Cluster;
 use node::config::Config;
 use node::host::data_folder::{self, StartFlags};
-use node::host::prepared::Prepared;
-use node::settings::files::SECRETS;
+use node::host::prepared::PreparedStart;
+use node::settings::files::SECRETS_FOLDER;
 use replica::world::SystemEntropy;
 use std::io::Read as _;
 use std::net::Ipv4Addr;
@@ -198,7 +198,7 @@ impl Join {
         let member = Member { name: response.name, zone: None, endpoints, names: Vec::new(), listen, s3_port, data };
         let has_pack = like.as_ref().is_none_or(Like::has_rule_pack);
         let s3 = like.as_ref().map(Like::s3_limits).unwrap_or_default();
-        let token = format!("{SECRETS}/{}", files::METRICS_TOKEN);
+        let token = format!("{SECRETS_FOLDER}/{}", files::METRICS_TOKEN);
         let metrics = folder.join(&token).exists().then(|| format!("\n[metrics]\ntoken = \"{token}\"\n"));
         let sections =
             like.map_or_else(|| Ok(metrics.unwrap_or_default() + &response.archive), |like| like.copy_to(folder))?;
@@ -237,12 +237,12 @@ impl Join {
         }
         if self.like.is_none() {
             eprintln!(
-                "holdfast: stored settings come by themselves, and their secrets belong into {SECRETS}/ beside {shown}; \
+                "holdfast: stored settings come by themselves, and their secrets belong into {SECRETS_FOLDER}/ beside {shown}; \
                  without stored settings, copy [backup] and [detection] from another node. `holdfast status` says what the node lacks"
             );
         }
-        let prepared = Prepared::read(config, cluster, StartFlags::default());
-        if let Err(error) = prepared.and_then(|mut prepared| prepared.try_out()) {
+        let prepared = PreparedStart::read(config, cluster, StartFlags::default());
+        if let Err(error) = prepared.and_then(|mut prepared| prepared.dry_run()) {
             eprintln!("holdfast: before the start, fix this: {error:#}");
         }
         Ok(())

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use backup::cipher::Identities;
 use model::cluster::{Cluster, Environment};
 use model::topology::REPLICATION_FACTOR;
-use node::settings::files::{Files, ROOT};
+use node::settings::files::{FileTexts, ROOT_FILE};
 use std::io::IsTerminal as _;
 use std::path::{PathBuf, absolute};
 use toml::Value;
@@ -74,7 +74,7 @@ impl Safe {
         Ok(())
     }
 
-    pub fn settings(&self) -> Result<Files> {
+    pub fn settings(&self) -> Result<FileTexts> {
         let Self { bucket, public_key, .. } = self;
         let to = Value::from(self.to.as_str());
         let zone = Identities::parse(&self.private_key)?.signing_key().verifying_key().to_base64();
@@ -82,7 +82,7 @@ impl Safe {
             "log = \"info\"\n\n[backup]\nto = {to}\n{bucket}recipients = [\"{public_key}\"]\nzone = \"{zone}\"\n\
              # The entry of the register of recipients that runs the destination.\nrecipient = \"vault\"\n"
         );
-        Ok([(ROOT.to_owned(), text)].into())
+        Ok([(ROOT_FILE.to_owned(), text)].into())
     }
 
     /// Returns the configuration of the backup zone. `signers` has a line for each region.

@@ -1,64 +1,69 @@
 //! Finds the certificates and authorities in use: those of the configuration, of the data folder, and of the topology.
 
-use crate::config::{self, Config, Tls};
+use crate::config::{self, Config, TlsConfig};
 use model::topology::{CertificateIssuer, CertificateUse, RootCertificate, Trust};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use transport::certificate::{CertificateInfo, authority_cluster, is_issued_by, parse_roots};
 use transport::{AdmissionPolicy, IssuedCertificate};
 
-pub(super) const fn name(of: CertificateUse) -> &'static str {
-    match of {
+pub(super) const fn usage_name(usage: CertificateUse) -> &'static str {
+    match usage {
         CertificateUse::Link => "link",
         CertificateUse::Api => "api",
     }
 }
 
-pub(super) struct Files {
-    pub tls: Tls,
+pub(super) struct CertificateFiles {
+    pub tls: TlsConfig,
     /// The folder of renewed certificates.
-    pub folder: PathBuf,
+    pub renewed_dir: PathBuf,
 }
 
-impl Files {
-    pub fn of(config: &Config) -> Self {
-        Self { tls: config.tls.clone(), folder: config.data.join("certificates") }
+impl CertificateFiles {
+    pub fn new(config: &Config) -> Self {
+        Self { tls: config.tls.clone(), renewed_dir: config.data.join("certificates") }
     }
 
     /// Returns the certificate and the key in the configuration.
-    pub fn configured(&self, of: CertificateUse) -> (&Path, &Path) {
-        match of {
+    pub fn configured_paths(&self, usage: CertificateUse) -> (&Path, &Path) {
+        match usage {
             CertificateUse::Link => (&self.tls.certificate, &self.tls.key),
             CertificateUse::Api => (&self.tls.api_certificate, &self.tls.api_key),
         }
     }
 
-    fn renewed(&self, of: CertificateUse) -> PathBuf {
-        self.folder.join(name(of)).with_extension("pem")
+    fn renewed_path(&self, usage: CertificateUse) -> PathBuf {
+        self.renewed_dir.join(usage_name(usage)).with_extension("pem")
     }
 
     /// Returns the certificate to use: the renewed one, unless the configured one is later or has another key.
-    pub fn certificate(&self, of: CertificateUse) -> anyhow::Result<String> {
-        let configured = config::read(self.configured(of).0)?;
+    pub fn read_certificate(&self, usage: CertificateUse) -> anyhow::Result<String> {
+        let configured = config::read_file(self.configured_paths(usage).0)?;
         let is_preferred = |renewed: &String| {
-            let both = CertificateInfo::from_pem(renewed).zip(CertificateInfo::from_pem(&configured));
-            both.is_some_and(|(renewed, own)| renewed.key == own.key && renewed.not_before_ms >= own.not_before_ms)
+            let infos = CertificateInfo::from_pem(renewed).zip(CertificateInfo::from_pem(&configured));
+            infos.is_some_and(|(renewed, configured)| {
+                renewed.key == configured.key && renewed.not_before_ms >= configured.not_before_ms
+            })
         };
-        let renewed = std::fs::read_to_string(self.renewed(of)).ok().filter(is_preferred);
+        let renewed = std::fs::read_to_string(self.renewed_path(usage)).ok().filter(is_preferred);
         Ok(renewed.unwrap_or(configured))
     }
 
-    pub fn read(&self, of: CertificateUse) -> anyhow::Result<IssuedCertificate> {
-        Ok(IssuedCertificate { certificate_pem: self.certificate(of)?, key_pem: config::read(self.configured(of).1)? })
+    pub fn read_with_key(&self, usage: CertificateUse) -> anyhow::Result<IssuedCertificate> {
+        Ok(IssuedCertificate {
+            certificate_pem: self.read_certificate(usage)?,
+            key_pem: config::read_file(self.configured_paths(usage).1)?,
+        })
     }
 
     /// Stores a renewed certificate atomically. If a crash loses it, it is issued again.
-    pub fn keep(&self, of: CertificateUse, pem: &str) -> io::Result<()> {
-        std::fs::create_dir_all(&self.folder)?;
-        let mut file = tempfile::NamedTempFile::new_in(&self.folder)?;
+    pub fn store_renewed(&self, usage: CertificateUse, pem: &str) -> io::Result<()> {
+        std::fs::create_dir_all(&self.renewed_dir)?;
+        let mut file = tempfile::NamedTempFile::new_in(&self.renewed_dir)?;
         file.write_all(pem.as_bytes())?;
         file.as_file().sync_all()?;
-        file.persist(self.renewed(of))?;
+        file.persist(self.renewed_path(usage))?;
         Ok(())
     }
 
@@ -68,13 +73,17 @@ impl Files {
     }
 
     /// Returns all trusted authorities, as PEM.
-    pub fn trusted(&self, trust: &Trust) -> anyhow::Result<String> {
-        let configured = config::read(&self.tls.authority)?;
-        Ok(if trust.online.is_empty() { configured } else { admission(&parse_roots(&configured), trust).roots_pem() })
+    pub fn trusted_roots_pem(&self, trust: &Trust) -> anyhow::Result<String> {
+        let configured = config::read_file(&self.tls.authority)?;
+        Ok(if trust.online.is_empty() {
+            configured
+        } else {
+            admission_policy(&parse_roots(&configured), trust).roots_pem()
+        })
     }
 }
 
-pub(super) fn admission(configured: &[RootCertificate], trust: &Trust) -> AdmissionPolicy {
+pub(super) fn admission_policy(configured: &[RootCertificate], trust: &Trust) -> AdmissionPolicy {
     AdmissionPolicy {
         offline_roots_pem: trust.offline_roots(configured).iter().map(|root| root.certificate.as_str()).collect(),
         online_roots_pem: trust.online.iter().map(|root| root.certificate.as_str()).collect(),
@@ -84,19 +93,23 @@ pub(super) fn admission(configured: &[RootCertificate], trust: &Trust) -> Admiss
     }
 }
 
-pub(super) fn signed_by(
+pub(super) fn classify_issuer(
     pem: &str,
-    of: CertificateUse,
+    usage: CertificateUse,
     configured: &[RootCertificate],
     trust: &Trust,
 ) -> CertificateIssuer {
     let has_signed = |root: &RootCertificate| is_issued_by(pem, &root.certificate);
-    let is_ours = |root: &RootCertificate| authority_cluster(&root.certificate).is_some();
+    let is_cluster_root = |root: &RootCertificate| authority_cluster(&root.certificate).is_some();
     if let Some(root) = trust.online.iter().find(|root| has_signed(root)) {
         CertificateIssuer::Online(root.key)
-    } else if trust.offline_roots(configured).into_iter().any(|root| is_ours(root) && has_signed(root)) {
+    } else if trust.offline_roots(configured).into_iter().any(|root| is_cluster_root(root) && has_signed(root)) {
         CertificateIssuer::Offline
-    } else if trust.retired.iter().any(|root| (of == CertificateUse::Link || is_ours(root)) && has_signed(root)) {
+    } else if trust
+        .retired
+        .iter()
+        .any(|root| (usage == CertificateUse::Link || is_cluster_root(root)) && has_signed(root))
+    {
         CertificateIssuer::Retired
     } else {
         CertificateIssuer::Foreign
@@ -104,9 +117,9 @@ pub(super) fn signed_by(
 }
 
 #[cfg(test)]
-impl Files {
+impl CertificateFiles {
     /// Writes a configuration with the certificates of one authority.
-    pub fn written(folder: &Path, authority: &transport::CertificateAuthority, now_ms: u64) -> Self {
+    pub fn write_for_test(folder: &Path, authority: &transport::CertificateAuthority, now_ms: u64) -> Self {
         let entropy = replica::world::SystemEntropy;
         let name = "spiffe://mesh/env/qa/region/1-eu/node/1-eu-1/zone/protected".parse().expect("a name");
         let link = authority.issue_node(&name, now_ms, &entropy).expect("issues");
@@ -115,14 +128,14 @@ impl Files {
             std::fs::write(folder.join(name), text).expect("writes");
             folder.join(name)
         };
-        let tls = Tls {
+        let tls = TlsConfig {
             authority: file("ca.pem", authority.certificate_pem()),
             certificate: file("node.pem", &link.certificate_pem),
             key: file("node.key", &link.key_pem),
             api_certificate: file("api.pem", &api.certificate_pem),
             api_key: file("api.key", &api.key_pem),
         };
-        Self { tls, folder: folder.join("renewed") }
+        Self { tls, renewed_dir: folder.join("renewed") }
     }
 }
 
@@ -135,31 +148,34 @@ mod tests {
     use transport::CertificateAuthority;
 
     #[test]
-    fn a_renewed_certificate_is_used_until_the_operator_brings_another() {
+    fn renewed_certificate_yields_to_newer_configured_one() {
         let folder = tempfile::tempdir().unwrap();
         let now_ms = 400 * DAY_MS;
-        let of = CertificateUse::Api;
+        let usage = CertificateUse::Api;
         let [offline, online] =
             [(); 2].map(|()| CertificateAuthority::create_offline("mesh", now_ms, &SystemEntropy).unwrap());
-        let files = Files::written(folder.path(), &offline, now_ms);
-        let first = files.certificate(of).unwrap();
+        let files = CertificateFiles::write_for_test(folder.path(), &offline, now_ms);
+        let original = files.read_certificate(usage).unwrap();
         let host = Host::Name("moved.example".into());
-        let extended = |at_ms| online.reissue_short_lived(&first, &host, at_ms, &SystemEntropy).unwrap();
-        files.keep(of, &extended(now_ms - DAY_MS)).unwrap();
-        assert_eq!(files.certificate(of).unwrap(), first, "the configured one is later");
-        let renewed = extended(now_ms + DAY_MS);
-        files.keep(of, &renewed).unwrap();
-        assert_eq!(files.certificate(of).unwrap(), renewed);
+        let renew_at = |at_ms| online.reissue_short_lived(&original, &host, at_ms, &SystemEntropy).unwrap();
+        files.store_renewed(usage, &renew_at(now_ms - DAY_MS)).unwrap();
+        assert_eq!(files.read_certificate(usage).unwrap(), original, "the configured one is later");
+        let renewed = renew_at(now_ms + DAY_MS);
+        files.store_renewed(usage, &renewed).unwrap();
+        assert_eq!(files.read_certificate(usage).unwrap(), renewed);
 
         let configured = files.configured_roots();
         let trust = Trust { online: parse_roots(online.certificate_pem()), ..Trust::default() };
-        assert_eq!(signed_by(&renewed, of, &configured, &trust), CertificateIssuer::Online(trust.online[0].key));
-        assert_eq!(signed_by(&first, of, &configured, &trust), CertificateIssuer::Offline);
-        let dropped = Trust { retired: configured.clone(), ..trust };
-        assert_eq!(signed_by(&first, of, &configured, &dropped), CertificateIssuer::Retired);
-        assert_eq!(files.trusted(&dropped).unwrap(), online.certificate_pem());
+        assert_eq!(
+            classify_issuer(&renewed, usage, &configured, &trust),
+            CertificateIssuer::Online(trust.online[0].key)
+        );
+        assert_eq!(classify_issuer(&original, usage, &configured, &trust), CertificateIssuer::Offline);
+        let retired = Trust { retired: configured.clone(), ..trust };
+        assert_eq!(classify_issuer(&original, usage, &configured, &retired), CertificateIssuer::Retired);
+        assert_eq!(files.trusted_roots_pem(&retired).unwrap(), online.certificate_pem());
 
-        let files = Files::written(folder.path(), &offline, now_ms);
-        assert_ne!(files.certificate(of).unwrap(), renewed, "the renewed one has another key");
+        let files = CertificateFiles::write_for_test(folder.path(), &offline, now_ms);
+        assert_ne!(files.read_certificate(usage).unwrap(), renewed, "the renewed one has another key");
     }
 }

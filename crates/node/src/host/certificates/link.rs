@@ -1,6 +1,6 @@
 //! Binds the link to the other nodes, and keeps its peers, authorities and pinned keys in sync with the topology.
 
-use super::files::{Files, admission};
+use super::files::{CertificateFiles, admission_policy};
 use crate::config::Config;
 use anyhow::Context;
 use machine::state::known_topology::KnownTopology;
@@ -14,23 +14,23 @@ use std::sync::Arc;
 use transport::{IssuedCertificate, QuicLink, QuicOptions};
 
 /// Returns the certificate, the key and the authorities that the link uses, as PEM.
-pub(crate) fn link_files(config: &Config, topology: &Topology) -> anyhow::Result<(String, String, String)> {
-    let files = Files::of(config);
-    let IssuedCertificate { certificate_pem, key_pem } = files.read(CertificateUse::Link)?;
-    Ok((certificate_pem, key_pem, files.trusted(&topology.trust)?))
+pub(crate) fn read_link_pems(config: &Config, topology: &Topology) -> anyhow::Result<(String, String, String)> {
+    let files = CertificateFiles::new(config);
+    let IssuedCertificate { certificate_pem, key_pem } = files.read_with_key(CertificateUse::Link)?;
+    Ok((certificate_pem, key_pem, files.trusted_roots_pem(&topology.trust)?))
 }
 
 /// Binds the connection to the other nodes. It accepts nothing before a handler is registered.
 pub(crate) fn bind_link(
     config: &Config,
-    known: &KnownTopology,
+    known_topology: &KnownTopology,
     address: SocketAddr,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<Arc<QuicLink>> {
-    let topology = known.get();
-    let current = known.clone();
+    let topology = known_topology.get();
+    let current = known_topology.clone();
     let is_trial = config.is_trial();
-    let (certificate_pem, key_pem, roots_pem) = link_files(config, &topology)?;
+    let (certificate_pem, key_pem, roots_pem) = read_link_pems(config, &topology)?;
     let link = QuicLink::bind(QuicOptions {
         address,
         feature_version: machine::compat::FeatureVersion::NEWEST.number(),
@@ -46,38 +46,38 @@ pub(crate) fn bind_link(
     });
     let link = link.with_context(|| format!("cannot bind the link to {address}"))?;
     if !is_trial {
-        apply(&link, &topology, &Files::of(config).configured_roots());
+        apply_topology(&link, &topology, &CertificateFiles::new(config).configured_roots());
     }
     Ok(Arc::new(link))
 }
 
 /// Applies each new topology to the link, until the node stops.
-pub(crate) async fn follow(link: Arc<QuicLink>, known: KnownTopology, config: Config) {
-    let configured = Files::of(&config).configured_roots();
-    let mut changes = known.subscribe();
+pub(crate) async fn follow_topology(link: Arc<QuicLink>, known_topology: KnownTopology, config: Config) {
+    let configured_roots = CertificateFiles::new(&config).configured_roots();
+    let mut changes = known_topology.subscribe();
     if config.is_trial() {
         return;
     }
     loop {
-        apply(&link, &known.get(), &configured);
+        apply_topology(&link, &known_topology.get(), &configured_roots);
         if changes.changed().await.is_err() {
             return;
         }
     }
 }
 
-fn apply(link: &QuicLink, topology: &Topology, configured: &[RootCertificate]) {
+fn apply_topology(link: &QuicLink, topology: &Topology, configured_roots: &[RootCertificate]) {
     if topology.is_adopted() {
-        let mut rules = admission(configured, &topology.trust);
-        rules.removed.extend(topology.former_nodes.keys().copied());
-        if let Err(error) = link.set_admission(rules) {
+        let mut policy = admission_policy(configured_roots, &topology.trust);
+        policy.removed.extend(topology.former_nodes.keys().copied());
+        if let Err(error) = link.set_admission(policy) {
             tracing::error!(%error, "cannot update the link's authorities; keeping the old ones");
         }
     }
     for (_, peer) in topology.cluster.nodes() {
         link.set_peer(peer.id, peer.link.clone());
     }
-    for gone in link.status().peers.into_keys().filter(|peer| topology.cluster.node(*peer).is_none()) {
-        link.remove_peer(gone);
+    for removed in link.status().peers.into_keys().filter(|peer| topology.cluster.node(*peer).is_none()) {
+        link.remove_peer(removed);
     }
 }

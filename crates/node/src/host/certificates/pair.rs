@@ -5,26 +5,26 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 /// A certificate and its key. The operator replaces the two files one after the other.
-pub(super) struct Pair {
+pub(super) struct WatchedPair {
     files: [PathBuf; 2],
-    seen: [Option<(u64, SystemTime, u64)>; 2],
+    versions: [Option<(u64, SystemTime, u64)>; 2],
     /// Whether the files changed and are not in use yet.
     is_pending: bool,
 }
 
-impl Pair {
-    pub(super) fn of((certificate, key): (&Path, &Path)) -> Self {
+impl WatchedPair {
+    pub(super) fn new((certificate, key): (&Path, &Path)) -> Self {
         let files = [certificate.to_owned(), key.to_owned()];
-        Self { seen: stamps(&files), files, is_pending: false }
+        Self { versions: file_versions(&files), files, is_pending: false }
     }
 
     /// Calls `replace` if the files have changed. Returns whether the attempt is over: it succeeded, or it failed
     /// although the files have stopped changing.
     pub(super) fn reload_if_changed(&mut self, replace: impl FnOnce() -> anyhow::Result<()>) -> bool {
-        let now = stamps(&self.files);
-        let has_settled = now == self.seen;
+        let current = file_versions(&self.files);
+        let has_settled = current == self.versions;
         self.is_pending |= !has_settled;
-        self.seen = now;
+        self.versions = current;
         if !self.is_pending {
             return false;
         }
@@ -44,7 +44,7 @@ impl Pair {
 }
 
 /// Returns the inode, modification time and length of each file.
-fn stamps(files: &[PathBuf; 2]) -> [Option<(u64, SystemTime, u64)>; 2] {
+fn file_versions(files: &[PathBuf; 2]) -> [Option<(u64, SystemTime, u64)>; 2] {
     files.each_ref().map(|path| {
         let metadata = std::fs::metadata(path).ok()?;
         Some((metadata.ino(), metadata.modified().ok()?, metadata.len()))
@@ -56,28 +56,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pair_is_used_once_both_files_fit_and_a_bad_one_is_tried_once() {
+    fn pair_reloads_once_both_files_match() {
         let folder = tempfile::tempdir().unwrap();
         let certificate = folder.path().join("api.pem");
         let key = folder.path().join("api.key");
         let write = |path: &Path, text: &str| std::fs::write(path, text).unwrap();
         write(&certificate, "1");
         write(&key, "1");
-        let mut pair = Pair::of((&certificate, &key));
-        let fits = || {
-            let same = std::fs::read(&certificate)? == std::fs::read(&key)?;
-            anyhow::ensure!(same, "certificate and key do not match");
+        let mut pair = WatchedPair::new((&certificate, &key));
+        let check_match = || {
+            let is_match = std::fs::read(&certificate)? == std::fs::read(&key)?;
+            anyhow::ensure!(is_match, "certificate and key do not match");
             Ok(())
         };
-        assert!(!pair.reload_if_changed(fits), "nothing has changed");
+        assert!(!pair.reload_if_changed(check_match), "nothing has changed");
         write(&certificate, "22");
-        assert!(!pair.reload_if_changed(fits), "the key is not replaced yet");
+        assert!(!pair.reload_if_changed(check_match), "the key is not replaced yet");
         write(&key, "22");
-        assert!(pair.reload_if_changed(fits) && !pair.reload_if_changed(fits));
+        assert!(pair.reload_if_changed(check_match) && !pair.reload_if_changed(check_match));
         write(&key, "333");
-        assert!(!pair.reload_if_changed(fits) && pair.reload_if_changed(fits), "the mismatch is reported");
-        assert!(!pair.reload_if_changed(fits), "the mismatch is reported only once");
+        assert!(
+            !pair.reload_if_changed(check_match) && pair.reload_if_changed(check_match),
+            "the mismatch is reported"
+        );
+        assert!(!pair.reload_if_changed(check_match), "the mismatch is reported only once");
         write(&certificate, "333");
-        assert!(pair.reload_if_changed(fits));
+        assert!(pair.reload_if_changed(check_match));
     }
 }

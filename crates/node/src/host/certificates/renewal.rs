@@ -4,9 +4,9 @@
 //! A renewal keeps the key, and uses the authority's key in this node's copy of the control plane. So it needs no other
 //! node, and works after the certificate has expired.
 
-use super::files::{Files, admission, name, signed_by};
-use super::pair::Pair;
-use super::server::{ApiCertificate, names};
+use super::files::{CertificateFiles, admission_policy, classify_issuer, usage_name};
+use super::pair::WatchedPair;
+use super::server::{ApiCertificate, certificate_matches_host};
 use anyhow::{Context, ensure};
 use machine::control::ControlState;
 use machine::draft::AuditDraft;
@@ -27,17 +27,17 @@ use transport::{IssuedCertificate, QuicLink};
 const RENEW_BEFORE_MS: u64 = 15 * DAY_MS;
 /// The same for a certificate of the offline authority. Until then it stays, because a node that has lost its disk
 /// trusts only the authorities in its configuration.
-const OFFLINE_MS: u64 = 45 * DAY_MS;
+const RENEW_OFFLINE_BEFORE_MS: u64 = 45 * DAY_MS;
 /// The same for the API while the online authority is not cross-signed, because clients may not trust it.
 const LAST_RESORT_MS: u64 = DAY_MS;
 const USES: [CertificateUse; 2] = [CertificateUse::Link, CertificateUse::Api];
 
-pub(super) struct Renewal {
-    manager: Arc<TopologyService>,
+pub(super) struct CertificateRenewal {
+    topology: Arc<TopologyService>,
     link: Arc<QuicLink>,
     api: Arc<ApiCertificate>,
-    files: Files,
-    pairs: Vec<(CertificateUse, Pair)>,
+    files: CertificateFiles,
+    pairs: Vec<(CertificateUse, WatchedPair)>,
     /// The authorities in the configuration at the start.
     roots: Vec<RootCertificate>,
     link_in_use: IssuedCertificate,
@@ -47,58 +47,62 @@ pub(super) struct Renewal {
 /// Returns whether the online authority shall replace a certificate now.
 fn is_due(
     trust: &Trust,
-    of: CertificateUse,
+    usage: CertificateUse,
     signed_by: CertificateIssuer,
     is_cross_signed: bool,
     validity: CertificateInfo,
     now_ms: u64,
 ) -> bool {
-    let left_ms = validity.not_after_ms.saturating_sub(now_ms);
-    let is_ending = match (signed_by, of) {
+    let remaining_ms = validity.not_after_ms.saturating_sub(now_ms);
+    let is_expiring = match (signed_by, usage) {
         // A certificate that is valid only in the future was issued while the clock was wrong.
-        (CertificateIssuer::Online(_), _) => left_ms < RENEW_BEFORE_MS || validity.not_before_ms > now_ms,
-        (CertificateIssuer::Offline, CertificateUse::Api) if !is_cross_signed => left_ms < LAST_RESORT_MS,
-        (CertificateIssuer::Offline, _) => left_ms < OFFLINE_MS,
+        (CertificateIssuer::Online(_), _) => remaining_ms < RENEW_BEFORE_MS || validity.not_before_ms > now_ms,
+        (CertificateIssuer::Offline, CertificateUse::Api) if !is_cross_signed => remaining_ms < LAST_RESORT_MS,
+        (CertificateIssuer::Offline, _) => remaining_ms < RENEW_OFFLINE_BEFORE_MS,
         (CertificateIssuer::Retired | CertificateIssuer::Foreign, _) => false,
     };
-    is_ending || trust.is_superseded(of, signed_by)
+    is_expiring || trust.is_superseded(usage, signed_by)
 }
 
-pub(super) fn draft(node: &Node, action: audit::Action, purpose: &str) -> AuditDraft {
+pub(super) fn certificate_draft(node: &Node, action: audit::Action, purpose: &str) -> AuditDraft {
     let resource = Some(format!("certificates/{}/{purpose}", node.local.name));
     AuditDraft { resource, node: node.local.id, ..AuditDraft::new(action) }
 }
 
-impl Renewal {
+impl CertificateRenewal {
     pub(super) fn new(
-        manager: Arc<TopologyService>,
+        topology_service: Arc<TopologyService>,
         link: Arc<QuicLink>,
         api: Arc<ApiCertificate>,
-        files: Files,
+        files: CertificateFiles,
     ) -> anyhow::Result<Self> {
-        let pairs = USES.map(|of| (of, Pair::of(files.configured(of)))).into();
-        let link_in_use = files.read(CertificateUse::Link)?;
-        let api_in_use = files.read(CertificateUse::Api)?;
+        let pairs = USES.map(|usage| (usage, WatchedPair::new(files.configured_paths(usage)))).into();
+        let link_in_use = files.read_with_key(CertificateUse::Link)?;
+        let api_in_use = files.read_with_key(CertificateUse::Api)?;
         let roots = files.configured_roots();
-        let renewal = Self { manager, link, api, files, pairs, roots, link_in_use, api_in_use };
+        let renewal = Self { topology: topology_service, link, api, files, pairs, roots, link_in_use, api_in_use };
         renewal.publish()?;
         Ok(renewal)
     }
 
     /// Loads changed files and renews what is due. Returns whether a certificate may have been replaced.
-    pub(super) fn round(&mut self, renewals: &mut Vec<AuditDraft>) -> bool {
+    pub(super) fn poll(&mut self, audit_queue: &mut Vec<AuditDraft>) -> bool {
         let mut is_replaced = false;
         let mut pairs = std::mem::take(&mut self.pairs);
-        for (of, pair) in &mut pairs {
-            is_replaced |= pair.reload_if_changed(|| self.reload(*of));
-            match self.renew(*of) {
+        for (usage, pair) in &mut pairs {
+            is_replaced |= pair.reload_if_changed(|| self.reload(*usage));
+            match self.renew_if_due(*usage) {
                 Ok(false) => {}
                 Ok(true) => {
-                    tracing::info!(purpose = name(*of), "renewed the certificate");
-                    renewals.push(draft(&self.manager.node, audit::Action::CertificateRenew, name(*of)));
+                    tracing::info!(purpose = usage_name(*usage), "renewed the certificate");
+                    audit_queue.push(certificate_draft(
+                        &self.topology.node,
+                        audit::Action::CertificateRenew,
+                        usage_name(*usage),
+                    ));
                     is_replaced = true;
                 }
-                Err(error) => tracing::warn!(purpose = name(*of), "cannot renew the certificate: {error:#}"),
+                Err(error) => tracing::warn!(purpose = usage_name(*usage), "cannot renew the certificate: {error:#}"),
             }
         }
         self.pairs = pairs;
@@ -108,8 +112,8 @@ impl Renewal {
         is_replaced
     }
 
-    const fn in_use(&self, of: CertificateUse) -> &IssuedCertificate {
-        match of {
+    const fn in_use(&self, usage: CertificateUse) -> &IssuedCertificate {
+        match usage {
             CertificateUse::Link => &self.link_in_use,
             CertificateUse::Api => &self.api_in_use,
         }
@@ -117,31 +121,32 @@ impl Renewal {
 
     fn inspect(
         &self,
-        of: CertificateUse,
+        usage: CertificateUse,
         pem: &str,
         trust: &Trust,
     ) -> anyhow::Result<(CertificateInfo, CertificateIssuer)> {
-        let summary =
-            CertificateInfo::from_pem(pem).with_context(|| format!("the {} certificate cannot be read", name(of)))?;
-        Ok((summary, signed_by(pem, of, &self.roots, trust)))
+        let info = CertificateInfo::from_pem(pem)
+            .with_context(|| format!("the {} certificate cannot be read", usage_name(usage)))?;
+        Ok((info, classify_issuer(pem, usage, &self.roots, trust)))
     }
 
     /// Makes the certificates in use known to the topology service.
     fn publish(&self) -> anyhow::Result<()> {
-        let known = self.manager.node.topology();
-        let held = |of| {
-            let (summary, signed_by) = self.inspect(of, &self.in_use(of).certificate_pem, &known.trust)?;
-            anyhow::Ok(ActiveCertificate { key: summary.key, signed_by, expires_ms: summary.not_after_ms })
+        let current_topology = self.topology.node.topology();
+        let active = |usage| {
+            let (info, signed_by) =
+                self.inspect(usage, &self.in_use(usage).certificate_pem, &current_topology.trust)?;
+            anyhow::Ok(ActiveCertificate { key: info.key, signed_by, expires_ms: info.not_after_ms })
         };
-        let link = held(CertificateUse::Link)?;
-        let api = held(CertificateUse::Api)?;
-        let held = ActiveCertificates { link, api, roots: self.roots.clone() };
-        topology::trust::set_certificates(&self.manager, held, self.api_in_use.certificate_pem.clone());
+        let link = active(CertificateUse::Link)?;
+        let api = active(CertificateUse::Api)?;
+        let active = ActiveCertificates { link, api, roots: self.roots.clone() };
+        topology::trust::set_certificates(&self.topology, active, self.api_in_use.certificate_pem.clone());
         Ok(())
     }
 
-    fn install(&mut self, of: CertificateUse, issued: IssuedCertificate) -> anyhow::Result<()> {
-        match of {
+    fn install(&mut self, usage: CertificateUse, issued: IssuedCertificate) -> anyhow::Result<()> {
+        match usage {
             CertificateUse::Link => {
                 self.link.reload_certificate(&issued.certificate_pem, &issued.key_pem)?;
                 self.link_in_use = issued;
@@ -155,13 +160,13 @@ impl Renewal {
     }
 
     /// Uses the operator's new files, unless they would shut this node out of an adopted cluster.
-    fn reload(&mut self, of: CertificateUse) -> anyhow::Result<()> {
-        let issued = self.files.read(of)?;
-        let known = self.manager.node.topology();
-        if of == CertificateUse::Link && !known.trust.online.is_empty() {
-            let (summary, signed_by) = self.inspect(of, &issued.certificate_pem, &known.trust)?;
-            let is_pinned = known.trust.pinned_keys.get(&self.manager.node.local.id) == Some(&summary.key);
-            let offline = admission(&self.roots, &known.trust).offline_roots_pem;
+    fn reload(&mut self, usage: CertificateUse) -> anyhow::Result<()> {
+        let issued = self.files.read_with_key(usage)?;
+        let current_topology = self.topology.node.topology();
+        if usage == CertificateUse::Link && !current_topology.trust.online.is_empty() {
+            let (info, signed_by) = self.inspect(usage, &issued.certificate_pem, &current_topology.trust)?;
+            let is_pinned = current_topology.trust.pinned_keys.get(&self.topology.node.local.id) == Some(&info.key);
+            let offline = admission_policy(&self.roots, &current_topology.trust).offline_roots_pem;
             let is_admitted =
                 is_pinned && signed_by != CertificateIssuer::Foreign || is_issued_by(&issued.certificate_pem, &offline);
             ensure!(
@@ -169,54 +174,57 @@ impl Renewal {
                 "the other nodes would refuse it: the cluster does not trust its authority for this key"
             );
         }
-        self.install(of, issued)
+        self.install(usage, issued)
     }
 
     /// Renews a certificate if it is due, and returns whether it did.
-    fn renew(&mut self, of: CertificateUse) -> anyhow::Result<bool> {
-        let node = Arc::clone(&self.manager.node);
-        let known = node.topology();
+    fn renew_if_due(&mut self, usage: CertificateUse) -> anyhow::Result<bool> {
+        let node = Arc::clone(&self.topology.node);
+        let current_topology = node.topology();
         let control = node.control();
         let now_ms = node.world.clock.wall_ms();
-        let trust = &known.trust;
-        let old = self.in_use(of);
-        let Some((_, own)) = known.cluster.node(node.local.id) else { return Ok(false) };
-        if trust.online.is_empty() || trust.revoked.contains(&own.id) {
+        let trust = &current_topology.trust;
+        let old = self.in_use(usage);
+        let Some((_, member)) = current_topology.cluster.node(node.local.id) else { return Ok(false) };
+        if trust.online.is_empty() || trust.revoked.contains(&member.id) {
             return Ok(false);
         }
-        let (summary, signed_by) = self.inspect(of, &old.certificate_pem, trust)?;
-        if of == CertificateUse::Api
-            && let Some(signed) = self.signed_offline(trust, &control, (summary, signed_by), &own.api.host, now_ms)
+        let (info, signed_by) = self.inspect(usage, &old.certificate_pem, trust)?;
+        if usage == CertificateUse::Api
+            && let Some(offline_pem) =
+                self.better_offline_certificate(trust, &control, (info, signed_by), &member.api.host, now_ms)
         {
-            return self.take(of, signed.to_owned());
+            return self.store_and_install(usage, offline_pem.to_owned());
         }
-        let cross = topology::trust::cross_certificate(trust, &control).filter(|_| of == CertificateUse::Api);
-        let is_due = is_due(trust, of, signed_by, cross.is_some(), summary, now_ms);
-        let is_wanted = match of {
+        let cross_certificate =
+            topology::trust::cross_certificate(trust, &control).filter(|_| usage == CertificateUse::Api);
+        let is_due = is_due(trust, usage, signed_by, cross_certificate.is_some(), info, now_ms);
+        let should_renew = match usage {
             // Peers would refuse the online authority's signature for another key.
-            CertificateUse::Link => trust.pinned_keys.get(&own.id) == Some(&summary.key) && is_due,
+            CertificateUse::Link => trust.pinned_keys.get(&member.id) == Some(&info.key) && is_due,
             CertificateUse::Api => {
-                let can_be_named = ServerName::try_from(own.api.host.to_string()).is_ok();
-                let has_moved = can_be_named && !self.api.names(&own.api.host);
-                let lacks_cross = cross.is_some_and(|cross| !old.certificate_pem.ends_with(cross));
+                let is_valid_name = ServerName::try_from(member.api.host.to_string()).is_ok();
+                let has_new_host = is_valid_name && !self.api.matches_host(&member.api.host);
+                let needs_cross_certificate = cross_certificate
+                    .is_some_and(|cross_certificate| !old.certificate_pem.ends_with(cross_certificate));
                 match signed_by {
-                    CertificateIssuer::Online(_) => is_due || has_moved || lacks_cross,
+                    CertificateIssuer::Online(_) => is_due || has_new_host || needs_cross_certificate,
                     // With the cross-signature, the clients of the offline authority accept the new certificate too.
-                    CertificateIssuer::Offline => is_due || has_moved && cross.is_some(),
+                    CertificateIssuer::Offline => is_due || has_new_host && cross_certificate.is_some(),
                     CertificateIssuer::Retired | CertificateIssuer::Foreign => is_due,
                 }
             }
         };
         // The key of a new authority may arrive later than the topology.
-        let issuer = is_wanted.then(|| topology::trust::issuer(trust, &control, of)).flatten();
+        let issuer = should_renew.then(|| topology::trust::issuer(trust, &control, usage)).flatten();
         let Some(issuer) = issuer else { return Ok(false) };
         let certificate_pem =
-            issuer.reissue_short_lived(&old.certificate_pem, &own.api.host, now_ms, &*node.world.entropy)?;
-        self.take(of, certificate_pem + cross.unwrap_or_default())
+            issuer.reissue_short_lived(&old.certificate_pem, &member.api.host, now_ms, &*node.world.entropy)?;
+        self.store_and_install(usage, certificate_pem + cross_certificate.unwrap_or_default())
     }
 
     /// Returns the offline authority's certificate for the API's key, if it is better than the one in use.
-    fn signed_offline<'a>(
+    fn better_offline_certificate<'a>(
         &self,
         trust: &Trust,
         control: &'a ControlState,
@@ -224,9 +232,9 @@ impl Renewal {
         host: &Host,
         now_ms: u64,
     ) -> Option<&'a str> {
-        let of = CertificateUse::Api;
+        let usage = CertificateUse::Api;
         let pem = control.signatures.get(&in_use.key)?;
-        let validity = CertificateInfo::from_pem(pem).filter(|one| one.not_before_ms <= now_ms)?;
+        let validity = CertificateInfo::from_pem(pem).filter(|info| info.not_before_ms <= now_ms)?;
         let is_cross_signed = topology::trust::cross_certificate(trust, control).is_some();
         let is_better = match signer {
             CertificateIssuer::Offline => validity.not_after_ms > in_use.not_after_ms,
@@ -234,20 +242,21 @@ impl Renewal {
             CertificateIssuer::Foreign => false,
         };
         let is_usable = || {
-            !is_due(trust, of, CertificateIssuer::Offline, is_cross_signed, validity, now_ms)
-                && signed_by(pem, of, &self.roots, trust) == CertificateIssuer::Offline
-                && CertificateDer::from_pem_slice(pem.as_bytes()).is_ok_and(|own| names(&own, host))
+            !is_due(trust, usage, CertificateIssuer::Offline, is_cross_signed, validity, now_ms)
+                && classify_issuer(pem, usage, &self.roots, trust) == CertificateIssuer::Offline
+                && CertificateDer::from_pem_slice(pem.as_bytes())
+                    .is_ok_and(|certificate| certificate_matches_host(&certificate, host))
         };
         (is_better && is_usable()).then_some(pem)
     }
 
     /// Stores and uses a new certificate for the same key.
-    fn take(&mut self, of: CertificateUse, certificate_pem: String) -> anyhow::Result<bool> {
-        if let Err(error) = self.files.keep(of, &certificate_pem) {
+    fn store_and_install(&mut self, usage: CertificateUse, certificate_pem: String) -> anyhow::Result<bool> {
+        if let Err(error) = self.files.store_renewed(usage, &certificate_pem) {
             tracing::warn!(%error, "a renewed certificate cannot be stored: the next start issues it again");
         }
-        let issued = IssuedCertificate { certificate_pem, key_pem: self.in_use(of).key_pem.clone() };
-        self.install(of, issued)?;
+        let issued = IssuedCertificate { certificate_pem, key_pem: self.in_use(usage).key_pem.clone() };
+        self.install(usage, issued)?;
         Ok(true)
     }
 }
@@ -257,22 +266,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_renewed_at_half_and_after_its_expiry_but_never_that_of_another_authority() {
+    fn renewal_time_depends_on_issuer() {
         let trust = Trust::default();
         let online = CertificateIssuer::Online([0; 32]);
         let validity = CertificateInfo { key: [0; 32], not_before_ms: 10 * DAY_MS, not_after_ms: 100 * DAY_MS };
-        let due = |of, signed_by, days: [u64; 2]| {
-            days.map(|day| is_due(&trust, of, signed_by, false, validity, day * DAY_MS))
+        let due = |usage, signed_by, days: [u64; 2]| {
+            days.map(|day| is_due(&trust, usage, signed_by, false, validity, day * DAY_MS))
         };
-        for of in USES {
-            assert_eq!(due(of, online, [85, 86]), [false, true]);
-            assert_eq!(due(of, online, [9, 200]), [true, true]);
+        for usage in USES {
+            assert_eq!(due(usage, online, [85, 86]), [false, true]);
+            assert_eq!(due(usage, online, [9, 200]), [true, true]);
             assert_eq!(
-                due(of, CertificateIssuer::Online([1; 32]), [10, 85]),
+                due(usage, CertificateIssuer::Online([1; 32]), [10, 85]),
                 [true, true],
                 "its authority is replaced"
             );
-            assert_eq!(due(of, CertificateIssuer::Foreign, [99, 200]), [false, false]);
+            assert_eq!(due(usage, CertificateIssuer::Foreign, [99, 200]), [false, false]);
         }
         assert_eq!(due(CertificateUse::Link, CertificateIssuer::Offline, [55, 56]), [false, true]);
         assert_eq!(due(CertificateUse::Api, CertificateIssuer::Offline, [99, 100]), [false, true]);

@@ -1,6 +1,6 @@
 //! The certificate of the API.
 
-use super::files::Files;
+use super::files::CertificateFiles;
 use crate::config::Config;
 use anyhow::Context;
 use arc_swap::ArcSwap;
@@ -22,7 +22,7 @@ pub(crate) struct ApiCertificate {
     in_use: ArcSwap<CertifiedKey>,
     /// The certificate in the configuration, which the one in use may have replaced.
     configured: ArcSwap<Option<CertificateDer<'static>>>,
-    pub(super) catch_up: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    pub(super) renewal_hook: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl fmt::Debug for ApiCertificate {
@@ -39,34 +39,34 @@ impl ResolvesServerCert for ApiCertificate {
 
 impl ApiCertificate {
     pub(crate) fn read(config: &Config) -> anyhow::Result<Arc<Self>> {
-        Self::of(&Files::of(config))
+        Self::from_files(&CertificateFiles::new(config))
     }
 
-    pub(super) fn of(files: &Files) -> anyhow::Result<Arc<Self>> {
-        let in_use = ArcSwap::from_pointee(parse(files, &files.read(CertificateUse::Api)?)?);
-        Ok(Arc::new(Self { in_use, configured: ArcSwap::new(configured(files)), catch_up: OnceLock::new() }))
+    pub(super) fn from_files(files: &CertificateFiles) -> anyhow::Result<Arc<Self>> {
+        let in_use = ArcSwap::from_pointee(parse_certified_key(files, &files.read_with_key(CertificateUse::Api)?)?);
+        Ok(Arc::new(Self { in_use, configured: ArcSwap::new(read_configured(files)), renewal_hook: OnceLock::new() }))
     }
 
-    pub(super) fn replace(&self, files: &Files, issued: &IssuedCertificate) -> anyhow::Result<()> {
-        self.in_use.store(Arc::new(parse(files, issued)?));
-        self.configured.store(configured(files));
+    pub(super) fn replace(&self, files: &CertificateFiles, issued: &IssuedCertificate) -> anyhow::Result<()> {
+        self.in_use.store(Arc::new(parse_certified_key(files, issued)?));
+        self.configured.store(read_configured(files));
         Ok(())
     }
 
     /// Renews the node's certificates if they may have expired unnoticed, as while its machine was suspended.
-    pub(crate) fn catch_up(&self) {
-        if let Some(catch_up) = self.catch_up.get() {
-            catch_up();
+    pub(crate) fn renew_if_stale(&self) {
+        if let Some(hook) = self.renewal_hook.get() {
+            hook();
         }
     }
 
     fn current(&self) -> Arc<CertifiedKey> {
-        self.catch_up();
+        self.renew_if_stale();
         self.in_use.load_full()
     }
 
     pub(super) fn is_configured(&self, certificate: &CertificateDer<'_>) -> bool {
-        self.configured.load().as_deref().is_some_and(|own| own == &**certificate)
+        self.configured.load().as_deref().is_some_and(|configured| configured == &**certificate)
     }
 
     /// Returns the certificate in use, if `certificate` is that of the configuration.
@@ -75,8 +75,8 @@ impl ApiCertificate {
     }
 
     /// Returns whether a client that connects to this host finds its name in the certificate.
-    pub(super) fn names(&self, host: &Host) -> bool {
-        self.in_use.load().cert.first().is_some_and(|own| names(own, host))
+    pub(super) fn matches_host(&self, host: &Host) -> bool {
+        self.in_use.load().cert.first().is_some_and(|leaf| certificate_matches_host(leaf, host))
     }
 
     /// Returns the kind of its key, such as `ECDSA`.
@@ -85,24 +85,24 @@ impl ApiCertificate {
     }
 
     /// Returns the TLS configuration of the API.
-    pub(crate) fn config(self: &Arc<Self>) -> anyhow::Result<Arc<ServerConfig>> {
+    pub(crate) fn server_config(self: &Arc<Self>) -> anyhow::Result<Arc<ServerConfig>> {
         let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()?;
         Ok(Arc::new(builder.with_no_client_auth().with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>)))
     }
 }
 
-pub(super) fn names(certificate: &CertificateDer<'_>, host: &Host) -> bool {
+pub(super) fn certificate_matches_host(certificate: &CertificateDer<'_>, host: &Host) -> bool {
     let Ok(name) = ServerName::try_from(host.to_string()) else { return false };
-    ParsedCertificate::try_from(certificate).and_then(|own| verify_server_name(&own, &name)).is_ok()
+    ParsedCertificate::try_from(certificate).and_then(|leaf| verify_server_name(&leaf, &name)).is_ok()
 }
 
-fn configured(files: &Files) -> Arc<Option<CertificateDer<'static>>> {
-    Arc::new(CertificateDer::from_pem_file(files.configured(CertificateUse::Api).0).ok())
+fn read_configured(files: &CertificateFiles) -> Arc<Option<CertificateDer<'static>>> {
+    Arc::new(CertificateDer::from_pem_file(files.configured_paths(CertificateUse::Api).0).ok())
 }
 
-fn parse(files: &Files, issued: &IssuedCertificate) -> anyhow::Result<CertifiedKey> {
-    let (path, key_path) = files.configured(CertificateUse::Api);
+fn parse_certified_key(files: &CertificateFiles, issued: &IssuedCertificate) -> anyhow::Result<CertifiedKey> {
+    let (path, key_path) = files.configured_paths(CertificateUse::Api);
     let chain = CertificateDer::pem_slice_iter(issued.certificate_pem.as_bytes());
     let chain: Vec<_> = chain.collect::<Result<_, _>>().with_context(|| path.display().to_string())?;
     anyhow::ensure!(!chain.is_empty(), "{}: there is no certificate in it", path.display());

@@ -1,9 +1,9 @@
 //! Renews this node's certificates in time, and reports those that expire soon in metrics, the audit log and the
 //! status.
 
-use super::expiry::{self, Concern, Expiry, Unsigned};
-use super::files::Files;
-use super::renewal::{Renewal, draft};
+use super::expiry::{self, CertificateExpiry, CertificateFinding, OfflineTrustGap};
+use super::files::CertificateFiles;
+use super::renewal::{CertificateRenewal, certificate_draft};
 use super::server::ApiCertificate;
 use crate::config::Config;
 use crate::topics::Topics;
@@ -27,19 +27,19 @@ const CHECK_INTERVAL_MS: u64 = 60_000;
 /// The interval between warnings about a certificate that expires soon.
 const WARN_INTERVAL_MS: u64 = 12 * HOUR_MS;
 
-pub(crate) struct Certificates {
-    manager: Arc<TopologyService>,
+pub(crate) struct CertificateWatcher {
+    topology: Arc<TopologyService>,
     api: Arc<ApiCertificate>,
-    files: Files,
+    files: CertificateFiles,
     /// The pipeline in use, once the node has its data. Until then it may be unable to renew, so it warns of nothing.
     pipeline: OnceLock<watch::Receiver<Topology>>,
     /// The time of the last poll, in Unix milliseconds.
-    round_ms: AtomicU64,
-    state: Mutex<State>,
+    polled_ms: AtomicU64,
+    state: Mutex<WatcherState>,
 }
 
-struct State {
-    renewal: Renewal,
+struct WatcherState {
+    renewal: CertificateRenewal,
     checked_ms: u64,
     warned_ms: u64,
     /// The purposes that have a metric, and whether each has a warning.
@@ -49,7 +49,7 @@ struct State {
     warnings: Vec<AuditDraft>,
 }
 
-impl Certificates {
+impl CertificateWatcher {
     /// Loads the certificates in use, and renews those that have expired while the node was down.
     pub(crate) fn start(
         topics: &Topics,
@@ -57,136 +57,152 @@ impl Certificates {
         api: &Arc<ApiCertificate>,
         config: &Config,
     ) -> anyhow::Result<Arc<Self>> {
-        let manager = Arc::clone(&topics.topology);
+        let topology = Arc::clone(&topics.topology);
         let api = Arc::clone(api);
-        let renewal = Renewal::new(Arc::clone(&manager), Arc::clone(link), Arc::clone(&api), Files::of(config))?;
+        let renewal = CertificateRenewal::new(
+            Arc::clone(&topology),
+            Arc::clone(link),
+            Arc::clone(&api),
+            CertificateFiles::new(config),
+        )?;
         let (reported, renewals, warnings) = Default::default();
-        let state = Mutex::new(State { renewal, checked_ms: 0, warned_ms: 0, reported, renewals, warnings });
-        let files = Files::of(config);
+        let state = Mutex::new(WatcherState { renewal, checked_ms: 0, warned_ms: 0, reported, renewals, warnings });
+        let files = CertificateFiles::new(config);
         let pipeline = OnceLock::new();
-        let round_ms = AtomicU64::new(0);
-        let this = Arc::new(Self { manager, api, files, pipeline, round_ms, state });
-        this.round();
-        let for_clients = Arc::downgrade(&this);
-        let for_status = Arc::downgrade(&this);
-        let api = Arc::downgrade(&this.api);
-        this.api.catch_up.get_or_init(|| Box::new(move || for_clients.upgrade().iter().for_each(|one| one.catch_up())));
-        topics.status.certificates.get_or_init(|| Box::new(move || Some(for_status.upgrade()?.concerns())));
+        let polled_ms = AtomicU64::new(0);
+        let watcher = Arc::new(Self { topology, api, files, pipeline, polled_ms, state });
+        watcher.poll();
+        let for_clients = Arc::downgrade(&watcher);
+        let for_status = Arc::downgrade(&watcher);
+        let api = Arc::downgrade(&watcher.api);
+        watcher
+            .api
+            .renewal_hook
+            .get_or_init(|| Box::new(move || for_clients.upgrade().iter().for_each(|watcher| watcher.poll_if_stale())));
+        topics.status.certificate_findings.get_or_init(|| Box::new(move || Some(for_status.upgrade()?.findings())));
         pipeline::tls::RENEWAL_LOOKUP
             .get_or_init(|| Box::new(move |certificate| api.upgrade()?.successor(certificate)));
-        Ok(this)
+        Ok(watcher)
     }
 
     /// Renews the certificates that could not be renewed without the node's data, and starts to warn. Call it before
     /// the API listens.
-    pub(crate) fn open(&self, pipeline: watch::Receiver<Topology>) {
+    pub(crate) fn enable_warnings(&self, pipeline: watch::Receiver<Topology>) {
         self.pipeline.get_or_init(|| pipeline);
-        self.round();
+        self.poll();
     }
 
     /// Keeps the certificates and the cluster's keys current, until the node stops.
     pub(crate) async fn run(self: Arc<Self>) {
-        let rounds = async {
+        let polling = async {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                self.round();
-                self.audit().await;
+                self.poll();
+                self.flush_audit().await;
             }
         };
-        futures::future::join::<_, _>(rounds, topology::trust::run(&self.manager)).await.0
+        futures::future::join::<_, _>(polling, topology::trust::run(&self.topology)).await.0
     }
 
     fn node(&self) -> &Node {
-        &self.manager.node
+        &self.topology.node
     }
 
-    fn catch_up(&self) {
-        let is_late = || self.node().world.clock.wall_ms().abs_diff(self.round_ms.load(Relaxed)) >= CHECK_INTERVAL_MS;
-        if is_late() {
+    fn poll_if_stale(&self) {
+        let is_stale = || self.node().world.clock.wall_ms().abs_diff(self.polled_ms.load(Relaxed)) >= CHECK_INTERVAL_MS;
+        if is_stale() {
             // Handshakes that arrive together wait for a single poll.
             let mut state = self.state.lock();
-            if is_late() {
-                self.advance(&mut state);
+            if is_stale() {
+                self.poll_locked(&mut state);
             }
         }
     }
 
-    fn round(&self) {
-        self.advance(&mut self.state.lock());
+    fn poll(&self) {
+        self.poll_locked(&mut self.state.lock());
     }
 
-    fn advance(&self, state: &mut State) {
+    fn poll_locked(&self, state: &mut WatcherState) {
         let now_ms = self.node().world.clock.wall_ms();
-        let is_replaced = state.renewal.round(&mut state.renewals);
+        let is_replaced = state.renewal.poll(&mut state.renewals);
         if self.pipeline.get().is_some() && (is_replaced || now_ms.abs_diff(state.checked_ms) >= CHECK_INTERVAL_MS) {
-            self.check(state, is_replaced, now_ms);
+            self.report_expiries(state, is_replaced, now_ms);
         }
-        self.round_ms.store(now_ms, Relaxed);
+        self.polled_ms.store(now_ms, Relaxed);
     }
 
     /// Updates the metrics, and warns of the certificates that expire soon.
-    fn check(&self, state: &mut State, is_replaced: bool, now_ms: u64) {
+    fn report_expiries(&self, state: &mut WatcherState, is_replaced: bool, now_ms: u64) {
         let node = self.node();
-        let (mut all, unsigned) = self.expiries();
-        all.extend(unsigned.and_then(|gap| gap.expiry(&self.files, now_ms)));
-        for Expiry { purpose, expires_ms, .. } in &all {
+        let (mut expiries, trust_gap) = self.expiries();
+        expiries.extend(trust_gap.and_then(|gap| gap.expiry(&self.files, now_ms)));
+        for CertificateExpiry { purpose, expires_ms, .. } in &expiries {
             let seconds = expires_ms.map_or(0, |ms| i64::try_from(ms / 1_000).unwrap_or(i64::MAX));
             node.metrics.certificate_expiry_seconds.with_label_values(&[purpose]).set(seconds);
         }
-        for (gone, _) in state.reported.iter().filter(|(purpose, _)| all.iter().all(|one| one.purpose != *purpose)) {
-            let _ = node.metrics.certificate_expiry_seconds.remove_label_values(&[gone]);
+        for (removed, _) in
+            state.reported.iter().filter(|(purpose, _)| expiries.iter().all(|expiry| expiry.purpose != *purpose))
+        {
+            let _ = node.metrics.certificate_expiry_seconds.remove_label_values(&[removed]);
         }
-        let reported = Vec::from_iter(all.iter().map(|one| (one.purpose.clone(), one.warning(now_ms).is_some())));
+        let reported =
+            Vec::from_iter(expiries.iter().map(|expiry| (expiry.purpose.clone(), expiry.warning(now_ms).is_some())));
         if is_replaced || reported != state.reported || now_ms.abs_diff(state.warned_ms) >= WARN_INTERVAL_MS {
-            let warn = |expiry: &Expiry| {
-                let why = expiry.warning(now_ms)?;
-                let Expiry { purpose, path, next, .. } = expiry;
-                tracing::warn!(purpose, path = %path.display(), next, "the certificate {why}");
-                let refused = Some(format!("{why}: {next}"));
-                Some(AuditDraft { refused, ..draft(node, audit::Action::CertificateExpiring, purpose) })
+            let warn = |expiry: &CertificateExpiry| {
+                let warning = expiry.warning(now_ms)?;
+                let CertificateExpiry { purpose, path, next, .. } = expiry;
+                tracing::warn!(purpose, path = %path.display(), next, "the certificate {warning}");
+                let refused = Some(format!("{warning}: {next}"));
+                Some(AuditDraft { refused, ..certificate_draft(node, audit::Action::CertificateExpiring, purpose) })
             };
-            state.warnings = all.iter().filter_map(warn).collect();
+            state.warnings = expiries.iter().filter_map(warn).collect();
             state.warned_ms = now_ms;
         }
         state.reported = reported;
         state.checked_ms = now_ms;
     }
 
-    fn expiries(&self) -> (Vec<Expiry>, Option<Unsigned>) {
+    fn expiries(&self) -> (Vec<CertificateExpiry>, Option<OfflineTrustGap>) {
         let node = self.node();
-        let known = self.node().topology();
+        let current_topology = self.node().topology();
         let control = self.node().control();
-        let is_cross_signed = topology::trust::cross_certificate(&known.trust, &control).is_some();
-        let mut all = Vec::from(expiry::expiries(&self.files, &known.trust, is_cross_signed));
+        let is_cross_signed = topology::trust::cross_certificate(&current_topology.trust, &control).is_some();
+        let mut expiries = Vec::from(expiry::node_expiries(&self.files, &current_topology.trust, is_cross_signed));
         if let Some(pipeline) = self.pipeline.get() {
-            all.extend(expiry::of_pipeline(&pipeline.borrow(), |leaf| self.api.is_configured(leaf)));
+            expiries.extend(expiry::pipeline_expiries(&pipeline.borrow(), |leaf| self.api.is_configured(leaf)));
         }
-        let is_named = known.cluster.node(node.local.id).is_none_or(|(_, own)| self.api.names(&own.api.host));
-        (all, Unsigned::find(&self.files, &known.trust, &control.signatures, is_named))
+        let matches_host = current_topology
+            .cluster
+            .node(node.local.id)
+            .is_none_or(|(_, member)| self.api.matches_host(&member.api.host));
+        (expiries, OfflineTrustGap::detect(&self.files, &current_topology.trust, &control.signatures, matches_host))
     }
 
-    fn concerns(&self) -> Vec<Concern> {
+    fn findings(&self) -> Vec<CertificateFinding> {
         // Poll first, so that the status does not ask for a step that the operator has just taken.
-        self.round();
-        let (all, unsigned) = self.expiries();
+        self.poll();
+        let (expiries, trust_gap) = self.expiries();
         let now_ms = self.node().world.clock.wall_ms();
         let host = &self.node().local.api.host;
-        let known = self.node().topology();
-        let unnamed = (!self.api.names(host)).then(|| expiry::unnamed(&self.files, &known.trust, host)).flatten();
-        let ending = all.iter().filter_map(|one| one.concern(now_ms));
-        ending.chain(unsigned.map(|gap| gap.concern(now_ms))).chain(unnamed).collect()
+        let current_topology = self.node().topology();
+        let hostname_finding = (!self.api.matches_host(host))
+            .then(|| expiry::hostname_finding(&self.files, &current_topology.trust, host))
+            .flatten();
+        let expiring = expiries.iter().filter_map(|expiry| expiry.finding(now_ms));
+        expiring.chain(trust_gap.map(|gap| gap.finding(now_ms))).chain(hostname_finding).collect()
     }
 
     /// Writes the queued audit entries. Without a leader that fails, and the next poll retries.
-    async fn audit(&self) {
+    async fn flush_audit(&self) {
         let node = self.node();
-        let lists: [fn(&mut State) -> &mut Vec<AuditDraft>; 2] =
+        let queues: [fn(&mut WatcherState) -> &mut Vec<AuditDraft>; 2] =
             [|state| &mut state.renewals, |state| &mut state.warnings];
-        for list in lists {
+        for queue in queues {
             loop {
-                let Some(draft) = list(&mut self.state.lock()).pop() else { break };
+                let Some(draft) = queue(&mut self.state.lock()).pop() else { break };
                 if node.propose(node.home_group_id(), &Command::Audit(draft.clone())).await.is_err() {
-                    list(&mut self.state.lock()).push(draft);
+                    queue(&mut self.state.lock()).push(draft);
                     break;
                 }
             }

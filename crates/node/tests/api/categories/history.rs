@@ -1,9 +1,9 @@
 //! A seeded history of tables in two regions. Its administrator classifies each field once, and corrects nothing.
 
-use crate::fixture::{Client, until};
-use crate::globex::{accepted, send};
+use crate::fixture::{Client, wait_until};
+use crate::globex::{expect_ok, send};
 use crate::noninterference::store::Random;
-use crate::transfers::put;
+use crate::transfers::put_attested_entry;
 use identity::{Grant, Role};
 use model::{Field, FieldKind, Table, TableId};
 use serde_json::Value::Null;
@@ -19,20 +19,20 @@ pub const MARKER: &str = "marker-of-a-card";
 const TABLES: [&str; 3] = ["calls", "old", "new"];
 const FIELDS: [&str; 4] = ["a", "b", "c", "d"];
 
-pub struct History {
+pub struct TableHistory {
     /// The clients of alice, whose purpose may use everything.
     pub regions: [Client; 2],
     pub random: Random,
     /// The changes of tables and categories, for the message of a failure.
     pub steps: Vec<String>,
     /// The position in each table's feed before its first write.
-    pub positions: BTreeMap<TableId, String>,
+    pub feed_positions: BTreeMap<TableId, String>,
     network: MemoryNetwork,
     /// Every state that a table has had, with its time.
     backups: Vec<(Table, u64)>,
 }
 
-pub fn tables(client: &Client) -> Vec<Table> {
+pub fn acme_tables(client: &Client) -> Vec<Table> {
     client.node.control().tenant("acme").unwrap().tables.clone()
 }
 
@@ -40,9 +40,9 @@ pub fn is_hidden(field: &Field) -> bool {
     field.kind == FieldKind::Text
 }
 
-impl History {
+impl TableHistory {
     /// Starts a tenant whose agreement hides `payment` from bob, the auditor ivy, the recipient and the platform.
-    pub async fn begin(seed: u64) -> Self {
+    pub async fn start(seed: u64) -> Self {
         let network = MemoryNetwork::new(seed);
         let mut random = Random(seed);
         let regions = Client::start_regions(&network, ["eu", "us"]).await;
@@ -51,20 +51,26 @@ impl History {
             alice.add_user(auditor, tenant, Grant::unrestricted(Role::Auditor)).await;
         }
         for (login, purpose) in [("alice", "billing"), ("ida", "billing"), ("bob", "support"), ("ivy", "support")] {
-            put(alice, "acme", ("application", login), &format!("purpose={purpose}")).await;
+            put_attested_entry(alice, "acme", ("application", login), &format!("purpose={purpose}")).await;
         }
-        put(alice, "acme", ("nda", "n"), "categories=traffic").await;
-        put(alice, "acme", ("recipient", "printer"), "country=DE purpose=billing nda=n categories=traffic").await;
+        put_attested_entry(alice, "acme", ("nda", "n"), "categories=traffic").await;
+        put_attested_entry(
+            alice,
+            "acme",
+            ("recipient", "printer"),
+            "country=DE purpose=billing nda=n categories=traffic",
+        )
+        .await;
         let terms = "purposes=billing,support,security categories=traffic,payment regions=eu,us recipients=printer \
                      limits=support:traffic;security:traffic";
-        put(alice, "acme", ("agreement", "dpa"), terms).await;
+        put_attested_entry(alice, "acme", ("agreement", "dpa"), terms).await;
         let [delay, jitter] = [20, 40].map(|ms| Duration::from_millis(random.below(ms)));
         network.set_conditions(move |_, _| PathQuality { delay, jitter, loss_ppm: 0 });
-        let (steps, positions, backups) = Default::default();
-        let mut history = Self { regions, random, steps, positions, network, backups };
-        history.alter("calls", json!({"history_days": 1, "add_indexes": [["b"]]})).await;
+        let (steps, feed_positions, backups) = Default::default();
+        let mut history = Self { regions, random, steps, feed_positions, network, backups };
+        history.alter_table("calls", json!({"history_days": 1, "add_indexes": [["b"]]})).await;
         history.classify("calls", |_| true).await;
-        history.write().await;
+        history.write_records().await;
         history
     }
 
@@ -73,48 +79,48 @@ impl History {
     pub async fn step(&mut self) {
         self.heal().await;
         let now_ms = self.regions[0].node.now_ms();
-        self.backups.extend(tables(&self.regions[0]).into_iter().map(|table| (table, now_ms)));
+        self.backups.extend(acme_tables(&self.regions[0]).into_iter().map(|table| (table, now_ms)));
         self.regions.rotate_left(self.random.below(2) as usize);
         while Box::pin(self.try_change()).await.is_none() {}
         if self.random.below(4) == 0 {
-            let [one, other] = self.regions.each_ref().map(|client| client.node.local.id);
-            self.network.partition(&[one], &[other]);
+            let [first, second] = self.regions.each_ref().map(|client| client.node.local.id);
+            self.network.partition(&[first], &[second]);
             self.steps.push("the regions are cut apart".into());
         }
-        self.write().await;
+        self.write_records().await;
     }
 
     /// Connects the regions, and waits until both know all tables and categories.
     pub async fn heal(&self) {
         self.network.heal_all();
         for client in &self.regions {
-            until(async || client.node.confirmed_now_ms().await).await;
+            wait_until(async || client.node.confirmed_now_ms().await).await;
         }
     }
 
     /// Returns a generator for draws whose number depends on timing, so that a seed always makes the same changes.
-    pub fn fork(&mut self) -> Random {
+    pub fn fork_random(&mut self) -> Random {
         Random(self.random.below(u64::MAX))
     }
 
-    pub fn one<T>(&mut self, all: impl IntoIterator<Item = T>) -> Option<T> {
-        let mut all = Vec::from_iter(all);
-        (!all.is_empty()).then(|| all.swap_remove(self.random.below(all.len() as u64) as usize))
+    pub fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
+        let mut items = Vec::from_iter(items);
+        (!items.is_empty()).then(|| items.swap_remove(self.random.below(items.len() as u64) as usize))
     }
 
     /// Draws a change, and makes it if it is possible.
     async fn try_change(&mut self) -> Option<()> {
-        let live = tables(&self.regions[0]);
-        let free = self.one(TABLES.into_iter().filter(|name| live.iter().all(|table| table.name != *name)));
-        let table = self.one(&live);
-        let other = self.one(&live);
+        let live = acme_tables(&self.regions[0]);
+        let free_name = self.pick(TABLES.into_iter().filter(|name| live.iter().all(|table| table.name != *name)));
+        let table = self.pick(&live);
+        let other = self.pick(&live);
         match self.random.below(16) {
-            0 => self.create(free?).await,
-            1 | 2 => self.copy(&table?.name, free?).await,
-            3 | 4 => self.restore_backup(free?).await?,
-            5 => self.change(format!("DELETE {ACME}/tables/{}", table?.name), Null).await,
-            6 | 7 => self.restore_dropped(free?).await?,
-            8..=10 if table != other => self.alter(&table?.name, json!({"swap_with": other?.name})).await,
+            0 => self.create_table(free_name?).await,
+            1 | 2 => self.copy_table(&table?.name, free_name?).await,
+            3 | 4 => self.restore_backup(free_name?).await?,
+            5 => self.send_change(format!("DELETE {ACME}/tables/{}", table?.name), Null).await,
+            6 | 7 => self.restore_dropped(free_name?).await?,
+            8..=10 if table != other => self.alter_table(&table?.name, json!({"swap_with": other?.name})).await,
             _ => self.change_fields(table?).await?,
         }
         Some(())
@@ -122,21 +128,21 @@ impl History {
 
     async fn change_fields(&mut self, table: &Table) -> Option<()> {
         let name = &table.name;
-        let from = &self.one(&table.fields)?.name;
+        let from = &self.pick(&table.fields)?.name;
         let to = self.random.pick(&FIELDS);
         match (self.random.below(3), table.field(to)) {
-            (0, None) => self.alter(name, json!({"rename_fields": {from: to}})).await,
-            (0, Some(_)) if from != to => self.alter(name, json!({"rename_fields": {from: to, to: from}})).await,
+            (0, None) => self.alter_table(name, json!({"rename_fields": {from: to}})).await,
+            (0, Some(_)) if from != to => self.alter_table(name, json!({"rename_fields": {from: to, to: from}})).await,
             (1, None) => {
                 let field = json!({"name": to, "kind": self.random.pick(&["text", "int"])});
-                self.alter(name, json!({"add_fields": [field]})).await;
+                self.alter_table(name, json!({"add_fields": [field]})).await;
                 self.classify(name, |field| field.name == to).await;
             }
             (2, Some(_)) if table.fields.len() > 1 => {
-                let view = accepted(&self.regions[0].get(&format!("{ACME}/tables/{name}")).await);
+                let view = expect_ok(&self.regions[0].get(&format!("{ACME}/tables/{name}")).await);
                 let indexes = view["indexes"].as_array().into_iter().flatten().map(|index| &index["fields"]);
                 let indexes: Vec<_> = indexes.filter(|fields| fields[0] == to).collect();
-                self.alter(name, json!({"drop_indexes": indexes, "retire_fields": [to]})).await;
+                self.alter_table(name, json!({"drop_indexes": indexes, "retire_fields": [to]})).await;
                 if self.random.below(2) == 0 {
                     self.classify(name, |_| false).await;
                 }
@@ -146,31 +152,35 @@ impl History {
         Some(())
     }
 
-    async fn create(&mut self, name: &str) {
+    async fn create_table(&mut self, name: &str) {
         let field = |name| json!({"name": name, "kind": self.random.pick(&["text", "int"])});
         let body = json!({"name": name, "fields": FIELDS.map(field)[..2], "history_days": 1});
-        self.change(format!("POST {ACME}/tables"), body).await;
+        self.send_change(format!("POST {ACME}/tables"), body).await;
         self.classify(name, |_| true).await;
     }
 
-    async fn copy(&mut self, from: &str, name: &str) {
-        self.change(format!("POST {ACME}/tables/{from}/copy"), json!({"name": name})).await;
-        until(async || self.table(name)).await;
+    async fn copy_table(&mut self, from: &str, name: &str) {
+        self.send_change(format!("POST {ACME}/tables/{from}/copy"), json!({"name": name})).await;
+        wait_until(async || self.table(name)).await;
     }
 
     /// Creates a table as `holdfast restore table` does, which then fills it by ordinary writes.
     async fn restore_backup(&mut self, name: &str) -> Option<()> {
-        let (then, moment_ms) = self.one(self.backups.clone())?;
-        let fields: Vec<_> = then.fields.iter().map(|field| json!({"name": field.name, "kind": field.kind})).collect();
-        let source = json!({"table": then.id.get(), "moment_ms": moment_ms});
+        let (past_table, backup_ms) = self.pick(self.backups.clone())?;
+        let fields: Vec<_> =
+            past_table.fields.iter().map(|field| json!({"name": field.name, "kind": field.kind})).collect();
+        let source = json!({"table": past_table.id.get(), "moment_ms": backup_ms});
         let body = json!({"name": name, "fields": fields, "history_days": 1, "restored_from": source});
-        self.change(format!("POST {ACME}/tables"), body).await;
+        self.send_change(format!("POST {ACME}/tables"), body).await;
         // A name that has stood for both categories is unclassified. Only then does the administrator step in.
-        let all = self.backups.iter().filter(|(table, _)| table.id == then.id).flat_map(|(table, _)| &table.fields);
-        let differs = |field: &&Field| then.field(&field.name).is_some_and(|same| same.kind != field.kind);
-        let ambiguous: BTreeSet<String> = all.filter(differs).map(|field| field.name.clone()).collect();
+        let past_fields =
+            self.backups.iter().filter(|(table, _)| table.id == past_table.id).flat_map(|(table, _)| &table.fields);
+        let differs =
+            |field: &&Field| past_table.field(&field.name).is_some_and(|namesake| namesake.kind != field.kind);
+        let ambiguous: BTreeSet<String> = past_fields.filter(differs).map(|field| field.name.clone()).collect();
         let entry = self.categories(name).await;
-        let is_unclassified = |name: &str| entry.get(name).or(entry.get("*")).is_none_or(|one| one == "unclassified");
+        let is_unclassified =
+            |name: &str| entry.get(name).or(entry.get("*")).is_none_or(|category| category == "unclassified");
         if !ambiguous.is_empty() {
             self.classify(name, |field| ambiguous.contains(&field.name) && is_unclassified(&field.name)).await;
         }
@@ -180,8 +190,8 @@ impl History {
     async fn restore_dropped(&mut self, name: &str) -> Option<()> {
         let control = self.regions[0].node.control();
         let dropped = control.dropped_tables(control.tenant("acme")?.id);
-        let (_, at_ms) = self.one(dropped.filter(|(table, _)| table.name == name))?;
-        self.change(format!("POST {ACME}/tables/{name}/restore?dropped_ms={at_ms}"), Null).await;
+        let (_, dropped_ms) = self.pick(dropped.filter(|(table, _)| table.name == name))?;
+        self.send_change(format!("POST {ACME}/tables/{name}/restore?dropped_ms={dropped_ms}"), Null).await;
         Some(())
     }
 
@@ -191,8 +201,8 @@ impl History {
         let mut entry = self.categories(name).await;
         entry.retain(|name, _| name == "*" || table.field(name).is_some());
         if table.fields.iter().all(&is_chosen) {
-            let others = self.random.pick(&[Some("traffic"), Some("traffic"), Some("payment"), None]);
-            entry = others.map(|category| ("*".to_owned(), json!(category))).into_iter().collect();
+            let default_category = self.random.pick(&[Some("traffic"), Some("traffic"), Some("payment"), None]);
+            entry = default_category.map(|category| ("*".to_owned(), json!(category))).into_iter().collect();
         }
         for field in table.fields.iter().filter(|field| is_chosen(field)) {
             let category = json!(if is_hidden(field) { "payment" } else { "traffic" });
@@ -201,7 +211,7 @@ impl History {
                 entry.insert(field.name.clone(), category);
             }
         }
-        self.change(format!("PUT /v1/registers/categories/{name}"), json!({"title": "t", "fields": entry})).await;
+        self.send_change(format!("PUT /v1/registers/categories/{name}"), json!({"title": "t", "fields": entry})).await;
         // A field is of the category `*` on a node that knows it and not this entry.
         self.heal().await;
     }
@@ -212,29 +222,29 @@ impl History {
     }
 
     fn table(&self, name: &str) -> Option<Table> {
-        tables(&self.regions[0]).into_iter().find(|table| table.name == name)
+        acme_tables(&self.regions[0]).into_iter().find(|table| table.name == name)
     }
 
-    async fn alter(&mut self, table: &str, changes: Value) {
-        self.change(format!("PATCH {ACME}/tables/{table}"), changes).await;
+    async fn alter_table(&mut self, table: &str, changes: Value) {
+        self.send_change(format!("PATCH {ACME}/tables/{table}"), changes).await;
     }
 
-    async fn change(&mut self, request: String, body: Value) {
+    async fn send_change(&mut self, request: String, body: Value) {
         self.steps.push(format!("{request} {body}"));
-        let answer = send(&self.regions[0], &request, &body).await;
-        assert!(answer.status.is_success(), "{}\n  {}", answer.text(), self.steps.join("\n  "));
+        let response = send(&self.regions[0], &request, &body).await;
+        assert!(response.status.is_success(), "{}\n  {}", response.text(), self.steps.join("\n  "));
     }
 
     /// Writes to each table in both regions at once, which leaves conflicts. A region that is behind may refuse.
-    async fn write(&mut self) {
-        let mut random = self.fork();
+    async fn write_records(&mut self) {
+        let mut random = self.fork_random();
         for alice in self.regions.clone() {
-            for table in tables(&alice) {
+            for table in acme_tables(&alice) {
                 let path = format!("{ACME}/tables/{}", table.name);
-                if !self.positions.contains_key(&table.id) {
+                if !self.feed_positions.contains_key(&table.id) {
                     let feed = alice.get(&format!("{path}/changes?wait=0")).await;
                     let position = feed.status.is_success().then(|| feed.header("holdfast-session").to_owned());
-                    self.positions.extend(position.map(|position| (table.id, position)));
+                    self.feed_positions.extend(position.map(|position| (table.id, position)));
                 }
                 let number = random.below(1_000);
                 let value = |field| if is_hidden(field) { json!(format!("{MARKER}-{number}")) } else { json!(number) };
@@ -242,11 +252,11 @@ impl History {
                 let put =
                     |key| json!({"op": "put", "table": table.name, "key": key, "fields": fields, "overwrite": true});
                 let record = format!("{path}/records/l");
-                let any = [("if-match", "*")];
+                let if_exists = [("if-match", "*")];
                 match random.below(8) {
-                    0 => alice.send("DELETE", &record, &any, "").await,
-                    1 => alice.json("PUT", &record, &any, json!({"fields": fields})).await,
-                    2 => alice.json("PATCH", &record, &any, json!({"set": fields})).await,
+                    0 => alice.send("DELETE", &record, &if_exists, "").await,
+                    1 => alice.send_json("PUT", &record, &if_exists, json!({"fields": fields})).await,
+                    2 => alice.send_json("PATCH", &record, &if_exists, json!({"set": fields})).await,
                     3 => alice.post(&format!("{path}/records"), json!({"fields": fields})).await,
                     _ => alice.post(&format!("{ACME}/transactions"), json!({"operations": [put("k"), put("l")]})).await,
                 };

@@ -1,7 +1,7 @@
 //! Draws the requests to the routes of data. They name hidden fields too, which must be refused alike.
 
-use super::routes::Request;
-use super::store::{KEYS, PEOPLE, Random, SLOT_MS, STEPS, Store, overwrite, transaction};
+use super::routes::TestRequest;
+use super::store::{KEYS, PEOPLE, Random, SLOT_MS, STEP_COUNT, Store, overwrite, transaction};
 use model::sql::port::Statement;
 use serde_json::{Value, json};
 
@@ -55,12 +55,12 @@ const PORT_QUERIES: [&str; 3] = [
     "SELECT relname, reltuples, relnatts FROM pg_class ORDER BY 1",
 ];
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat()
 }
 
 /// Returns a dry run of a change of `people`, with rules for visible fields, hidden ones, or both.
-pub fn dry_run(round: usize) -> Request {
+pub fn dry_run(round: usize) -> TestRequest {
     let city = json!({"name": "city", "kind": "text", "required": true});
     let changes: [Value; 5] = [
         json!({"change_fields": [city]}),
@@ -69,21 +69,21 @@ pub fn dry_run(round: usize) -> Request {
         json!({"add_unique_indexes": [["fold(name)"], ["city", "salary"]]}),
         json!({"add_fields": [{"name": "team", "kind": "text", "required": true}]}),
     ];
-    Request::with(format!("{PEOPLE}?dry_run=true"), changes[round].clone())
+    TestRequest::with_body(format!("{PEOPLE}?dry_run=true"), changes[round].clone())
 }
 
 impl Store {
     /// Returns a request to a route that reads data.
-    pub fn read(&self, route: &str, random: &mut Random) -> Request {
+    pub fn read_request(&self, route: &str, random: &mut Random) -> TestRequest {
         let table = format!("/v1/tenants/acme/tables/{}", if random.below(8) == 0 { "calls" } else { "people" });
         let key = random.pick(&KEYS);
         let limit = 1 + random.below(3);
         let level = random.pick(&["local", "linearizable", "home"]);
-        let filter = encoded(random.pick(&FILTERS));
-        let order = encoded(random.pick(&ORDERS));
-        let at_ms = self.began_ms + random.below(2 * STEPS) * SLOT_MS + SLOT_MS - 1;
+        let filter = percent_encode(random.pick(&FILTERS));
+        let order = percent_encode(random.pick(&ORDERS));
+        let at_ms = self.started_ms + random.below(2 * STEP_COUNT) * SLOT_MS + SLOT_MS - 1;
         let mut one_of = |queries: &[String]| queries[random.below(queries.len() as u64) as usize].clone();
-        Request::to(match route {
+        TestRequest::new(match route {
             "/conflicts" => format!("/v1/tenants/acme/conflicts?limit={limit}"),
             "/durability" => "/v1/tenants/acme/durability".to_owned(),
             "/tables" => "/v1/tenants/acme/tables".to_owned(),
@@ -119,39 +119,39 @@ impl Store {
 
     /// Returns a request to a route of data or tables with another method than `GET`. Writers learn whether a key is
     /// taken, so they avoid the keys that may have records of hidden fields.
-    pub fn change(&self, method: &str, route: &str, round: usize, random: &mut Random) -> Request {
-        let keys: Vec<&str> = self.visible.iter().copied().chain(["new", "newer"]).collect();
+    pub fn write_request(&self, method: &str, route: &str, round: usize, random: &mut Random) -> TestRequest {
+        let keys: Vec<&str> = self.visible_keys.iter().copied().chain(["new", "newer"]).collect();
         let key = random.pick(&keys);
         let any_key = random.pick(&KEYS);
-        let fields = if random.below(6) == 0 { json!({"salary": 1}) } else { random.fields() };
-        let record = |body: Value, condition: Option<&'static str>| Request {
+        let fields = if random.below(6) == 0 { json!({"salary": 1}) } else { random.visible_fields() };
+        let record = |body: Value, condition: Option<&'static str>| TestRequest {
             headers: condition
                 .map(|name| (name, "*"))
                 .into_iter()
                 .chain([("prefer", "return=representation")])
                 .collect(),
-            ..Request::with(format!("{PEOPLE}/records/{key}"), body)
+            ..TestRequest::with_body(format!("{PEOPLE}/records/{key}"), body)
         };
         let filter = random.pick(&FILTERS);
-        let is_plain = round % 3 < 2;
-        let guarded = |key: &str| format!("{PEOPLE}/records/{key}?if={}", encoded(filter));
+        let is_unconditional = round % 3 < 2;
+        let conditional_path = |key: &str| format!("{PEOPLE}/records/{key}?if={}", percent_encode(filter));
         match (method, route) {
             ("POST", "/sql") if round >= QUERIES.len() => {
                 let sql = PORT_QUERIES[round - QUERIES.len()].into();
                 let time_zone = "UTC".into();
                 let statement = Statement { sql, time_zone, timeout_ms: 20_000, ..Statement::default() };
-                let request = Request::with("/v1/tenants/acme/sql/port", json!(statement));
-                Request { headers: vec![("holdfast-internal", "1")], ..request }
+                let request = TestRequest::with_body("/v1/tenants/acme/sql/port", json!(statement));
+                TestRequest { headers: vec![("holdfast-internal", "1")], ..request }
             }
-            ("POST", "/sql") => Request::with("/v1/tenants/acme/sql", json!({"sql": QUERIES[round]})),
+            ("POST", "/sql") => TestRequest::with_body("/v1/tenants/acme/sql", json!({"sql": QUERIES[round]})),
             ("POST", "/tables/{table}/lookup") => {
-                Request::with(format!("{PEOPLE}/lookup"), json!({"keys": KEYS[round % KEYS.len()..]}))
+                TestRequest::with_body(format!("{PEOPLE}/lookup"), json!({"keys": KEYS[round % KEYS.len()..]}))
             }
             ("POST", "/tables/{table}/records") => {
-                Request { path: format!("{PEOPLE}/records"), ..record(json!({"fields": fields}), None) }
+                TestRequest { path: format!("{PEOPLE}/records"), ..record(json!({"fields": fields}), None) }
             }
-            ("PUT", "/tables/{table}/records/{key}") if !is_plain => {
-                Request { path: guarded(key), ..record(json!({"fields": fields}), None) }
+            ("PUT", "/tables/{table}/records/{key}") if !is_unconditional => {
+                TestRequest { path: conditional_path(key), ..record(json!({"fields": fields}), None) }
             }
             ("PUT", "/tables/{table}/records/{key}") => {
                 record(json!({"fields": fields}), Some(random.pick(&["if-match", "if-none-match"])))
@@ -161,19 +161,24 @@ impl Store {
                 1 => record(json!({"increment": {"visits": 1}, "create": true}), None),
                 _ => record(json!({"set": fields, "if": filter}), None),
             },
-            ("DELETE", "/tables/{table}/records/{key}") if !is_plain => Request::to(guarded(any_key)),
-            ("DELETE", "/tables/{table}/records/{key}") => {
-                Request { headers: vec![("if-match", "*")], ..Request::to(format!("{PEOPLE}/records/{any_key}")) }
+            ("DELETE", "/tables/{table}/records/{key}") if !is_unconditional => {
+                TestRequest::new(conditional_path(any_key))
             }
+            ("DELETE", "/tables/{table}/records/{key}") => TestRequest {
+                headers: vec![("if-match", "*")],
+                ..TestRequest::new(format!("{PEOPLE}/records/{any_key}"))
+            },
             ("POST", "/transactions") => {
                 let mut check = json!({"op": "check", "table": "people", "key": any_key});
-                let condition = if is_plain { random.pick(&["if_match", "if_none_match"]) } else { "if" };
-                check[condition] = json!(if is_plain { "*" } else { filter });
+                let condition = if is_unconditional { random.pick(&["if_match", "if_none_match"]) } else { "if" };
+                check[condition] = json!(if is_unconditional { "*" } else { filter });
                 let put = (random.below(2) == 0).then(|| overwrite("people", key, fields));
                 transaction("acme", [check].into_iter().chain(put).collect())
             }
-            ("POST", "/erasures") => Request::with("/v1/tenants/acme/erasures", json!({"records": {"people": KEYS}})),
-            ("POST", "/tables") => Request::with(
+            ("POST", "/erasures") => {
+                TestRequest::with_body("/v1/tenants/acme/erasures", json!({"records": {"people": KEYS}}))
+            }
+            ("POST", "/tables") => TestRequest::with_body(
                 "/v1/tenants/acme/tables",
                 json!({"name": "notes", "fields": [{"name": "a", "kind": "int"}]}),
             ),
@@ -184,12 +189,12 @@ impl Store {
                     json!({"add_unique_indexes": [["note"]]}),
                     json!({"add_fields": [{"name": "team", "kind": "text", "required": true}]}),
                 ];
-                Request::with(PEOPLE, changes[round].clone())
+                TestRequest::with_body(PEOPLE, changes[round].clone())
             }
-            ("DELETE", "/tables/{table}") => Request::to("/v1/tenants/acme/tables/calls"),
-            ("POST", "/tables/{table}/restore") => Request::to("/v1/tenants/acme/tables/calls/restore"),
+            ("DELETE", "/tables/{table}") => TestRequest::new("/v1/tenants/acme/tables/calls"),
+            ("POST", "/tables/{table}/restore") => TestRequest::new("/v1/tenants/acme/tables/calls/restore"),
             ("POST", "/tables/{table}/copy") => {
-                Request::with(format!("{PEOPLE}/copy"), json!({"name": "people-before"}))
+                TestRequest::with_body(format!("{PEOPLE}/copy"), json!({"name": "people-before"}))
             }
             _ => panic!("{method} {route} changes data: add requests for it"),
         }

@@ -1,13 +1,13 @@
 //! The routes of the OpenAPI document, the callers who drive each, and sample requests for those without data.
 
-use crate::fixture::DOCUMENT;
+use crate::fixture::OPENAPI;
 use serde_json::{Value, json};
 
 /// An agent and a reader with the visible fields, the tenant's SOC, an agent of another tenant, and a
 /// `tenant-admin`, who comes last because tables change in the background after its requests.
 pub const CALLERS: [&str; 5] = ["anton", "rita", "sven", "olga", "tara"];
 /// A `tenant-admin` who may read the visible fields, and sends only dry runs.
-pub const CHECKER: &str = "tom";
+pub const DRY_RUN_CALLER: &str = "tom";
 
 /// The routes that get no requests: the prefix of their paths, the caller if only one skips them, and the reason.
 pub const EXCEPTIONS: &[(&str, Option<&str>, &str)] = &[
@@ -25,7 +25,7 @@ pub const EXCEPTIONS: &[(&str, Option<&str>, &str)] = &[
 ];
 
 /// The prefixes of paths that refuse all of these callers. Only one caller tries each, since refusals are slow.
-pub const OF_OTHER_ROLES: &[&str] = &[
+pub const FORBIDDEN_PREFIXES: &[&str] = &[
     "/v1/audit",
     "/v1/backups",
     "/v1/bia",
@@ -58,31 +58,31 @@ impl Route {
     /// Returns all routes in the order in which they are driven: reads first, and those of data before the others.
     pub fn all() -> Vec<Self> {
         let mut routes = Vec::new();
-        for (path, item) in DOCUMENT["paths"].as_object().unwrap() {
+        for (path, item) in OPENAPI["paths"].as_object().unwrap() {
             for (method, operation) in item.as_object().unwrap() {
                 routes.push(Self { method: method.to_uppercase(), path: path.as_str(), operation });
             }
         }
-        routes.sort_by_key(|route| (route.method != "GET", !route.is_of_data(), route.path, route.method.clone()));
+        routes.sort_by_key(|route| (route.method != "GET", !route.serves_data(), route.path, route.method.clone()));
         routes
     }
 
-    pub fn is_of_data(&self) -> bool {
+    pub fn serves_data(&self) -> bool {
         let tag = &self.operation["tags"][0];
         tag == "records" || tag == "tables" || self.path.ends_with("}/erasures")
     }
 
     /// Returns the number of requests that a caller sends to the route, which has this number among all.
-    pub fn rounds(&self, number: usize, caller: &str) -> usize {
-        let is_excepted = EXCEPTIONS
-            .iter()
-            .any(|(start, only, _)| self.path.starts_with(start) && only.is_none_or(|one| one == caller));
-        let is_left_to_other = OF_OTHER_ROLES.iter().any(|start| self.path.starts_with(start))
-            && CALLERS[number % CALLERS.len()] != caller;
+    pub fn request_count(&self, index: usize, caller: &str) -> usize {
+        let is_excepted = EXCEPTIONS.iter().any(|(prefix, only_caller, _)| {
+            self.path.starts_with(prefix) && only_caller.is_none_or(|login| login == caller)
+        });
+        let is_for_other_caller = FORBIDDEN_PREFIXES.iter().any(|prefix| self.path.starts_with(prefix))
+            && CALLERS[index % CALLERS.len()] != caller;
         let may_read = ["anton", "rita", "bob"].contains(&caller);
         match self.operation["tags"][0].as_str() {
-            _ if is_excepted || is_left_to_other => 0,
-            _ if caller == CHECKER => 5 * usize::from(self.method == "PATCH" && self.path.ends_with("/{table}")),
+            _ if is_excepted || is_for_other_caller => 0,
+            _ if caller == DRY_RUN_CALLER => 5 * usize::from(self.method == "PATCH" && self.path.ends_with("/{table}")),
             Some("records") if may_read && self.method == "GET" && self.path.ends_with("/records") => 80,
             // Each query in SQL starts a process.
             Some("records") if may_read && self.path.ends_with("/sql") => 8,
@@ -94,7 +94,7 @@ impl Route {
     }
 
     /// Returns a request from the document: sample parameters, and the body's example or its required members.
-    pub fn sample(&self) -> Request {
+    pub fn sample_request(&self) -> TestRequest {
         let part = |part: &'static str| match part {
             "{tenant}" => "acme",
             "{bucket}" => "sound",
@@ -116,28 +116,32 @@ impl Route {
         } else {
             ""
         };
-        let needs_query = query.is_empty() && parameters.any(|one| one["in"] == "query" && one["required"] == true);
+        let needs_query =
+            query.is_empty() && parameters.any(|parameter| parameter["in"] == "query" && parameter["required"] == true);
         assert!(!needs_query, "{}: add a request with its parameters, or an exception", self.path);
         let path = self.path.split('/').map(part).collect::<Vec<_>>().join("/") + query;
-        Request { body: instance(&self.operation["requestBody"]["content"]["application/json"]), ..Request::to(path) }
+        TestRequest {
+            body: sample_value(&self.operation["requestBody"]["content"]["application/json"]),
+            ..TestRequest::new(path)
+        }
     }
 }
 
 /// Returns a value of a schema or of a media type: its example, or one with only what is required.
-fn instance(schema: &Value) -> Value {
+fn sample_value(schema: &Value) -> Value {
     if let Some(pointer) = schema["$ref"].as_str() {
-        return instance(DOCUMENT.pointer(&pointer[1..]).unwrap());
+        return sample_value(OPENAPI.pointer(&pointer[1..]).unwrap());
     }
-    if let Some(given) = [&schema["example"], &schema["enum"][0]].into_iter().find(|one| !one.is_null()) {
-        return given.clone();
+    if let Some(example) = [&schema["example"], &schema["enum"][0]].into_iter().find(|value| !value.is_null()) {
+        return example.clone();
     }
-    if let Some(inner) = [&schema["schema"], &schema["oneOf"][0]].into_iter().find(|one| !one.is_null()) {
-        return instance(inner);
+    if let Some(inner) = [&schema["schema"], &schema["oneOf"][0]].into_iter().find(|value| !value.is_null()) {
+        return sample_value(inner);
     }
     let required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
     match schema["type"].as_str() {
-        Some("object") => required.map(|name| (name.to_owned(), instance(&schema["properties"][name]))).collect(),
-        Some("array") => json!([instance(&schema["items"])]),
+        Some("object") => required.map(|name| (name.to_owned(), sample_value(&schema["properties"][name]))).collect(),
+        Some("array") => json!([sample_value(&schema["items"])]),
         Some("string") => json!("x"),
         Some("integer" | "number") => json!(1),
         Some("boolean") => json!(true),
@@ -146,19 +150,19 @@ fn instance(schema: &Value) -> Value {
 }
 
 #[derive(Debug)]
-pub struct Request {
+pub struct TestRequest {
     pub path: String,
     pub headers: Vec<(&'static str, &'static str)>,
     /// The body; null for none.
     pub body: Value,
 }
 
-impl Request {
-    pub fn to(path: impl Into<String>) -> Self {
+impl TestRequest {
+    pub fn new(path: impl Into<String>) -> Self {
         Self { path: path.into(), headers: Vec::new(), body: Value::Null }
     }
 
-    pub fn with(path: impl Into<String>, body: Value) -> Self {
-        Self { body, ..Self::to(path) }
+    pub fn with_body(path: impl Into<String>, body: Value) -> Self {
+        Self { body, ..Self::new(path) }
     }
 }

@@ -14,10 +14,10 @@ use tokio::net::{TcpStream, UdpSocket};
 
 /// The outcome of a check that could be carried out: `Ok` with the evidence that it passed, or `Err` with the reason
 /// why it failed.
-pub(super) type Finding = Result<String, String>;
+pub(super) type CheckOutcome = Result<String, String>;
 
 /// The settings of a hardened kernel, each with its safe values.
-const KERNEL: [(&str, &[i64]); 8] = [
+const KERNEL_BASELINE: [(&str, &[i64]); 8] = [
     ("fs.protected_hardlinks", &[1]),
     ("fs.protected_symlinks", &[1]),
     ("fs.suid_dumpable", &[0, 2]),
@@ -37,18 +37,18 @@ const PLAIN_FORMATS: [&str; 12] =
 const DROPPED_AFTER: Duration = Duration::from_secs(4);
 
 /// Compares the files below `/proc/sys` with the baseline.
-pub(super) fn kernel(root: &Path) -> Finding {
-    let weak = KERNEL
-        .iter()
-        .filter(|(name, safe)| number(&root.join(name.replace('.', "/"))).is_none_or(|value| !safe.contains(&value)));
+pub(super) fn check_kernel(root: &Path) -> CheckOutcome {
+    let weak = KERNEL_BASELINE.iter().filter(|(name, safe)| {
+        read_number(&root.join(name.replace('.', "/"))).is_none_or(|value| !safe.contains(&value))
+    });
     match Vec::from_iter(weak.map(|(name, safe)| format!("{name}={}", safe[0]))).as_slice() {
-        [] => Ok(format!("the kernel has all {} settings of the baseline", KERNEL.len())),
+        [] => Ok(format!("the kernel has all {} settings of the baseline", KERNEL_BASELINE.len())),
         weak => Err(format!("the kernel lacks {}", weak.join(", "))),
     }
 }
 
 /// Reads the sensors below `/sys/class/hwmon`. Alarms of fans and voltages do not count: unused inputs raise them too.
-pub(super) fn sensors(root: &Path) -> Finding {
+pub(super) fn check_sensors(root: &Path) -> CheckOutcome {
     let mut count = 0;
     for file in fs::read_dir(root)
         .into_iter()
@@ -60,8 +60,9 @@ pub(super) fn sensors(root: &Path) -> Finding {
     {
         let name = file.file_name().to_string_lossy().into_owned();
         let Some(sensor) = name.strip_suffix("_input").filter(|sensor| sensor.starts_with("temp")) else { continue };
-        let read =
-            |kind: &str| number(&file.path().with_file_name(format!("{sensor}_{kind}"))).filter(|value| *value > 0);
+        let read = |kind: &str| {
+            read_number(&file.path().with_file_name(format!("{sensor}_{kind}"))).filter(|value| *value > 0)
+        };
         let Some((value, limit)) = read("input").zip(read("crit").or_else(|| read("max"))) else { continue };
         if value >= limit {
             return Err(format!("a sensor has reached its limit of {} °C", limit / 1_000));
@@ -74,12 +75,12 @@ pub(super) fn sensors(root: &Path) -> Finding {
     })
 }
 
-fn number(path: &Path) -> Option<i64> {
+fn read_number(path: &Path) -> Option<i64> {
     fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 /// Checks that the root key is stored apart from the data, and has no copy there or in `extra_folders`.
-pub(super) fn root_key(config: &Config, others: &[PathBuf]) -> io::Result<Finding> {
+pub(super) fn check_root_key(config: &Config, extra_folders: &[PathBuf]) -> io::Result<CheckOutcome> {
     Ok(match &config.keys.root {
         None => Err("the node has no root key".into()),
         Some(RootKeyLocation::Command(_)) => Ok("a command fetches the root key".into()),
@@ -89,8 +90,9 @@ pub(super) fn root_key(config: &Config, others: &[PathBuf]) -> io::Result<Findin
             }
             Ok(key) if key.mode() & 0o007 != 0 => Err("every program of the machine may read the root key".into()),
             Ok(_)
-                if fs::read_to_string(path)
-                    .is_ok_and(|key| has_file(config, others, path, &|text| text.contains(key.trim()))) =>
+                if fs::read_to_string(path).is_ok_and(|key| {
+                    any_file_matches(config, extra_folders, path, &|text| text.contains(key.trim()))
+                }) =>
             {
                 Err("a copy of the root key is beside the data, the configuration or the backups".into())
             }
@@ -102,46 +104,53 @@ pub(super) fn root_key(config: &Config, others: &[PathBuf]) -> io::Result<Findin
 
 /// Returns whether the text of a small file matches, other than `except`. Searches the folders of the data and the
 /// configuration, `extra_folders`, and their direct subfolders.
-pub(super) fn has_file(config: &Config, others: &[PathBuf], except: &Path, is_sought: &dyn Fn(&str) -> bool) -> bool {
+pub(super) fn any_file_matches(
+    config: &Config,
+    extra_folders: &[PathBuf],
+    except: &Path,
+    is_match: &dyn Fn(&str) -> bool,
+) -> bool {
     // A file that the node cannot read gives it no key.
     let list =
         |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().take(FILES_MAX).map(|entry| entry.path());
-    let top = list(&config.data)
+    let top_level = list(&config.data)
         .chain(list(&config.path.with_file_name(".")))
-        .chain(others.iter().flat_map(|folder| list(folder)));
-    let all = top.flat_map(|path| list(&path).chain([path.clone()]));
+        .chain(extra_folders.iter().flat_map(|folder| list(folder)));
+    let paths = top_level.flat_map(|path| list(&path).chain([path.clone()]));
     // Closing a lock file would release this process's lock on it. Those are empty.
-    let small = all
+    let small_files = paths
         .filter(|path| path.metadata().is_ok_and(|file| file.is_file() && (1..=KEY_BYTES_MAX).contains(&file.len())));
-    small
+    small_files
         .filter(|path| path.canonicalize().ok() != except.canonicalize().ok())
         .flat_map(fs::read_to_string)
-        .any(|text| is_sought(&text))
+        .any(|text| is_match(&text))
 }
 
 /// Looks for exports and recordings that somebody has left in the data folder. The node writes no such file there.
-pub(super) fn stray_files(data: &Path) -> io::Result<Finding> {
+pub(super) fn check_stray_files(data_dir: &Path) -> io::Result<CheckOutcome> {
     let is_stray = |entry: &fs::DirEntry| {
-        entry.path().extension().is_some_and(|found| PLAIN_FORMATS.iter().any(|one| found.eq_ignore_ascii_case(one)))
+        entry.path().extension().is_some_and(|extension| {
+            PLAIN_FORMATS.iter().any(|plain_format| extension.eq_ignore_ascii_case(plain_format))
+        })
     };
-    Ok(match fs::read_dir(data)?.flatten().filter(is_stray).count() {
+    Ok(match fs::read_dir(data_dir)?.flatten().filter(is_stray).count() {
         0 => Ok("nobody has left an export or a recording in the data folder".into()),
         count => Err(format!("files in the data folder that the node has not written: {count}")),
     })
 }
 
 /// Returns whether every user of the machine can enter a folder.
-pub(super) fn is_public(folder: &Path) -> bool {
+pub(super) fn is_world_accessible(folder: &Path) -> bool {
     folder
         .canonicalize()
         .is_ok_and(|path| path.ancestors().all(|parent| parent.metadata().is_ok_and(|stat| stat.mode() & 0o001 != 0)))
 }
 
 /// Tries a port of a running peer to which no flow leads. Only a firewall leaves that unanswered.
-pub(super) async fn firewall(peer: IpAddr) -> anyhow::Result<Finding> {
+pub(super) async fn check_firewall(peer: IpAddr) -> anyhow::Result<CheckOutcome> {
     // A drop by this machine's own rules would look the same in TCP, but is an error in UDP.
-    let any: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let any_address: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any_address, 0)).await?;
     socket.connect((peer, CLOSED_PORT)).await?;
     socket.send(&[]).await.context("load the current rules of `holdfast bia firewall`")?;
     match tokio::time::timeout(DROPPED_AFTER, TcpStream::connect((peer, CLOSED_PORT))).await {
@@ -161,49 +170,49 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn open_ports_and_firewalls_are_seen_in_a_network_of_its_own() {
+    async fn open_ports_and_firewalls_are_detected() {
         use std::process::Command;
         if std::env::var_os("IN_NAMESPACE").is_none() {
-            let mut inner = Command::new("unshare");
-            let inner = inner
+            let mut child = Command::new("unshare");
+            let child = child
                 .arg("-rn")
                 .arg(std::env::current_exe().unwrap())
                 .arg("open_ports_and_firewalls")
                 .env("IN_NAMESPACE", "1")
                 .output()
                 .unwrap();
-            return assert!(String::from_utf8_lossy(&inner.stdout).contains(" 1 passed"), "{inner:?}");
+            return assert!(String::from_utf8_lossy(&child.stdout).contains(" 1 passed"), "{child:?}");
         }
         let run = |line: &str| assert!(Command::new("sh").args(["-c", line]).status().unwrap().success(), "{line}");
         let drop_in = |hook| {
             run(&format!("nft 'table inet t {{ chain {hook} {{ type filter hook {hook} priority 0; drop; }}; }}'"))
         };
-        let ports = crate::host::listeners::of_machine;
+        let check_ports = crate::host::listeners::check_machine_ports;
         let peer = Ipv4Addr::LOCALHOST.into();
         run("ip link set lo up");
         let _open = ["127.0.0.1:25", "0.0.0.0:23"].map(|address| std::net::TcpListener::bind(address).unwrap());
         let telnet = bia::Port { protocol: bia::Protocol::Tcp, number: 23 };
-        assert!(ports(&[]).unwrap().is_err() && ports(&[telnet]).unwrap().is_ok());
-        assert!(firewall(peer).await.unwrap().is_err());
+        assert!(check_ports(&[]).unwrap().is_err() && check_ports(&[telnet]).unwrap().is_ok());
+        assert!(check_firewall(peer).await.unwrap().is_err());
         drop_in("input");
-        assert!(firewall(peer).await.unwrap().is_ok());
+        assert!(check_firewall(peer).await.unwrap().is_ok());
         drop_in("output");
-        assert!(firewall(peer).await.is_err(), "its own rules say nothing about the peer");
+        assert!(check_firewall(peer).await.is_err(), "its own rules say nothing about the peer");
     }
 
     #[test]
-    fn a_weak_kernel_setting_and_a_hot_sensor_are_found() {
+    fn weak_kernel_setting_and_hot_sensor_fail() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
-        assert!(kernel(root).is_err());
-        KERNEL.iter().for_each(|(name, safe)| write(root, &name.replace('.', "/"), safe[0]));
-        assert!(kernel(root).is_ok());
+        assert!(check_kernel(root).is_err());
+        KERNEL_BASELINE.iter().for_each(|(name, safe)| write(root, &name.replace('.', "/"), safe[0]));
+        assert!(check_kernel(root).is_ok());
         write(root, "kernel/randomize_va_space", 0);
-        assert_eq!(kernel(root).unwrap_err(), "the kernel lacks kernel.randomize_va_space=2");
+        assert_eq!(check_kernel(root).unwrap_err(), "the kernel lacks kernel.randomize_va_space=2");
         write(root, "hwmon0/temp1_crit", 95_000);
         write(root, "hwmon0/temp1_input", 94_999);
-        assert!(sensors(root).unwrap().ends_with(": 1"));
+        assert!(check_sensors(root).unwrap().ends_with(": 1"));
         write(root, "hwmon0/temp1_input", 95_000);
-        assert!(sensors(root).unwrap_err().contains("95 °C"));
+        assert!(check_sensors(root).unwrap_err().contains("95 °C"));
     }
 }

@@ -1,6 +1,6 @@
 //! Health reports of nodes. Every node can request them from all others, and so report the health of the whole cluster.
 
-use crate::health::{ReadHealth, Report};
+use crate::health::{HealthReport, ReadHealth};
 use futures::future::join_all;
 use model::NodeId;
 use replica::Node;
@@ -9,24 +9,24 @@ use transport::LinkError;
 
 /// The result of requesting another node's health report.
 #[derive(Clone, Debug)]
-pub enum Probe {
-    Reported(Report),
+pub enum PeerHealth {
+    Reported(HealthReport),
     /// The node runs, but is too busy to take the call.
-    Alive,
-    Silent,
+    Busy,
+    Unreachable,
 }
 
 /// Requests the health report of every other node.
-pub async fn probe_all(node: &Node) -> BTreeMap<NodeId, Probe> {
+pub async fn poll_peers(node: &Node) -> BTreeMap<NodeId, PeerHealth> {
     let cluster = node.cluster();
     let others = cluster.nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
     let calls = others.map(async |id| {
-        let probe = match node.call(id, &ReadHealth).await {
-            Ok(report) => Probe::Reported(report),
-            Err(LinkError::Refused(_)) => Probe::Alive,
-            Err(_) => Probe::Silent,
+        let health = match node.call(id, &ReadHealth).await {
+            Ok(report) => PeerHealth::Reported(report),
+            Err(LinkError::Refused(_)) => PeerHealth::Busy,
+            Err(_) => PeerHealth::Unreachable,
         };
-        (id, probe)
+        (id, health)
     });
     join_all(calls).await.into_iter().collect()
 }

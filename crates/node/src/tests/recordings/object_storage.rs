@@ -16,10 +16,10 @@ use std::io;
 use std::ops::Range;
 
 #[derive(Default)]
-struct Store(Mutex<BTreeMap<BlobName, Bytes>>);
+struct MemoryTier(Mutex<BTreeMap<BlobName, Bytes>>);
 
 #[async_trait::async_trait]
-impl ObjectTier for Store {
+impl ObjectTier for MemoryTier {
     async fn put(&self, name: BlobName, _: u64, frames: Frames) -> io::Result<()> {
         let bytes = frames.try_collect::<Vec<_>>().await?.concat();
         self.0.lock().insert(name, bytes.into());
@@ -34,8 +34,8 @@ impl ObjectTier for Store {
     }
 
     async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>> {
-        let all = self.0.lock();
-        let later = all.iter().filter(|(name, _)| name.to_string().as_str() > after);
+        let objects = self.0.lock();
+        let later = objects.iter().filter(|(name, _)| name.to_string().as_str() > after);
         let entry = |(name, bytes): (&BlobName, &Bytes)| BlobInfo {
             name: *name,
             size: bytes.len() as u64,
@@ -56,44 +56,49 @@ impl ObjectTier for Store {
 }
 
 #[tokio::test(start_paused = true)]
-async fn objects_follow_recipients_restrictions_erasures_holds_and_retention() {
-    let pbx = Exchange::start(2, lockable()).await;
-    let store = Arc::new(Store::default());
+async fn offloaded_objects_obey_restrictions_erasure_and_retention() {
+    let fixture = BucketFixture::start(2, lockable_bucket()).await;
+    let store = Arc::new(MemoryTier::default());
     let objects = || store.0.lock().len();
     let register = async |change| {
-        pbx.control(ControlCommand::Register { tenant: TenantId::PLATFORM, changes: vec![change], draft: draft() })
+        fixture
+            .propose_control(ControlCommand::Register {
+                tenant: TenantId::PLATFORM,
+                changes: vec![change],
+                draft: draft(),
+            })
             .await
     };
     let required =
         EntryContent { kind: kind::SAFEGUARD.into(), id: safeguard::RECIPIENTS.into(), ..EntryContent::default() };
     register(RegisterChange::Put(required.clone())).await;
     let storage = ObjectStorage::new(Arc::clone(&store) as Arc<dyn ObjectTier>, OffloadPolicy::default());
-    pbx.topic(0).copies.set_object_storage(Some(storage));
-    pbx.put(named("call"), b"one").await;
-    pbx.put(of_subject("c-9", named("erased")), b"two").await;
-    let admin = pbx.request_for("call").await;
-    pbx.topic(0).configure_bucket(&admin, AUDIO, |_, limits| limits.move_out_days = Some(0)).await.unwrap();
-    pbx.has_files(2).await;
+    fixture.recordings(0).copies.set_object_storage(Some(storage));
+    fixture.put(object_named("call"), b"one").await;
+    fixture.put(with_subject("c-9", object_named("erased")), b"two").await;
+    let admin = fixture.open_subject_request("call").await;
+    fixture.recordings(0).configure_bucket(&admin, AUDIO, |_, limits| limits.move_out_days = Some(0)).await.unwrap();
+    fixture.wait_for_files(2).await;
     sleep(MINUTE).await;
     assert_eq!(objects(), 0, "the store names no recipient");
     register(RegisterChange::Close(required.key())).await;
-    let has_moved = || pbx.files[0].contents().iter().all(|(_, bytes)| bytes.is_empty());
-    until("both have moved", async || (objects() == 2 && has_moved()).then_some(())).await;
+    let has_moved = || fixture.files[0].contents().iter().all(|(_, bytes)| bytes.is_empty());
+    wait_for("both have moved", async || (objects() == 2 && has_moved()).then_some(())).await;
 
-    pbx.take_step(&admin, json!({"step": "restrict"})).await;
-    assert_restricted(pbx.get(0, "call").await);
-    pbx.take_step(&admin, json!({"step": "lift"})).await;
-    assert_eq!(pbx.get(0, "call").await.unwrap(), b"one");
+    fixture.take_step(&admin, json!({"step": "restrict"})).await;
+    assert_restricted(fixture.get(0, "call").await);
+    fixture.take_step(&admin, json!({"step": "lift"})).await;
+    assert_eq!(fixture.get(0, "call").await.unwrap(), b"one");
 
     let erasure = NewErasure { subjects: vec!["c-9".into()], ..NewErasure::default() };
-    pbx.nodes[0].topics.retention.request_erasure(&admin, ACME, erasure).await.unwrap();
-    until("the erased object is deleted", async || (objects() == 1).then_some(())).await;
+    fixture.nodes[0].topics.retention.request_erasure(&admin, ACME, erasure).await.unwrap();
+    wait_for("the erased object is deleted", async || (objects() == 1).then_some(())).await;
 
-    pbx.retain(RetentionChange::Hold(pbx.tenant, Some("file 7".into()))).await;
-    pbx.retain(RetentionChange::Table(pbx.tenant, pbx.bucket, Some(30_000))).await;
+    fixture.change_retention(RetentionChange::Hold(fixture.tenant, Some("file 7".into()))).await;
+    fixture.change_retention(RetentionChange::Table(fixture.tenant, fixture.bucket, Some(30_000))).await;
     sleep(2 * MINUTE).await;
     assert_eq!(objects(), 1);
-    pbx.retain(RetentionChange::Hold(pbx.tenant, None)).await;
-    until("the expired object is deleted", async || (objects() == 0).then_some(())).await;
-    pbx.stop().await;
+    fixture.change_retention(RetentionChange::Hold(fixture.tenant, None)).await;
+    wait_for("the expired object is deleted", async || (objects() == 0).then_some(())).await;
+    fixture.stop().await;
 }

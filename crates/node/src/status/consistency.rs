@@ -3,8 +3,8 @@
 //! Invariant: two hashes are compared only if both copies have applied the same changes, so lag is never reported as a
 //! difference. A busy partition waits for a later check.
 
-use super::finding::Findings;
-use crate::settings::nodes::ask_all;
+use super::finding::FindingSet;
+use crate::settings::calls::call_all_nodes;
 use crate::types::StatusLevel::Critical;
 use model::{Origin, PartitionId, VersionVector};
 use replica::call::Call;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-const NEXT: &str = "see 'Snapshots and clones' in the manual";
+const NEXT_STEP: &str = "see 'Snapshots and clones' in the manual";
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReadHashes;
@@ -23,12 +23,12 @@ impl Call for ReadHashes {
     const NAME: &'static str = "status.hashes";
     const TIMEOUT: Duration = Duration::from_secs(5);
     const CROSSES_REGIONS: bool = true;
-    type Response = Vec<(Subject, [u8; 32])>;
+    type Response = Vec<(HashSubject, [u8; 32])>;
 }
 
 /// A state that must have the same hash on every node.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Subject {
+pub(super) enum HashSubject {
     /// The control plane at a position of its log.
     Control(Option<Vec<u8>>),
     /// The changes of an origin up to a number.
@@ -38,55 +38,60 @@ pub(super) enum Subject {
 }
 
 /// Returns the hashes of this node's control plane, and of the partitions that it leads.
-pub(super) async fn hashes(node: Arc<Node>) -> Option<Vec<(Subject, [u8; 32])>> {
+pub(super) async fn local_hashes(node: Arc<Node>) -> Option<Vec<(HashSubject, [u8; 32])>> {
     let read = move || {
         let control = node.control();
         let (position, hash) = node.control.machine.checksum()?;
-        let mut all = vec![(Subject::Control(position.clone()), hash)];
+        let mut hashes = vec![(HashSubject::Control(position.clone()), hash)];
         // A tenant that comes or goes changes the hash, and not the vector.
         let is_partial = |tenant: &&Arc<model::Tenant>| {
             !tenant.allows_region(node.region.id) || control.topology.residences.contains_key(&tenant.id)
         };
-        let partial =
-            BTreeSet::from_iter(control.tenants.values().filter(is_partial).map(|one| node.tenant_partition(one.id)));
-        for data in node.held_groups().filter(|data| data.group.is_leader()) {
-            for (partition, origins) in data.machine.positions() {
+        let partial = BTreeSet::from_iter(
+            control.tenants.values().filter(is_partial).map(|tenant| node.tenant_partition(tenant.id)),
+        );
+        for data_group in node.held_groups().filter(|data_group| data_group.group.is_leader()) {
+            for (partition, origins) in data_group.machine.positions() {
                 let changes = |(origin, last): (Origin, replication::AppliedPosition)| {
-                    (Subject::Changes(partition, origin, last.sequence), *last.chain.bytes())
+                    (HashSubject::Changes(partition, origin, last.sequence), *last.chain.bytes())
                 };
-                all.extend(origins.into_iter().map(changes));
+                hashes.extend(origins.into_iter().map(changes));
             }
             let records = |(partition, vector, hash): (_, VersionVector, _)| {
-                (Subject::Records(partition, vector.iter().collect(), position.clone()), hash)
+                (HashSubject::Records(partition, vector.iter().collect(), position.clone()), hash)
             };
-            all.extend(data.machine.digests()?.into_iter().filter(|(id, ..)| !partial.contains(id)).map(records));
+            hashes.extend(
+                data_group.machine.digests()?.into_iter().filter(|(id, ..)| !partial.contains(id)).map(records),
+            );
         }
-        std::io::Result::Ok(all)
+        std::io::Result::Ok(hashes)
     };
     replica::wait::run_blocking(read).await.ok()?.ok()
 }
 
 /// Compares the hashes of the nodes that respond. The others have findings of their own.
-pub(super) async fn examine(node: &Node, found: &mut Findings) {
-    let mut first = BTreeMap::new();
+pub(super) async fn check(node: &Node, findings: &mut FindingSet) {
+    let mut first_seen = BTreeMap::new();
     let mut differences = BTreeSet::new();
-    let responses = ask_all(node, &ReadHashes).await;
+    let responses = call_all_nodes(node, &ReadHashes).await;
     for (region, name, hashes) in &responses {
         for (subject, hash) in hashes.iter().flatten() {
-            let (one_region, one, known) = *first.entry(subject).or_insert((region, name, hash));
-            differences.extend((known != hash).then(|| match subject {
-                Subject::Control(_) => format!("{one} and {name} have different copies of the control plane"),
-                Subject::Changes(_, origin, _) => {
-                    let of = node.region_name(origin.region);
-                    format!("regions {one_region} and {region} have different pasts of region {of}")
+            let (first_region, first_name, first_hash) = *first_seen.entry(subject).or_insert((region, name, hash));
+            differences.extend((first_hash != hash).then(|| match subject {
+                HashSubject::Control(_) => {
+                    format!("{first_name} and {name} have different copies of the control plane")
                 }
-                Subject::Records(..) => {
-                    format!("regions {one_region} and {region} have different records after the same changes")
+                HashSubject::Changes(_, origin, _) => {
+                    let origin_name = node.region_name(origin.region);
+                    format!("regions {first_region} and {region} have different pasts of region {origin_name}")
+                }
+                HashSubject::Records(..) => {
+                    format!("regions {first_region} and {region} have different records after the same changes")
                 }
             }));
         }
     }
     if !node.home_group().machine.has_defect(defects::REGIONS_UNCOMPARED) {
-        differences.iter().for_each(|text| found.add(Critical, "copies", text, NEXT));
+        differences.iter().for_each(|text| findings.add(Critical, "copies", text, NEXT_STEP));
     }
 }

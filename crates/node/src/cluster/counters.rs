@@ -1,6 +1,6 @@
 //! A snapshot of a node's main counters. Every node can request it from all others.
 
-use super::load::Load;
+use super::load::ProcessLoad;
 use model::RegionId;
 use prometheus::core::Collector as _;
 use replica::Node;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// The counters of a node. They restart at 0 with the process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Reading {
+pub(crate) struct NodeCounters {
     /// The number of requests for the data of tenants.
     pub requests: u64,
     /// A cumulative latency histogram: the number of those requests that took at most each bound of [`LATENCY_BUCKETS`].
@@ -23,35 +23,35 @@ pub(crate) struct Reading {
     pub arrivals: BTreeMap<String, (u64, f64)>,
     /// Filled in by the sampler, which requests it separately.
     #[serde(skip)]
-    pub load: Option<Load>,
+    pub load: Option<ProcessLoad>,
 }
 
-impl Reading {
-    pub(super) fn of(node: &Node, disk_used_percent: Option<f64>) -> Self {
-        let mut reading = Self { disk_used_percent, ..Self::default() };
+impl NodeCounters {
+    pub(super) fn collect(node: &Node, disk_used_percent: Option<f64>) -> Self {
+        let mut counters = Self { disk_used_percent, ..Self::default() };
         for metric in node.metrics.request_seconds.collect().iter().flat_map(|family| family.get_metric()) {
-            if metric.get_label().iter().any(|label| is_for_data(label.value())) {
+            if metric.get_label().iter().any(|label| is_tenant_data_route(label.value())) {
                 let histogram = metric.get_histogram();
-                reading.requests += histogram.get_sample_count();
-                let buckets = reading.within.iter_mut().zip(histogram.get_bucket());
+                counters.requests += histogram.get_sample_count();
+                let buckets = counters.within.iter_mut().zip(histogram.get_bucket());
                 buckets.for_each(|(sum, bucket)| *sum += bucket.cumulative_count());
             }
         }
         for metric in node.metrics.remote_durable_seconds.collect().iter().flat_map(|family| family.get_metric()) {
             let histogram = metric.get_histogram();
             let totals = (histogram.get_sample_count(), histogram.get_sample_sum());
-            reading.arrivals.extend(metric.get_label().first().map(|from| (from.value().to_owned(), totals)));
+            counters.arrivals.extend(metric.get_label().first().map(|from| (from.value().to_owned(), totals)));
         }
-        let led = node.data_groups.values().filter(|data| data.group.is_leader());
-        for (region, age_ms) in led.flat_map(|data| node.replication_lag_ms(data)) {
-            let oldest_ms = reading.exposed_ms.entry(region).or_default();
+        let led_groups = node.data_groups.values().filter(|data_group| data_group.group.is_leader());
+        for (region, age_ms) in led_groups.flat_map(|data_group| node.replication_lag_ms(data_group)) {
+            let oldest_ms = counters.exposed_ms.entry(region).or_default();
             *oldest_ms = age_ms.max(*oldest_ms);
         }
-        reading
+        counters
     }
 }
 
 /// Whether a route serves the data of tenants. The change feed is left out, because it waits on purpose.
-pub(super) fn is_for_data(route: &str) -> bool {
+pub(super) fn is_tenant_data_route(route: &str) -> bool {
     route.starts_with("/v1/tenants/{tenant}/") && !route.ends_with("/changes")
 }

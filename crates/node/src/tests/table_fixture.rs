@@ -1,6 +1,6 @@
-//! A test environment for reads: one node in memory, with a tenant, its table `people`, and an agent who is logged in.
+//! A test environment for reads: one node in memory, with a tenant, its table `people_table`, and an agent who is logged in.
 
-use super::fixture::{Fixture, FixtureOptions, account, until};
+use super::fixture::{FixtureOptions, NodeFixture, new_account, wait_for};
 use crate::Topics;
 use api::ApiResult;
 use api::types::{Precondition, Requester, WriteOptions};
@@ -19,12 +19,12 @@ use store::types::{ChangeList, FeedOptions, ReadOptions, ReadResponse, RecordCha
 pub(super) const ACME: &str = "acme";
 pub(super) const PEOPLE: &str = "people";
 
-pub(super) struct Shop {
+pub(super) struct TableFixture {
     pub(super) node: Arc<Node>,
     pub(super) topics: Arc<Topics>,
     pub(super) tenant: TenantId,
-    pub(super) who: Requester,
-    _fixture: Fixture,
+    pub(super) requester: Requester,
+    _fixture: NodeFixture,
 }
 
 pub(super) fn draft() -> AuditDraft {
@@ -35,55 +35,56 @@ pub(super) fn text_field(name: &str) -> TableChange {
     TableChange::AddField(name.into(), FieldKind::Text, MergeRule::Lww)
 }
 
-pub(super) fn names(names: &[&str]) -> Vec<String> {
+pub(super) fn strings(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-impl Shop {
+impl TableFixture {
     pub(super) async fn start(defect: Option<Defect>) -> Self {
-        let first = Some(account("carol", TenantId::PLATFORM, &[Role::Soc]));
-        let fixture = Fixture::with_options(FixtureOptions { first, defect, ..FixtureOptions::default() }).await;
+        let first_account = Some(new_account("carol", TenantId::PLATFORM, &[Role::Soc]));
+        let fixture =
+            NodeFixture::with_options(FixtureOptions { first_account, defect, ..FixtureOptions::default() }).await;
         let node = Arc::clone(&fixture.node);
-        until("the cluster is set up", async || node.session_keys()).await;
+        wait_for("the cluster is set up", async || node.session_keys()).await;
         let name = ACME.into();
         let allowed_regions = vec![node.region.id];
         let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 1, draft: draft() };
         node.propose_control(&create).await.unwrap();
         let tenant = node.control().tenant(ACME).unwrap().id;
-        let account = account("ann", tenant, &[Role::Agent]);
+        let account = new_account("ann", tenant, &[Role::Agent]);
         node.propose_control(&ControlCommand::CreateUser { account, draft: draft() }).await.unwrap();
-        let who = fixture.log_in("ann").await;
-        let shop = Self { node, topics: Arc::clone(&fixture.topics), tenant, who, _fixture: fixture };
-        shop.create(PEOPLE).await;
-        shop
+        let requester = fixture.log_in("ann").await;
+        let table_fixture = Self { node, topics: Arc::clone(&fixture.topics), tenant, requester, _fixture: fixture };
+        table_fixture.create_table(PEOPLE).await;
+        table_fixture
     }
 
-    fn people(&self) -> Table {
+    fn people_table(&self) -> Table {
         self.node.control().tenants[&self.tenant].table(PEOPLE).unwrap().clone()
     }
 
-    /// Carries out a command about a table, and waits until the indexes of `people` are ready.
-    async fn control(&self, command: ControlCommand) {
-        let done = self.node.propose_control(&command).await.unwrap();
-        assert!(matches!(done, ControlOutcome::Table(_)), "{done:?}");
+    /// Carries out a command about a table, and waits until the indexes of `people_table` are ready.
+    async fn apply_table_command(&self, command: ControlCommand) {
+        let outcome = self.node.propose_control(&command).await.unwrap();
+        assert!(matches!(outcome, ControlOutcome::Table(_)), "{outcome:?}");
         let Some(table) = self.node.control().tenants[&self.tenant].table(PEOPLE).map(|table| table.id) else { return };
         let details = self.node.control().details(self.tenant, table).unwrap();
-        until("the indexes are ready", async || {
-            let derived = self.node.tenant_group(self.tenant).machine.table_state(self.tenant, table).unwrap();
-            let ready = derived.indexes.iter().filter(|state| state.phase == IndexPhase::Ready);
+        wait_for("the indexes are ready", async || {
+            let table_state = self.node.tenant_group(self.tenant).machine.table_state(self.tenant, table).unwrap();
+            let ready = table_state.indexes.iter().filter(|state| state.phase == IndexPhase::Ready);
             let is_built = |index: &Index| ready.clone().any(|state| state.index == *index);
-            (details.indexes.iter().all(is_built) && derived.history_days == details.history_days).then_some(())
+            (details.indexes.iter().all(is_built) && table_state.history_days == details.history_days).then_some(())
         })
         .await;
     }
 
     /// Creates a table with the fields `name`, `city` and `age`, an index on `city`, and earlier versions.
-    pub(super) async fn create(&self, name: &str) {
+    pub(super) async fn create_table(&self, name: &str) {
         let age = TableChange::AddField("age".into(), FieldKind::Int, MergeRule::Lww);
-        let index = TableChange::AddIndex(names(&["city"]));
+        let index = TableChange::AddIndex(strings(&["city"]));
         let history = TableChange::SetHistory(1);
         let changes = vec![text_field("name"), text_field("city"), age, index, history];
-        self.control(ControlCommand::CreateTableFromChanges {
+        self.apply_table_command(ControlCommand::CreateTableFromChanges {
             tenant: self.tenant,
             name: name.into(),
             changes,
@@ -92,16 +93,21 @@ impl Shop {
         .await;
     }
 
-    pub(super) async fn change(&self, changes: Vec<TableChange>) {
+    pub(super) async fn change_table(&self, changes: Vec<TableChange>) {
         let tenant = self.tenant;
-        let Table { id: table, version, .. } = self.people();
-        self.control(ControlCommand::ChangeTable { tenant, table, version, changes, draft: draft() }).await;
+        let Table { id: table, version, .. } = self.people_table();
+        self.apply_table_command(ControlCommand::ChangeTable { tenant, table, version, changes, draft: draft() }).await;
     }
 
-    /// Drops `people`, and creates another table of that name.
-    pub(super) async fn replace(&self) {
-        self.control(ControlCommand::DropTable { tenant: self.tenant, table: self.people().id, draft: draft() }).await;
-        self.create(PEOPLE).await;
+    /// Drops `people_table`, and creates another table of that name.
+    pub(super) async fn recreate_table(&self) {
+        self.apply_table_command(ControlCommand::DropTable {
+            tenant: self.tenant,
+            table: self.people_table().id,
+            draft: draft(),
+        })
+        .await;
+        self.create_table(PEOPLE).await;
     }
 
     /// Makes the same change to some records in one transaction, and returns the consistency token.
@@ -121,7 +127,7 @@ impl Shop {
         };
         let operations = keys.iter().map(operation).collect();
         let options = WriteOptions { token, ..Default::default() };
-        Ok(self.topics.records.transact(&self.who, ACME, operations, &options).await?.token)
+        Ok(self.topics.records.transact(&self.requester, ACME, operations, &options).await?.token)
     }
 
     pub(super) async fn put(&self, table: &str, key: &str, fields: Value) -> String {
@@ -130,14 +136,14 @@ impl Shop {
             .unwrap()
     }
 
-    /// Requests the changes of `people`.
+    /// Requests the changes of `people_table`.
     pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> ApiResult<ReadResponse<ChangeList>> {
         let follow = FeedOptions { wait: Duration::from_secs(wait_s), limit: 100, ..FeedOptions::default() };
         let options = ReadOptions { token: token.map(str::to_owned), ..ReadOptions::default() };
-        self.topics.records.get_changes(&self.who, ACME, PEOPLE, &follow, &options).await
+        self.topics.records.get_changes(&self.requester, ACME, PEOPLE, &follow, &options).await
     }
 
-    pub(super) async fn position(&self) -> String {
+    pub(super) async fn feed_position(&self) -> String {
         self.follow(None, 0).await.unwrap().token
     }
 }
