@@ -1,7 +1,7 @@
 //! Answers, and the result of one attempt at one node.
 
 use crate::error::{Error, Problem};
-use crate::request::{Request, WITHIN};
+use crate::request::{DEFAULT_TIMEOUT, Request};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use serde::de::DeserializeOwned;
@@ -35,9 +35,9 @@ impl Answer {
     }
 
     /// Returns the answer, or the reason of a refusal.
-    pub(crate) fn accepted(self) -> Result<Self, Error> {
+    pub(crate) fn error_for_status(self) -> Result<Self, Error> {
         let is_refused = self.status.is_client_error() || self.status.is_server_error();
-        if is_refused { Err(Error::Refused(Box::new(Problem::read(&self)))) } else { Ok(self) }
+        if is_refused { Err(Error::Refused(Box::new(Problem::from_answer(&self)))) } else { Ok(self) }
     }
 }
 
@@ -64,7 +64,7 @@ impl Request {
     /// # Errors
     /// The reason why there is no answer. A refusal is an answer.
     pub async fn attempt(&self, http: &reqwest::Client, node: &str) -> Result<Answer, Failure> {
-        self.attempt_within(http, node, self.within.unwrap_or(WITHIN)).await
+        self.attempt_within(http, node, self.timeout.unwrap_or(DEFAULT_TIMEOUT)).await
     }
 
     pub(crate) async fn attempt_within(
@@ -73,32 +73,32 @@ impl Request {
         node: &str,
         limit: Duration,
     ) -> Result<Answer, Failure> {
-        if let Some(fault) = &self.fault {
-            return Err(Failure::NotSent { why: fault.clone(), is_untrusted: false });
+        if let Some(reason) = &self.error {
+            return Err(Failure::NotSent { why: reason.clone(), is_untrusted: false });
         }
         let url = format!("{node}{}", self.path);
-        let began = tokio::time::Instant::now();
-        let left = || limit.saturating_sub(began.elapsed());
+        let start = tokio::time::Instant::now();
+        let remaining = || limit.saturating_sub(start.elapsed());
         let send = || {
-            let request = http.request(self.method.clone(), &url).headers(self.headers.clone()).timeout(left());
+            let request = http.request(self.method.clone(), &url).headers(self.headers.clone()).timeout(remaining());
             request.body(self.body.clone()).send()
         };
         let mut sent = send().await;
         if let Some(url) = sent.as_ref().err().filter(|error| error.is_connect()).and_then(reqwest::Error::url)
-            && crate::names::arrives_late(url, left()).await
+            && crate::names::wait_for_late_lookup(url, remaining()).await
         {
             sent = send().await;
         }
-        let answer = sent.map_err(|error| failure(&error))?;
+        let answer = sent.map_err(|error| classify_failure(&error))?;
         let status = answer.status();
         let headers = answer.headers().clone();
-        let body = answer.bytes().await.map_err(|error| Failure::Lost(innermost(&error).to_string()))?;
+        let body = answer.bytes().await.map_err(|error| Failure::Lost(root_cause(&error).to_string()))?;
         Ok(Answer { status, headers, body })
     }
 }
 
-fn failure(error: &reqwest::Error) -> Failure {
-    let cause = innermost(error);
+fn classify_failure(error: &reqwest::Error) -> Failure {
+    let cause = root_cause(error);
     if !error.is_connect() && !error.is_builder() {
         return Failure::Lost(if error.is_timeout() { "no response in time".into() } else { cause.to_string() });
     }
@@ -107,12 +107,12 @@ fn failure(error: &reqwest::Error) -> Failure {
 }
 
 /// Returns the innermost cause, because the outer ones are always the same.
-fn innermost<'a>(error: &'a (dyn Cause + 'static)) -> &'a (dyn Cause + 'static) {
+fn root_cause<'a>(error: &'a (dyn Cause + 'static)) -> &'a (dyn Cause + 'static) {
     let mut cause = error;
     loop {
         // `io::Error::source` skips the error that it wraps, so that one is taken with `get_ref`.
-        let held = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        cause = match held.map(|held| held as &(dyn Cause + 'static)).or_else(|| cause.source()) {
+        let wrapped = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        cause = match wrapped.map(|wrapped| wrapped as &(dyn Cause + 'static)).or_else(|| cause.source()) {
             Some(inner) => inner,
             None => return cause,
         };
@@ -121,7 +121,7 @@ fn innermost<'a>(error: &'a (dyn Cause + 'static)) -> &'a (dyn Cause + 'static) 
 
 impl Problem {
     /// Reads a refusal. An answer without a problem document gives one without details.
-    pub(crate) fn read(answer: &Answer) -> Self {
+    pub(crate) fn from_answer(answer: &Answer) -> Self {
         let problem: Self = serde_json::from_slice(&answer.body).unwrap_or_default();
         Self { status: answer.status, ..problem }
     }

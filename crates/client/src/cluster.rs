@@ -1,13 +1,13 @@
 //! Sends requests to a cluster: to one node after the other until one responds, and never twice if that could do harm.
 
 use crate::answer::{Answer, Failure};
-use crate::connect::{addresses, connections};
+use crate::connect::{build_http_client, parse_addresses};
 use crate::discover::Connections;
 use crate::error::{Error, Kind, Problem};
-use crate::kinds::Known;
-use crate::nodes::Nodes;
+use crate::kinds::KindsCache;
+use crate::nodes::NodePool;
 use crate::position::advance;
-use crate::request::{Request, WITHIN};
+use crate::request::{DEFAULT_TIMEOUT, Request};
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,14 +17,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The shortest time limit of an attempt.
-const ATTEMPT_MIN: Duration = Duration::from_millis(500);
+const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The time that a node may need to refuse a write, because it first looks for the region that can carry it out.
-const REFUSAL: Duration = Duration::from_secs(3);
+const WRITE_REFUSAL_TIME_MAX: Duration = Duration::from_secs(3);
 /// The time limit of the check whether another region has a write.
-const INQUIRY_WITHIN: Duration = Duration::from_secs(2);
+const REPLAY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The backoff after all nodes were tried. It doubles with each round, up to the limit.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_millis(800);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_millis(800);
 
 /// Access to a cluster.
 ///
@@ -32,32 +32,32 @@ const PAUSE_MAX: Duration = Duration::from_millis(800);
 #[derive(Clone, Debug)]
 pub struct Cluster {
     connections: Arc<Connections>,
-    nodes: Arc<Nodes>,
-    discovers: bool,
+    nodes: Arc<NodePool>,
+    is_discovering: bool,
     token: Option<Arc<str>>,
-    within: Duration,
-    is_patient: bool,
-    seen: Arc<Mutex<Option<String>>>,
+    timeout: Duration,
+    retries_until_timeout: bool,
+    position: Arc<Mutex<Option<String>>>,
     pub(crate) is_typed: bool,
     pub(crate) dialect: Option<Arc<str>>,
-    pub(crate) kinds: Arc<Known>,
+    pub(crate) kinds_cache: Arc<KindsCache>,
 }
 
 /// The outcome of a request's attempts so far.
 #[derive(Default)]
-struct Course {
+struct RetryState {
     /// The region that may have carried the request out. No other one may know of it yet.
-    tied_to: Option<usize>,
-    refusal: Option<Answer>,
+    pinned_region: Option<usize>,
+    last_refusal: Option<Answer>,
     /// The refusal of a region that does not have the tenant. It is the result only if no other node has answered.
-    elsewhere: Option<Answer>,
-    why: String,
+    wrong_region_refusal: Option<Answer>,
+    last_error: String,
 }
 
 /// The next step after an attempt.
-enum Next {
+enum NextStep {
     Done(Answer),
-    Another,
+    Retry,
 }
 
 impl Cluster {
@@ -67,7 +67,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Settings`] if an address or the file cannot be used.
     pub fn new(nodes: &str, ca: Option<&Path>) -> Result<Self, Error> {
-        Self::with(Connections::new(connections(ca, &[])?, Some(ca.map(Path::to_owned))), nodes)
+        Self::from_connections(Connections::new(build_http_client(ca, &[])?, Some(ca.map(Path::to_owned))), nodes)
     }
 
     /// Creates access over connections with settings of your own, such as a proxy.
@@ -75,23 +75,23 @@ impl Cluster {
     /// # Errors
     /// [`Error::Settings`] if an address cannot be used.
     pub fn over(http: reqwest::Client, nodes: &str) -> Result<Self, Error> {
-        Self::with(Connections::new(http, None), nodes)
+        Self::from_connections(Connections::new(http, None), nodes)
     }
 
-    fn with(connections: Connections, nodes: &str) -> Result<Self, Error> {
+    fn from_connections(connections: Connections, nodes: &str) -> Result<Self, Error> {
         let connections = Arc::new(connections);
-        let nodes = Arc::new(Nodes::new(addresses(nodes)?));
+        let nodes = Arc::new(NodePool::new(parse_addresses(nodes)?));
         Ok(Self {
             connections,
             nodes,
-            discovers: true,
+            is_discovering: true,
             token: None,
-            within: WITHIN,
-            is_patient: true,
-            seen: Arc::default(),
+            timeout: DEFAULT_TIMEOUT,
+            retries_until_timeout: true,
+            position: Arc::default(),
             is_typed: false,
             dialect: None,
-            kinds: Arc::default(),
+            kinds_cache: Arc::default(),
         })
     }
 
@@ -100,38 +100,38 @@ impl Cluster {
     /// # Errors
     /// [`Error::Settings`] if an address cannot be used.
     pub fn at(&self, nodes: &str) -> Result<Self, Error> {
-        Ok(Self { nodes: Arc::new(Nodes::new(addresses(nodes)?)), ..self.copy() })
+        Ok(Self { nodes: Arc::new(NodePool::new(parse_addresses(nodes)?)), ..self.copy() })
     }
 
     /// Returns access with a position of its own.
     #[must_use]
     pub fn copy(&self) -> Self {
-        Self { seen: Arc::new(Mutex::new(self.seen())), ..self.clone() }
+        Self { position: Arc::new(Mutex::new(self.seen())), ..self.clone() }
     }
 
     /// Returns access with the session of this token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
-        Self { token: Some(token.into()), seen: Arc::default(), kinds: Arc::default(), ..self.clone() }
+        Self { token: Some(token.into()), position: Arc::default(), kinds_cache: Arc::default(), ..self.clone() }
     }
 
     /// Returns access with another time limit of requests; it is 10 seconds at first.
     #[must_use]
     pub fn within(&self, limit: Duration) -> Self {
-        Self { within: limit, ..self.clone() }
+        Self { timeout: limit, ..self.clone() }
     }
 
     /// Returns access that tries again until the time is over, as at first, or asks each node once at most.
     #[must_use]
     pub fn patient(&self, is_patient: bool) -> Self {
-        Self { is_patient, ..self.clone() }
+        Self { retries_until_timeout: is_patient, ..self.clone() }
     }
 
     /// Returns access that also uses the nodes that the cluster names, as at first, or only those that it was given.
     /// Turn it off behind a load balancer.
     #[must_use]
     pub fn discovering(&self, discovers: bool) -> Self {
-        Self { discovers, ..self.clone() }
+        Self { is_discovering: discovers, ..self.clone() }
     }
 
     /// Returns access whose records and rows suit the usual types: a time is a text in RFC 3339, as `jiff` and `chrono`
@@ -170,13 +170,13 @@ impl Cluster {
 
     /// Returns the position of this client in the changes of its tenant: it has seen everything before.
     pub fn seen(&self) -> Option<String> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.position.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Forgets what this client has seen. A lost region may have taken changes with it that no other region has: requests
     /// are then refused with [`Kind::Behind`] until it is back, or until the client goes on without them.
     pub fn forget(&self) {
-        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.position.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Sends a request to any path of the API.
@@ -189,7 +189,7 @@ impl Cluster {
 
     /// Like [`Cluster::send`], but asks this node first, and replaces it by the one that has answered.
     pub(crate) async fn send_to(&self, node: &mut Option<String>, request: Request) -> Result<Answer, Error> {
-        let mut request = request.keyed();
+        let mut request = request.with_idempotency_key();
         if let Some(token) = &self.token {
             request = request.bearer(token);
         }
@@ -197,151 +197,155 @@ impl Cluster {
         if let Some(seen) = seen {
             request = request.header("holdfast-session", &seen);
         }
-        if let Some(fault) = request.fault {
-            return Err(Error::Settings(fault));
+        if let Some(reason) = request.error {
+            return Err(Error::Settings(reason));
         }
-        let answer = self.deliver(node, &request).await?;
+        let answer = self.send_with_retries(node, &request).await?;
         if let Some(token) = answer.header("holdfast-session") {
-            let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seen = self.position.lock().unwrap_or_else(PoisonError::into_inner);
             *seen = Some(advance(seen.as_deref().unwrap_or_default(), token));
         }
         if answer.status == StatusCode::ACCEPTED {
             warn_if_unconfirmed(&answer.json().unwrap_or_default());
         }
-        answer.accepted()
+        answer.error_for_status()
     }
 
     /// Tries one node after the other, until one answers or the time is over.
-    async fn deliver(&self, first: &mut Option<String>, request: &Request) -> Result<Answer, Error> {
-        let until = Instant::now() + request.within.unwrap_or(self.within);
-        let mut course = Course::default();
-        let mut pause = PAUSE;
+    async fn send_with_retries(&self, preferred: &mut Option<String>, request: &Request) -> Result<Answer, Error> {
+        let deadline = Instant::now() + request.timeout.unwrap_or(self.timeout);
+        let mut state = RetryState::default();
+        let mut backoff = BACKOFF_MIN;
         let mut behind_since: Option<Instant> = None;
         loop {
-            let mut is_distrusted = true;
-            let mut asked = Vec::new();
-            let mut chosen = first.clone().and_then(|node| Some((self.nodes.region_of(&node)?, node)));
+            let mut are_all_untrusted = true;
+            let mut tried = Vec::new();
+            let mut chosen = preferred.clone().and_then(|node| Some((self.nodes.region_of(&node)?, node)));
             // The order is read anew each time, because an answer may lead to other nodes.
-            while let Some((region, node)) = chosen.take().or_else(|| self.nodes.next(&asked)) {
-                asked.push((region, node.clone()));
-                if Instant::now() >= until {
+            while let Some((region, node)) = chosen.take().or_else(|| self.nodes.next_untried(&tried)) {
+                tried.push((region, node.clone()));
+                if Instant::now() >= deadline {
                     continue;
                 }
-                if course.tied_to.is_some_and(|tied| tied != region) {
+                if state.pinned_region.is_some_and(|pinned| pinned != region) {
                     if !self.has_write(&node, request).await {
                         continue;
                     }
-                    course.tied_to = Some(region);
+                    state.pinned_region = Some(region);
                 }
                 // The write is known to have changed nothing. An attempt that is cut off by the deadline would make its
                 // outcome unknown.
-                if !request.is_read() && course.is_refused() && Instant::now() + REFUSAL > until {
-                    return course.end();
+                if !request.is_read() && state.is_refused() && Instant::now() + WRITE_REFUSAL_TIME_MAX > deadline {
+                    return state.into_result();
                 }
                 let http = self.connections.http();
-                let result = request.attempt_within(&http, &node, self.share(request, until)).await;
-                is_distrusted &= matches!(result, Err(Failure::NotSent { is_untrusted: true, .. }));
-                if let (Ok(answer), Some(token), true) = (&result, &self.token, self.discovers)
-                    && self.connections.follow(&self.nodes, (region, node.as_str()), token, answer).await
+                let result = request.attempt_within(&http, &node, self.attempt_timeout(request, deadline)).await;
+                are_all_untrusted &= matches!(result, Err(Failure::NotSent { is_untrusted: true, .. }));
+                if let (Ok(answer), Some(token), true) = (&result, &self.token, self.is_discovering)
+                    && self.connections.refresh_nodes(&self.nodes, (region, node.as_str()), token, answer).await
                 {
-                    course.elsewhere = Some(answer.clone());
+                    state.wrong_region_refusal = Some(answer.clone());
                     continue;
                 }
-                if let Next::Done(answer) = course.judge(request, region, &node, result)? {
-                    let leader = answer.header("holdfast-leader").filter(|_| self.discovers);
-                    self.nodes.answered(region, &node, leader, &asked);
-                    *first = Some(node);
+                if let NextStep::Done(answer) = state.record_attempt(request, region, &node, result)? {
+                    let leader = answer.header("holdfast-leader").filter(|_| self.is_discovering);
+                    self.nodes.record_success(region, &node, leader, &tried);
+                    *preferred = Some(node);
                     return Ok(answer);
                 }
             }
             // A consumer of changes waits long for a node, but not for changes that are lost with their region.
-            let is_behind = course.refusal.as_ref().is_some_and(|refusal| refusal.status.as_u16() == 425);
+            let is_behind = state.last_refusal.as_ref().is_some_and(|refusal| refusal.status.as_u16() == 425);
             behind_since = is_behind.then(|| behind_since.unwrap_or_else(Instant::now));
-            let is_over = Instant::now() + pause.max(course.wait()) >= until
-                || behind_since.is_some_and(|since| since.elapsed() >= self.within);
-            if is_over || is_distrusted || !self.is_patient {
-                return course.end();
+            let is_over = Instant::now() + backoff.max(state.retry_after()) >= deadline
+                || behind_since.is_some_and(|since| since.elapsed() >= self.timeout);
+            if is_over || are_all_untrusted || !self.retries_until_timeout {
+                return state.into_result();
             }
-            tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(PAUSE_MAX);
+            tokio::time::sleep(backoff).await;
+            backoff = (2 * backoff).min(BACKOFF_MAX);
         }
     }
 
     /// Returns whether a write has replicated to the region of this node, which then does not repeat it.
     async fn has_write(&self, node: &str, write: &Request) -> bool {
-        let Some(inquiry) = write.inquiry() else { return false };
+        let Some(check) = write.replay_check() else { return false };
         let http = self.connections.http();
-        let result = inquiry.attempt_within(&http, node, INQUIRY_WITHIN).await;
+        let result = check.attempt_within(&http, node, REPLAY_CHECK_TIMEOUT).await;
         result.is_ok_and(|answer| answer.header("idempotency-replayed").is_some())
     }
 
     /// Returns the time limit of an attempt: half of the time that is left, if another node could answer in the rest.
-    fn share(&self, request: &Request, until: Instant) -> Duration {
-        let left = until - Instant::now();
-        let may_repeat = request.is_read() || request.is_keyed();
-        match request.attempt {
-            Some(attempt) => attempt.min(left),
+    fn attempt_timeout(&self, request: &Request, deadline: Instant) -> Duration {
+        let remaining = deadline - Instant::now();
+        let may_repeat = request.is_read() || request.has_idempotency_key();
+        match request.attempt_timeout {
+            Some(attempt) => attempt.min(remaining),
             None if may_repeat && self.nodes.count() > 1 => {
-                let least = if request.is_read() { ATTEMPT_MIN } else { REFUSAL.min(left).max(ATTEMPT_MIN) };
-                (left / 2).max(least)
+                let timeout_min = if request.is_read() {
+                    ATTEMPT_TIMEOUT_MIN
+                } else {
+                    WRITE_REFUSAL_TIME_MAX.min(remaining).max(ATTEMPT_TIMEOUT_MIN)
+                };
+                (remaining / 2).max(timeout_min)
             }
-            None => left,
+            None => remaining,
         }
     }
 }
 
-impl Course {
+impl RetryState {
     /// Records the result of an attempt, and decides whether to retry.
-    fn judge(
+    fn record_attempt(
         &mut self,
         request: &Request,
         region: usize,
         node: &str,
         result: Result<Answer, Failure>,
-    ) -> Result<Next, Error> {
-        let may_be_done = match result {
-            Ok(answer) if !is_passing(answer.status) => return Ok(Next::Done(answer)),
+    ) -> Result<NextStep, Error> {
+        let is_uncertain = match result {
+            Ok(answer) if !is_retryable(answer.status) => return Ok(NextStep::Done(answer)),
             Ok(answer) => {
-                let problem = Problem::read(&answer);
-                self.why = format!("{node}: {problem}");
-                self.refusal = Some(answer);
-                may_be_done(&problem)
+                let problem = Problem::from_answer(&answer);
+                self.last_error = format!("{node}: {problem}");
+                self.last_refusal = Some(answer);
+                may_have_taken_effect(&problem)
             }
             Err(Failure::NotSent { why, .. }) => {
-                self.why = format!("{node} cannot be reached: {why}");
+                self.last_error = format!("{node} cannot be reached: {why}");
                 false
             }
             Err(Failure::Lost(why)) => {
-                self.why = format!("{node} does not respond: {why}");
+                self.last_error = format!("{node} does not respond: {why}");
                 true
             }
         };
-        if may_be_done && !request.is_read() {
-            if !request.is_keyed() {
-                return Err(Error::OutcomeUnknown(std::mem::take(&mut self.why)));
+        if is_uncertain && !request.is_read() {
+            if !request.has_idempotency_key() {
+                return Err(Error::OutcomeUnknown(std::mem::take(&mut self.last_error)));
             }
-            self.tied_to = Some(region);
+            self.pinned_region = Some(region);
         }
-        Ok(Next::Another)
+        Ok(NextStep::Retry)
     }
 
     /// Whether the write was refused, and no node can have carried it out.
     fn is_refused(&self) -> bool {
-        self.refusal.is_some() && self.tied_to.is_none()
+        self.last_refusal.is_some() && self.pinned_region.is_none()
     }
 
     /// Returns the time that the cluster asks to wait before it can answer.
-    fn wait(&self) -> Duration {
-        let header = self.refusal.as_ref().and_then(|answer| answer.header("retry-after")?.parse().ok());
+    fn retry_after(&self) -> Duration {
+        let header = self.last_refusal.as_ref().and_then(|answer| answer.header("retry-after")?.parse().ok());
         Duration::from_secs(header.unwrap_or_default())
     }
 
     /// Returns the result after the last attempt.
-    fn end(self) -> Result<Answer, Error> {
-        match (self.tied_to, self.refusal.or(self.elsewhere)) {
-            (Some(_), _) => Err(Error::OutcomeUnknown(self.why)),
+    fn into_result(self) -> Result<Answer, Error> {
+        match (self.pinned_region, self.last_refusal.or(self.wrong_region_refusal)) {
+            (Some(_), _) => Err(Error::OutcomeUnknown(self.last_error)),
             (None, Some(refusal)) => Ok(refusal),
-            (None, None) => Err(Error::Unavailable(self.why)),
+            (None, None) => Err(Error::Unavailable(self.last_error)),
         }
     }
 }
@@ -357,12 +361,12 @@ fn warn_if_unconfirmed(body: &Value) {
 }
 
 /// Returns whether a retry may succeed, at another node or later at the same one.
-fn is_passing(status: StatusCode) -> bool {
+fn is_retryable(status: StatusCode) -> bool {
     matches!(status.as_u16(), 425 | 429 | 500 | 502 | 503 | 504)
 }
 
 /// Returns whether a write with this answer may have been carried out.
-fn may_be_done(problem: &Problem) -> bool {
+fn may_have_taken_effect(problem: &Problem) -> bool {
     match problem.kind {
         Kind::Timeout | Kind::Internal => true,
         // Something between this client and the cluster lost the answer.
@@ -381,8 +385,8 @@ fn may_be_done(problem: &Problem) -> bool {
 /// [`Error::Settings`] if `HOLDFAST_API` is not set, or something cannot be used.
 #[allow(clippy::disallowed_methods, reason = "it exists to read the environment")]
 pub fn connect() -> Result<Cluster, Error> {
-    let named = std::env::var("HOLDFAST_API").map_err(|_| Error::Settings("HOLDFAST_API is not set".into()))?;
-    let cluster = Cluster::new(&named, std::env::var_os("HOLDFAST_CA").as_deref().map(Path::new))?;
+    let nodes = std::env::var("HOLDFAST_API").map_err(|_| Error::Settings("HOLDFAST_API is not set".into()))?;
+    let cluster = Cluster::new(&nodes, std::env::var_os("HOLDFAST_CA").as_deref().map(Path::new))?;
     let cluster = cluster.discovering(std::env::var_os("HOLDFAST_DISCOVER").is_none_or(|value| value != "no"));
     Ok(match std::env::var("HOLDFAST_TOKEN") {
         Ok(token) => cluster.with_token(&token),
@@ -396,58 +400,74 @@ mod tests {
     use bytes::Bytes;
     use http::HeaderMap;
 
-    fn answer(status: u16, kind: &str) -> Result<Answer, Failure> {
+    fn problem_answer(status: u16, kind: &str) -> Result<Answer, Failure> {
         let body = Bytes::from(json!({"type": format!("https://holdfast.dev/problems/{kind}")}).to_string());
         Ok(Answer { status: StatusCode::from_u16(status).unwrap(), headers: HeaderMap::new(), body })
     }
 
-    fn refused() -> Result<Answer, Failure> {
+    fn connection_refused() -> Result<Answer, Failure> {
         Err(Failure::NotSent { why: "refused".into(), is_untrusted: false })
     }
 
     /// Returns the region to which a request is pinned after an attempt in region 1; an error ends it.
-    fn tied(request: &Request, result: Result<Answer, Failure>) -> Result<Option<usize>, Error> {
-        let mut course = Course::default();
-        course.judge(request, 1, "node", result)?;
-        Ok(course.tied_to)
+    fn pinned_region_after(request: &Request, result: Result<Answer, Failure>) -> Result<Option<usize>, Error> {
+        let mut state = RetryState::default();
+        state.record_attempt(request, 1, "node", result)?;
+        Ok(state.pinned_region)
     }
 
     #[test]
-    fn a_write_that_may_be_done_is_repeated_in_its_region_only_and_without_a_key_never() {
-        let record = Request::new(Method::PATCH, "/v1/tenants/a/tables/t/records/k").keyed();
-        let comment = Request::new(Method::POST, "/v1/incidents/7/comments").keyed();
+    fn uncertain_write_retries_only_keyed_in_region() {
+        let record = Request::new(Method::PATCH, "/v1/tenants/a/tables/t/records/k").with_idempotency_key();
+        let comment = Request::new(Method::POST, "/v1/incidents/7/comments").with_idempotency_key();
         let lost = || Err(Failure::Lost("reset".into()));
-        for done in [lost(), answer(503, "timeout"), answer(500, "internal"), answer(504, "")] {
-            assert_eq!(tied(&record, done.clone()).unwrap(), Some(1), "{done:?}");
-            assert!(matches!(tied(&comment, done.clone()), Err(Error::OutcomeUnknown(_))), "{done:?}");
-            assert_eq!(tied(&Request::get("/v1/me"), done).unwrap(), None);
+        for uncertain in
+            [lost(), problem_answer(503, "timeout"), problem_answer(500, "internal"), problem_answer(504, "")]
+        {
+            assert_eq!(pinned_region_after(&record, uncertain.clone()).unwrap(), Some(1), "{uncertain:?}");
+            assert!(
+                matches!(pinned_region_after(&comment, uncertain.clone()), Err(Error::OutcomeUnknown(_))),
+                "{uncertain:?}"
+            );
+            assert_eq!(pinned_region_after(&Request::get("/v1/me"), uncertain).unwrap(), None);
         }
-        for nothing in [refused(), answer(503, "no-quorum"), answer(429, "too-many-requests"), answer(425, "behind")] {
-            assert_eq!(tied(&record, nothing.clone()).unwrap(), None, "{nothing:?}");
-            assert_eq!(tied(&comment, nothing.clone()).unwrap(), None, "{nothing:?}");
+        for harmless in [
+            connection_refused(),
+            problem_answer(503, "no-quorum"),
+            problem_answer(429, "too-many-requests"),
+            problem_answer(425, "behind"),
+        ] {
+            assert_eq!(pinned_region_after(&record, harmless.clone()).unwrap(), None, "{harmless:?}");
+            assert_eq!(pinned_region_after(&comment, harmless.clone()).unwrap(), None, "{harmless:?}");
         }
     }
 
     #[test]
-    fn a_request_that_waits_for_approval_is_not_repeated() {
-        let request = Request::new(Method::POST, "/v1/programs").keyed();
-        let next = Course::default().judge(&request, 0, "node", answer(403, "approval-required"));
-        let Ok(Next::Done(refusal)) = next else { panic!("the request was retried") };
-        assert_eq!(refusal.accepted().unwrap_err().kind(), Some(Kind::ApprovalRequired));
+    fn approval_required_is_not_retried() {
+        let request = Request::new(Method::POST, "/v1/programs").with_idempotency_key();
+        let next = RetryState::default().record_attempt(&request, 0, "node", problem_answer(403, "approval-required"));
+        let Ok(NextStep::Done(refusal)) = next else { panic!("the request was retried") };
+        assert_eq!(refusal.error_for_status().unwrap_err().kind(), Some(Kind::ApprovalRequired));
     }
 
     #[test]
-    fn the_end_says_whether_something_may_have_changed() {
-        let record = Request::new(Method::PUT, "/v1/tenants/a/tables/t/records/k").keyed();
-        let end = |results: Vec<Result<Answer, Failure>>| {
-            let mut course = Course::default();
+    fn final_error_distinguishes_unknown_outcome() {
+        let record = Request::new(Method::PUT, "/v1/tenants/a/tables/t/records/k").with_idempotency_key();
+        let final_result = |results: Vec<Result<Answer, Failure>>| {
+            let mut state = RetryState::default();
             for result in results {
-                course.judge(&record, 0, "node", result).unwrap();
+                state.record_attempt(&record, 0, "node", result).unwrap();
             }
-            course.end().and_then(Answer::accepted)
+            state.into_result().and_then(Answer::error_for_status)
         };
-        assert!(matches!(end(vec![refused()]), Err(Error::Unavailable(_))));
-        assert_eq!(end(vec![answer(503, "no-quorum"), refused()]).unwrap_err().kind(), Some(Kind::NoQuorum));
-        assert!(matches!(end(vec![answer(503, "timeout"), refused()]), Err(Error::OutcomeUnknown(_))));
+        assert!(matches!(final_result(vec![connection_refused()]), Err(Error::Unavailable(_))));
+        assert_eq!(
+            final_result(vec![problem_answer(503, "no-quorum"), connection_refused()]).unwrap_err().kind(),
+            Some(Kind::NoQuorum)
+        );
+        assert!(matches!(
+            final_result(vec![problem_answer(503, "timeout"), connection_refused()]),
+            Err(Error::OutcomeUnknown(_))
+        ));
     }
 }

@@ -1,9 +1,9 @@
 //! Discovers the current nodes of the cluster, and the authorities of their certificates.
 
 use crate::answer::Answer;
-use crate::connect::connections;
+use crate::connect::build_http_client;
 use crate::error::{Kind, Problem};
-use crate::nodes::{NodeList, Nodes};
+use crate::nodes::{NodeList, NodePool};
 use crate::request::Request;
 use http::StatusCode;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The time limit of a request for the list. After a failure, the next answer leads to another one.
-const LIST_WITHIN: Duration = Duration::from_secs(2);
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The connections of a client, which are replaced when the cluster names other authorities.
 #[derive(Debug)]
@@ -34,12 +34,12 @@ impl Connections {
         self.current().0.clone()
     }
 
-    fn trust(&self, listed: &[String], keeps_others: bool) {
+    fn set_authorities(&self, listed: &[String], keeps_others: bool) {
         let mut current = self.current();
         let others = current.1.iter().filter(|known| keeps_others && !listed.contains(known));
         let authorities: Vec<String> = listed.iter().chain(others).cloned().collect();
         if let Some(ca) = self.ca.as_ref().filter(|_| current.1 != authorities)
-            && let Ok(http) = connections(ca.as_deref(), &authorities)
+            && let Ok(http) = build_http_client(ca.as_deref(), &authorities)
         {
             *current = (http, authorities);
         }
@@ -47,10 +47,10 @@ impl Connections {
 
     /// Asks a node for the list if its answer shows another topology, or may mean that the tenant is not in its region.
     /// Returns whether it does mean that.
-    pub(crate) async fn follow(
+    pub(crate) async fn refresh_nodes(
         &self,
-        nodes: &Nodes,
-        (place, node): (usize, &str),
+        nodes: &NodePool,
+        (region, node): (usize, &str),
         token: &str,
         answer: &Answer,
     ) -> bool {
@@ -58,18 +58,19 @@ impl Connections {
             return false;
         };
         // The known list may be that of another tenant's session, and the header may be older than the refusal.
-        let is_forbidden = answer.status == StatusCode::FORBIDDEN && Problem::read(answer).kind == Kind::Forbidden;
+        let is_forbidden =
+            answer.status == StatusCode::FORBIDDEN && Problem::from_answer(answer).kind == Kind::Forbidden;
         if !is_forbidden && (epoch == nodes.epoch() || answer.status == StatusCode::UNAUTHORIZED) {
             return false;
         }
         let request = Request::get("/v1/nodes").bearer(token);
         let http = self.http();
-        let listed = request.attempt_within(&http, node, LIST_WITHIN).await.ok();
-        let Some(list) = listed.and_then(|listed| listed.accepted().ok()?.json::<NodeList>().ok()) else {
+        let listed = request.attempt_within(&http, node, LIST_TIMEOUT).await.ok();
+        let Some(list) = listed.and_then(|listed| listed.error_for_status().ok()?.json::<NodeList>().ok()) else {
             return false;
         };
-        if nodes.learn(place, &list) {
-            self.trust(&list.authorities, nodes.has_gone_back());
+        if nodes.apply_list(region, &list) {
+            self.set_authorities(&list.authorities, nodes.has_epoch_regressed());
         }
         is_forbidden && list.is_elsewhere()
     }

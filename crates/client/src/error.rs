@@ -96,7 +96,7 @@ pub enum Kind {
 #[serde(default)]
 pub struct Problem {
     /// The kind of problem.
-    #[serde(rename = "type", deserialize_with = "kind")]
+    #[serde(rename = "type", deserialize_with = "deserialize_kind")]
     pub kind: Kind,
     /// The status of the answer.
     #[serde(skip)]
@@ -106,7 +106,7 @@ pub struct Problem {
     /// The explanation.
     pub detail: String,
     /// The faults of the request.
-    #[serde(deserialize_with = "violations")]
+    #[serde(deserialize_with = "deserialize_violations")]
     pub violations: Vec<Violation>,
     /// The operation of a transaction that was refused, from 0.
     pub operation: Option<usize>,
@@ -130,13 +130,13 @@ pub struct Violation {
     pub message: String,
 }
 
-fn kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Kind, D::Error> {
+fn deserialize_kind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Kind, D::Error> {
     let uri = String::deserialize(deserializer)?;
     let name = uri.rsplit('/').next().unwrap_or_default();
     Kind::deserialize(serde::de::value::StrDeserializer::<D::Error>::new(name))
 }
 
-fn violations<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Violation>, D::Error> {
+fn deserialize_violations<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Violation>, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
@@ -148,7 +148,7 @@ impl fmt::Display for Problem {
         for text in title.into_iter().chain([&self.detail]).filter(|text| !text.is_empty()) {
             write!(f, " {text}")?;
         }
-        self.violations.iter().try_for_each(|one| write!(f, "; {}: {}", one.at, one.message))
+        self.violations.iter().try_for_each(|violation| write!(f, "; {}: {}", violation.at, violation.message))
     }
 }
 
@@ -159,25 +159,26 @@ mod tests {
     use bytes::Bytes;
     use http::HeaderMap;
 
-    fn read(status: u16, body: &'static str) -> Problem {
+    fn parse_problem(status: u16, body: &'static str) -> Problem {
         let status = StatusCode::from_u16(status).unwrap();
-        Problem::read(&Answer { status, headers: HeaderMap::new(), body: Bytes::from_static(body.as_bytes()) })
+        Problem::from_answer(&Answer { status, headers: HeaderMap::new(), body: Bytes::from_static(body.as_bytes()) })
     }
 
     #[test]
-    fn every_answer_is_a_problem_with_a_text() {
+    fn any_error_body_yields_displayable_problem() {
         let invalid = r#"{"type":"https://holdfast.dev/problems/invalid","title":"Unprocessable Entity","status":422,
             "detail":"the request is not valid","violations":[{"at":"limit","message":"1 to 500"}]}"#;
-        let problem = read(422, invalid);
+        let problem = parse_problem(422, invalid);
         assert_eq!(problem.kind, Kind::Invalid);
         assert_eq!(problem.to_string(), "422 Unprocessable Entity: the request is not valid; limit: 1 to 500");
-        let later = read(409, r#"{"type":"https://holdfast.dev/problems/new","violations":null,"detail":"so"}"#);
-        assert_eq!((later.kind, later.to_string().as_str()), (Kind::Other, "409 Conflict: so"));
-        assert_eq!(read(502, "<html>").to_string(), "502 Bad Gateway:");
+        let unknown_kind =
+            parse_problem(409, r#"{"type":"https://holdfast.dev/problems/new","violations":null,"detail":"so"}"#);
+        assert_eq!((unknown_kind.kind, unknown_kind.to_string().as_str()), (Kind::Other, "409 Conflict: so"));
+        assert_eq!(parse_problem(502, "<html>").to_string(), "502 Bad Gateway:");
     }
 
     #[test]
-    fn every_kind_of_the_document_has_a_name() {
+    fn every_openapi_problem_has_kind() {
         let document = std::fs::read_to_string("../api/openapi.json").unwrap();
         let document: serde_json::Value = serde_json::from_str(&document).unwrap();
         let responses = document["components"]["responses"].as_object().unwrap();

@@ -32,7 +32,7 @@ macro_rules! object {
 #[must_use]
 pub struct Object {
     members: Map<String, Value>,
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 impl Object {
@@ -40,7 +40,7 @@ impl Object {
     pub fn with(mut self, name: &str, value: &impl Serialize) -> Self {
         match to_value(value) {
             Ok(value) => drop(self.members.insert(name.to_owned(), value)),
-            Err(fault) => self.fault = Some(format!("{name}: {fault}")),
+            Err(reason) => self.error = Some(format!("{name}: {reason}")),
         }
         self
     }
@@ -50,7 +50,7 @@ impl Object {
     /// # Errors
     /// The fault of a member.
     pub fn finish(self) -> Result<Value, crate::Error> {
-        self.fault.map_or(Ok(self.members.into()), |fault| Err(crate::Error::Settings(fault)))
+        self.error.map_or(Ok(self.members.into()), |reason| Err(crate::Error::Settings(reason)))
     }
 }
 
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_finite_numbers_and_intended_nulls_are_converted() {
+    fn non_finite_numbers_are_rejected() {
         for number in [1.5, f32::NAN, f32::NEG_INFINITY] {
             let converted = [
                 convert("a", number),

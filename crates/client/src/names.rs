@@ -11,60 +11,62 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The time that a connection waits for a look-up before it uses the last result.
-const PATIENCE: Duration = Duration::from_millis(200);
+const LOOKUP_WAIT: Duration = Duration::from_millis(200);
 /// The time that a request waits for the first result: two unresponsive servers take 10 s.
-const FIRST_PATIENCE: Duration = Duration::from_secs(10);
+const FIRST_LOOKUP_WAIT: Duration = Duration::from_secs(10);
 
 /// One entry for each name that this process has asked for.
-static KNOWN: Mutex<BTreeMap<String, watch::Sender<Entry>>> = Mutex::new(BTreeMap::new());
+static DNS_CACHE: Mutex<BTreeMap<String, watch::Sender<DnsEntry>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Default)]
-struct Entry {
-    answer: Option<Result<Vec<SocketAddr>, String>>,
+struct DnsEntry {
+    result: Option<Result<Vec<SocketAddr>, String>>,
     is_pending: bool,
 }
 
-impl Entry {
+impl DnsEntry {
     fn has_addresses(&self) -> bool {
-        matches!(self.answer, Some(Ok(_)))
+        matches!(self.result, Some(Ok(_)))
     }
 }
 
 /// A resolver around a blocking look-up.
-pub(crate) struct Names(pub fn(&str) -> io::Result<Vec<SocketAddr>>);
+pub(crate) struct CachingResolver(pub fn(&str) -> io::Result<Vec<SocketAddr>>);
 
-impl Names {
-    pub(crate) fn of_system() -> Arc<Self> {
+impl CachingResolver {
+    pub(crate) fn system() -> Arc<Self> {
         Arc::new(Self(|name| Ok((name, 0).to_socket_addrs()?.collect())))
     }
 }
 
-impl Resolve for Names {
+impl Resolve for CachingResolver {
     fn resolve(&self, name: Name) -> Resolving {
         let look_up = self.0;
         let name = name.as_str().to_owned();
-        let entry = KNOWN.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
+        let entry = DNS_CACHE.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
         let mut changes = entry.subscribe();
-        if entry.send_if_modified(|one| !std::mem::replace(&mut one.is_pending, true)) {
+        if entry.send_if_modified(|state| !std::mem::replace(&mut state.is_pending, true)) {
             #[allow(clippy::disallowed_methods, reason = "a runtime that ends would wait for it, or never begin it")]
             std::thread::spawn(move || {
-                let answer = Some(look_up(&name).map_err(|error| error.to_string()));
-                entry.send_replace(Entry { answer, is_pending: false });
+                let result = Some(look_up(&name).map_err(|error| error.to_string()));
+                entry.send_replace(DnsEntry { result, is_pending: false });
             });
         }
         Box::pin(async move {
-            let _ = tokio::time::timeout(PATIENCE, changes.wait_for(|one| !one.is_pending)).await;
-            let answer = changes.wait_for(|one| !one.is_pending || one.has_addresses()).await?.answer.clone();
-            Ok(Box::new(answer.unwrap_or(Ok(Vec::new()))?.into_iter()) as Addrs)
+            let _ = tokio::time::timeout(LOOKUP_WAIT, changes.wait_for(|state| !state.is_pending)).await;
+            let result = changes.wait_for(|state| !state.is_pending || state.has_addresses()).await?.result.clone();
+            Ok(Box::new(result.unwrap_or(Ok(Vec::new()))?.into_iter()) as Addrs)
         })
     }
 }
 
 /// Waits for a look-up that has made a connection to this URL fail. Returns whether another attempt has an address.
-pub(crate) async fn arrives_late(url: &reqwest::Url, limit: Duration) -> bool {
-    let entry = url.host_str().and_then(|name| KNOWN.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned());
+pub(crate) async fn wait_for_late_lookup(url: &reqwest::Url, limit: Duration) -> bool {
+    let entry =
+        url.host_str().and_then(|name| DNS_CACHE.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned());
     let Some(entry) = entry.filter(|entry| !entry.borrow().has_addresses()) else { return false };
-    let _ = tokio::time::timeout(limit.min(FIRST_PATIENCE), entry.subscribe().wait_for(|one| !one.is_pending)).await;
+    let _ =
+        tokio::time::timeout(limit.min(FIRST_LOOKUP_WAIT), entry.subscribe().wait_for(|state| !state.is_pending)).await;
     entry.borrow().has_addresses()
 }
 
@@ -73,19 +75,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_look_up_outlives_its_attempt_and_stands_in_for_a_slow_one() {
-        static TURN: std::sync::Barrier = std::sync::Barrier::new(2);
-        let names = Names(|_| {
-            TURN.wait();
+    async fn slow_lookup_falls_back_to_cached_result() {
+        static BARRIER: std::sync::Barrier = std::sync::Barrier::new(2);
+        let resolver = CachingResolver(|_| {
+            BARRIER.wait();
             Ok(vec!["192.0.2.1:0".parse().unwrap()])
         });
         let name = || "slow.test".parse().unwrap();
         let url = "https://slow.test".parse().unwrap();
-        drop(names.resolve(name()));
-        let release = async { TURN.wait() };
-        assert!(tokio::join!(biased; arrives_late(&url, FIRST_PATIENCE), release).0);
-        assert_eq!(names.resolve(name()).await.unwrap().count(), 1, "while the second look-up waits");
-        assert!(!arrives_late(&url, FIRST_PATIENCE).await, "the name was not the cause");
-        TURN.wait();
+        drop(resolver.resolve(name()));
+        let release = async { BARRIER.wait() };
+        assert!(tokio::join!(biased; wait_for_late_lookup(&url, FIRST_LOOKUP_WAIT), release).0);
+        assert_eq!(resolver.resolve(name()).await.unwrap().count(), 1, "while the second look-up waits");
+        assert!(!wait_for_late_lookup(&url, FIRST_LOOKUP_WAIT).await, "the name was not the cause");
+        BARRIER.wait();
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time after which the nearest region is tried again, if it did not answer.
-const HOME_AFTER: Duration = Duration::from_secs(30);
+const FAILBACK_DELAY: Duration = Duration::from_secs(30);
 
 /// The response to `GET /v1/nodes`.
 #[derive(Debug, Deserialize)]
@@ -36,26 +36,26 @@ struct ListedNode {
 
 /// The addresses of all nodes, shared by all that use them.
 #[derive(Debug)]
-pub(crate) struct Nodes(Mutex<State>);
+pub(crate) struct NodePool(Mutex<PoolState>);
 
 #[derive(Debug)]
-struct State {
+struct PoolState {
     /// The regions, the nearest one first.
-    regions: Vec<Known>,
+    regions: Vec<RegionNodes>,
     /// The index of the region that is tried first, and the time since which it is.
-    first: (usize, Instant),
+    preferred_region: (usize, Instant),
     /// The epoch of the last list.
     epoch: u64,
     /// Whether it is lower than the one before: its node lags, or the cluster was restored.
-    has_gone_back: bool,
+    has_epoch_regressed: bool,
     /// The addresses that any list has had.
-    named: BTreeSet<String>,
+    discovered: BTreeSet<String>,
     /// The leaders that have failed while another node responded. This client may have no route to them.
     avoided: BTreeSet<String>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct RegionNodes {
     /// The name, once the cluster has sent it.
     name: Option<String>,
     /// The nodes in the order in which they are tried.
@@ -64,61 +64,63 @@ struct Known {
     has_left: bool,
 }
 
-impl Nodes {
+impl NodePool {
     pub(crate) fn new(regions: Vec<Vec<String>>) -> Self {
-        let known = |mut nodes: Vec<String>| {
+        let to_region = |mut nodes: Vec<String>| {
             // Clients begin with different nodes, so that these share the work.
             let first = rand::random_range(0..nodes.len().max(1));
             nodes.rotate_left(first);
-            Known { name: None, nodes, has_left: false }
+            RegionNodes { name: None, nodes, has_left: false }
         };
-        let regions = regions.into_iter().map(known).collect();
+        let regions = regions.into_iter().map(to_region).collect();
         let first = (0, Instant::now());
-        Self(Mutex::new(State {
+        Self(Mutex::new(PoolState {
             regions,
-            first,
+            preferred_region: first,
             epoch: 0,
-            has_gone_back: false,
-            named: BTreeSet::new(),
+            has_epoch_regressed: false,
+            discovered: BTreeSet::new(),
             avoided: BTreeSet::new(),
         }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PoolState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the first node that was not tried yet, with the index of its region. Regions that have left come last.
-    pub(crate) fn next(&self, asked: &[(usize, String)]) -> Option<(usize, String)> {
+    pub(crate) fn next_untried(&self, tried: &[(usize, String)]) -> Option<(usize, String)> {
         let mut state = self.state();
-        if state.first.1.elapsed() >= HOME_AFTER {
-            state.first.0 = 0;
+        if state.preferred_region.1.elapsed() >= FAILBACK_DELAY {
+            state.preferred_region.0 = 0;
         }
-        let mut places: Vec<usize> = (0..state.regions.len()).collect();
-        places.sort_by_key(|place| (state.regions[*place].has_left, *place != state.first.0));
-        places.into_iter().find_map(|place| {
-            let is_new = |node: &&String| !asked.iter().any(|(at, url)| *at == place && url == *node);
-            state.regions[place].nodes.iter().find(is_new).map(|node| (place, node.clone()))
+        let mut indexes: Vec<usize> = (0..state.regions.len()).collect();
+        indexes.sort_by_key(|region_index| {
+            (state.regions[*region_index].has_left, *region_index != state.preferred_region.0)
+        });
+        indexes.into_iter().find_map(|region_index| {
+            let is_new = |node: &&String| !tried.iter().any(|(index, url)| *index == region_index && url == *node);
+            state.regions[region_index].nodes.iter().find(is_new).map(|node| (region_index, node.clone()))
         })
     }
 
     /// Returns the index of a node's region.
     pub(crate) fn region_of(&self, node: &str) -> Option<usize> {
-        self.state().regions.iter().position(|region| region.nodes.iter().any(|known| known == node))
+        self.state().regions.iter().position(|region| region.nodes.iter().any(|url| url == node))
     }
 
     /// Makes the node that answered the first choice, or the leader that it has named.
-    pub(crate) fn answered(&self, region: usize, node: &str, leader: Option<&str>, asked: &[(usize, String)]) {
+    pub(crate) fn record_success(&self, region: usize, node: &str, leader: Option<&str>, tried: &[(usize, String)]) {
         let mut state = self.state();
-        state.avoided.extend(asked.iter().map(|(_, url)| url).filter(|url| Some(url.as_str()) == leader).cloned());
+        state.avoided.extend(tried.iter().map(|(_, url)| url).filter(|url| Some(url.as_str()) == leader).cloned());
         state.avoided.remove(node);
         let leader = leader.filter(|url| !state.avoided.contains(*url));
         let nodes = &mut state.regions[region].nodes;
-        let place = |url: &str| nodes.iter().position(|known| known == url);
-        let at = leader.and_then(place).or_else(|| place(node)).unwrap_or(0);
-        nodes.rotate_left(at);
-        if state.first.0 != region {
-            state.first = (region, Instant::now());
+        let index_of = |url: &str| nodes.iter().position(|candidate| candidate == url);
+        let index = leader.and_then(index_of).or_else(|| index_of(node)).unwrap_or(0);
+        nodes.rotate_left(index);
+        if state.preferred_region.0 != region {
+            state.preferred_region = (region, Instant::now());
         }
     }
 
@@ -130,41 +132,41 @@ impl Nodes {
         self.state().epoch
     }
 
-    pub(crate) fn has_gone_back(&self) -> bool {
-        self.state().has_gone_back
+    pub(crate) fn has_epoch_regressed(&self) -> bool {
+        self.state().has_epoch_regressed
     }
 
     /// Applies the list that a node of the region at `region_index` has sent. Returns false if it is empty.
     ///
     /// An address that the cluster has never named stays, because it may be that of a load balancer. The list of an
     /// epoch that has gone back only adds nodes.
-    pub(crate) fn learn(&self, place: usize, list: &NodeList) -> bool {
+    pub(crate) fn apply_list(&self, region_index: usize, list: &NodeList) -> bool {
         let mut state = self.state();
-        let State { regions, epoch, has_gone_back, named, .. } = &mut *state;
+        let PoolState { regions, epoch, has_epoch_regressed, discovered, .. } = &mut *state;
         let nodes: Vec<&ListedNode> = list.nodes.iter().filter(|node| node.url.starts_with("https://")).collect();
-        regions[place].name.get_or_insert_with(|| list.region.clone());
+        regions[region_index].name.get_or_insert_with(|| list.region.clone());
         if nodes.is_empty() {
             return false;
         }
         if list.epoch != *epoch {
-            *has_gone_back = list.epoch < *epoch;
+            *has_epoch_regressed = list.epoch < *epoch;
         }
         *epoch = list.epoch;
         for ListedNode { region: name, url } in &nodes {
-            named.insert(url.clone());
-            if let Some(known) = regions.iter_mut().find(|known| known.nodes.contains(url)) {
-                known.name.get_or_insert_with(|| name.clone());
-            } else if let Some(known) = regions.iter_mut().find(|known| known.name.as_ref() == Some(name)) {
-                known.nodes.push(url.clone());
+            discovered.insert(url.clone());
+            if let Some(entry) = regions.iter_mut().find(|entry| entry.nodes.contains(url)) {
+                entry.name.get_or_insert_with(|| name.clone());
+            } else if let Some(entry) = regions.iter_mut().find(|entry| entry.name.as_ref() == Some(name)) {
+                entry.nodes.push(url.clone());
             } else {
-                regions.push(Known { name: Some(name.clone()), nodes: vec![url.clone()], has_left: false });
+                regions.push(RegionNodes { name: Some(name.clone()), nodes: vec![url.clone()], has_left: false });
             }
         }
-        for known in regions {
-            known.has_left = known.name.as_ref().is_some_and(|name| nodes.iter().all(|node| node.region != *name));
+        for entry in regions {
+            entry.has_left = entry.name.as_ref().is_some_and(|name| nodes.iter().all(|node| node.region != *name));
             // A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
-            if !known.has_left && !*has_gone_back {
-                known.nodes.retain(|url| !named.contains(url) || nodes.iter().any(|node| node.url == *url));
+            if !entry.has_left && !*has_epoch_regressed {
+                entry.nodes.retain(|url| !discovered.contains(url) || nodes.iter().any(|node| node.url == *url));
             }
         }
         true
@@ -175,49 +177,50 @@ impl Nodes {
 mod tests {
     use super::*;
 
-    fn list(epoch: u64, nodes: &[(&str, &str)]) -> NodeList {
+    fn node_list(epoch: u64, nodes: &[(&str, &str)]) -> NodeList {
         let listed =
             |(region, host): &(&str, &str)| ListedNode { region: (*region).into(), url: format!("https://{host}") };
         NodeList { epoch, region: "eu".into(), nodes: nodes.iter().map(listed).collect(), authorities: Vec::new() }
     }
 
-    fn order(nodes: &Nodes) -> String {
-        let mut asked = Vec::new();
-        while let Some(next) = nodes.next(&asked) {
-            asked.push(next);
+    fn try_order(nodes: &NodePool) -> String {
+        let mut tried = Vec::new();
+        while let Some(next) = nodes.next_untried(&tried) {
+            tried.push(next);
         }
-        let hosts: Vec<String> = asked.iter().map(|(place, url)| url.replace("https://", &place.to_string())).collect();
+        let hosts: Vec<String> =
+            tried.iter().map(|(region_index, url)| url.replace("https://", &region_index.to_string())).collect();
         hosts.join(" ")
     }
 
     #[test]
-    fn a_known_leader_is_preferred_until_it_fails() {
-        let nodes = Nodes::new(vec![vec!["https://a".into(), "https://b".into()]]);
-        let after = |leader, asked: &[_]| {
-            nodes.answered(0, "https://a", Some(leader), asked);
-            order(&nodes)
+    fn known_leader_is_preferred_until_it_fails() {
+        let nodes = NodePool::new(vec![vec!["https://a".into(), "https://b".into()]]);
+        let order_after = |leader, tried: &[_]| {
+            nodes.record_success(0, "https://a", Some(leader), tried);
+            try_order(&nodes)
         };
-        assert_eq!(after("https://stranger", &[]), "0a 0b");
-        assert_eq!(after("https://b", &[]), "0b 0a");
-        assert_eq!(after("https://b", &[(0, "https://b".into())]), "0a 0b");
-        assert_eq!(after("https://b", &[]), "0a 0b");
+        assert_eq!(order_after("https://stranger", &[]), "0a 0b");
+        assert_eq!(order_after("https://b", &[]), "0b 0a");
+        assert_eq!(order_after("https://b", &[(0, "https://b".into())]), "0a 0b");
+        assert_eq!(order_after("https://b", &[]), "0a 0b");
     }
 
     #[test]
-    fn the_nodes_follow_the_cluster_and_a_balancer_stays() {
-        let nodes = Nodes::new(vec![vec!["https://balancer".into()]]);
-        assert!(nodes.learn(0, &list(2, &[("eu", "a"), ("eu", "b"), ("us", "c")])));
-        assert_eq!(order(&nodes), "0balancer 0a 0b 1c");
-        assert!(nodes.learn(0, &list(4, &[("eu", "b"), ("us", "c")])));
+    fn discovery_updates_nodes_and_keeps_load_balancer() {
+        let nodes = NodePool::new(vec![vec!["https://balancer".into()]]);
+        assert!(nodes.apply_list(0, &node_list(2, &[("eu", "a"), ("eu", "b"), ("us", "c")])));
+        assert_eq!(try_order(&nodes), "0balancer 0a 0b 1c");
+        assert!(nodes.apply_list(0, &node_list(4, &[("eu", "b"), ("us", "c")])));
         for _ in 0..2 {
-            assert!(nodes.learn(0, &list(3, &[("eu", "restored")])));
-            assert_eq!(order(&nodes), "0balancer 0b 0restored 1c");
+            assert!(nodes.apply_list(0, &node_list(3, &[("eu", "restored")])));
+            assert_eq!(try_order(&nodes), "0balancer 0b 0restored 1c");
         }
-        assert!(nodes.learn(0, &list(4, &[("eu", "b"), ("us", "c")])));
-        assert_eq!(order(&nodes), "0balancer 0b 1c");
-        assert!(nodes.learn(0, &list(5, &[("us", "c")])));
-        assert_eq!(order(&nodes), "1c 0balancer 0b");
-        assert!(nodes.learn(0, &list(6, &[("eu", "d"), ("us", "c")])));
-        assert_eq!(order(&nodes), "0balancer 0d 1c");
+        assert!(nodes.apply_list(0, &node_list(4, &[("eu", "b"), ("us", "c")])));
+        assert_eq!(try_order(&nodes), "0balancer 0b 1c");
+        assert!(nodes.apply_list(0, &node_list(5, &[("us", "c")])));
+        assert_eq!(try_order(&nodes), "1c 0balancer 0b");
+        assert!(nodes.apply_list(0, &node_list(6, &[("eu", "d"), ("us", "c")])));
+        assert_eq!(try_order(&nodes), "0balancer 0d 1c");
     }
 }

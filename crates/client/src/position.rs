@@ -6,27 +6,27 @@ use std::collections::BTreeMap;
 
 const SIGNATURE_BYTES: usize = 32;
 
-type Vector = BTreeMap<(u64, u64), u64>;
+type VersionVector = BTreeMap<(u64, u64), u64>;
 
 /// Returns a position with the changes of both: one of them, or several tokens that the next node will merge.
 pub(crate) fn advance(seen: &str, token: &str) -> String {
     let signed = token.split_once('~').map_or(token, |(signed, _)| signed);
-    let Some(new) = vector(signed) else { return token.to_owned() };
-    let known = seen.split('~').filter_map(|part| Some((part, vector(part)?)));
-    let (kept, vectors): (Vec<&str>, Vec<Vector>) = known.filter(|(_, known)| !covers(&new, known)).unzip();
+    let Some(new) = parse_vector(signed) else { return token.to_owned() };
+    let known = seen.split('~').filter_map(|part| Some((part, parse_vector(part)?)));
+    let (uncovered, vectors): (Vec<&str>, Vec<VersionVector>) = known.filter(|(_, known)| !covers(&new, known)).unzip();
     match () {
-        () if kept.is_empty() => token.to_owned(),
+        () if uncovered.is_empty() => token.to_owned(),
         () if vectors.iter().any(|known| covers(known, &new)) => seen.to_owned(),
-        () => format!("{signed}~{}", kept.join("~")),
+        () => format!("{signed}~{}", uncovered.join("~")),
     }
 }
 
-fn covers(one: &Vector, other: &Vector) -> bool {
-    other.iter().all(|(origin, sequence)| one.get(origin).unwrap_or(&0) >= sequence)
+fn covers(left: &VersionVector, right: &VersionVector) -> bool {
+    right.iter().all(|(origin, sequence)| left.get(origin).unwrap_or(&0) >= sequence)
 }
 
 /// Reads a token as docs/reference/interface.md describes it.
-fn vector(token: &str) -> Option<Vector> {
+fn parse_vector(token: &str) -> Option<VersionVector> {
     let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
     let [1, _, _, _, _, name_bytes, rest @ ..] = &bytes[..] else { return None };
     let encoded = rest.get(usize::from(*name_bytes)..rest.len().checked_sub(SIGNATURE_BYTES)?)?;
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_position_never_goes_back() {
+    fn position_never_goes_back() {
         let steps = std::fs::read("../api/tests/positions.json").unwrap();
         let mut seen = String::new();
         for step in serde_json::from_slice::<Vec<BTreeMap<String, String>>>(&steps).unwrap() {
@@ -51,9 +51,9 @@ mod tests {
     }
 
     #[test]
-    fn no_token_panics() {
+    fn malformed_tokens_never_panic() {
         for (byte, count) in (0..=255).flat_map(|byte| (0..64).map(move |count| (byte, count))) {
-            vector(&URL_SAFE_NO_PAD.encode([vec![1, 0, 0, 0, 0, byte % 32], vec![byte; count]].concat()));
+            parse_vector(&URL_SAFE_NO_PAD.encode([vec![1, 0, 0, 0, 0, byte % 32], vec![byte; count]].concat()));
         }
     }
 }

@@ -9,9 +9,9 @@ use std::fmt::{self, Write as _};
 use std::time::Duration;
 
 /// The time limit of a request, unless another one is set.
-pub(crate) const WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit of a request that may read whole tables: enough for two nodes to try.
-pub(crate) const SCAN_WITHIN: Duration = Duration::from_secs(60);
+pub(crate) const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The header with the key of a request that is carried out once.
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
@@ -24,11 +24,11 @@ pub struct Request {
     pub(crate) path: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    pub(crate) within: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// The time limit of an attempt, if the node is to wait.
-    pub(crate) attempt: Option<Duration>,
+    pub(crate) attempt_timeout: Option<Duration>,
     /// The reason why it cannot be sent.
-    pub(crate) fault: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 impl Request {
@@ -36,7 +36,7 @@ impl Request {
     pub fn new(method: Method, path: impl Into<String>) -> Self {
         let headers = HeaderMap::new();
         let body = Bytes::new();
-        Self { method, path: path.into(), headers, body, within: None, attempt: None, fault: None }
+        Self { method, path: path.into(), headers, body, timeout: None, attempt_timeout: None, error: None }
     }
 
     /// Creates a GET request.
@@ -46,8 +46,8 @@ impl Request {
 
     /// Adds a parameter to the query.
     pub fn query(mut self, name: &str, value: impl ToString) -> Self {
-        let mark = if self.path.contains('?') { '&' } else { '?' };
-        write!(self.path, "{mark}{name}={}", encode(&value.to_string())).expect("writing to a text never fails");
+        let separator = if self.path.contains('?') { '&' } else { '?' };
+        write!(self.path, "{separator}{name}={}", encode(&value.to_string())).expect("writing to a text never fails");
         self
     }
 
@@ -55,7 +55,7 @@ impl Request {
     pub fn header(mut self, name: &'static str, value: impl AsRef<str>) -> Self {
         match HeaderValue::from_str(value.as_ref()) {
             Ok(value) => drop(self.headers.insert(HeaderName::from_static(name), value)),
-            Err(_) => self.fault = Some(format!("the header {name} has characters that cannot be sent")),
+            Err(_) => self.error = Some(format!("the header {name} has characters that cannot be sent")),
         }
         self
     }
@@ -70,13 +70,13 @@ impl Request {
     pub fn json(self, body: &impl Serialize) -> Self {
         match finite::check(body).and_then(|()| serde_json::to_vec(body)) {
             Ok(body) => self.body("application/json", body),
-            Err(error) => self.failing(Some(error.to_string())),
+            Err(error) => self.with_error(Some(error.to_string())),
         }
     }
 
     /// Makes the request fail without being sent, if there is a reason.
-    pub(crate) fn failing(self, fault: Option<String>) -> Self {
-        Self { fault: self.fault.or(fault), ..self }
+    pub(crate) fn with_error(self, error: Option<String>) -> Self {
+        Self { error: self.error.or(error), ..self }
     }
 
     /// Sets a body of another media type.
@@ -86,31 +86,34 @@ impl Request {
 
     /// Sets the time limit, instead of that of the cluster.
     pub fn within(self, limit: Duration) -> Self {
-        Self { within: Some(limit), ..self }
+        Self { timeout: Some(limit), ..self }
     }
 
     /// Whether the request changes nothing.
     pub(crate) fn is_read(&self) -> bool {
         self.method.is_safe()
-            || matches!(self.parts()[..], ["v1", "tenants", _, "sql"] | ["v1", "tenants", _, "tables", _, "lookup"])
+            || matches!(
+                self.path_segments()[..],
+                ["v1", "tenants", _, "sql"] | ["v1", "tenants", _, "tables", _, "lookup"]
+            )
     }
 
     /// Returns the segments of the path.
-    fn parts(&self) -> Vec<&str> {
+    fn path_segments(&self) -> Vec<&str> {
         self.path.split('?').next().unwrap_or_default().split('/').skip(1).collect()
     }
 
     /// Returns whether the route of a change takes an `Idempotency-Key`.
-    fn takes_key(&self) -> bool {
+    fn takes_idempotency_key(&self) -> bool {
         matches!(
-            self.parts()[..],
+            self.path_segments()[..],
             ["v1", "events"] | ["v1", "tenants", _, "transactions"] | ["v1", "tenants", _, "tables", _, "records", ..]
         )
     }
 
     /// Returns a check that cannot hold: it changes nothing, and succeeds only in a region that knows this write's key.
-    pub(crate) fn inquiry(&self) -> Option<Self> {
-        let (tenant, table) = match self.parts()[..] {
+    pub(crate) fn replay_check(&self) -> Option<Self> {
+        let (tenant, table) = match self.path_segments()[..] {
             ["v1", "tenants", tenant, "tables", table, "records", ..] => (tenant, Value::from(table)),
             ["v1", "tenants", tenant, "transactions"] => {
                 let body: Value = serde_json::from_slice(&self.body).ok()?;
@@ -119,22 +122,22 @@ impl Request {
             _ => return None,
         };
         let body = json!({"operations": [{"op": "check", "table": table, "key": "-", "if_match": "-"}]});
-        let mut inquiry = Self::new(Method::POST, format!("/v1/tenants/{tenant}/transactions")).json(&body);
+        let mut check = Self::new(Method::POST, format!("/v1/tenants/{tenant}/transactions")).json(&body);
         for name in [http::header::AUTHORIZATION, IDEMPOTENCY_KEY] {
             let value = self.headers.get(&name)?.clone();
-            inquiry.headers.insert(name, value);
+            check.headers.insert(name, value);
         }
-        Some(inquiry)
+        Some(check)
     }
 
     /// Whether the nodes of a region carry the request out once, however often they get it.
-    pub(crate) fn is_keyed(&self) -> bool {
+    pub(crate) fn has_idempotency_key(&self) -> bool {
         self.headers.contains_key(IDEMPOTENCY_KEY)
     }
 
     /// Gives the request a random idempotency key, if it changes something and its route takes one.
-    pub(crate) fn keyed(mut self) -> Self {
-        if !self.is_read() && !self.is_keyed() && self.takes_key() {
+    pub(crate) fn with_idempotency_key(mut self) -> Self {
+        if !self.is_read() && !self.has_idempotency_key() && self.takes_idempotency_key() {
             let key = format!("{:032x}", rand::random::<u128>());
             self = self.header("idempotency-key", key);
         }
@@ -165,25 +168,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_holds_any_text() {
+    fn query_values_are_percent_encoded() {
         let request = Request::get("/v1/x").query("filter", "a = \"ü&\"").query("limit", 5);
         assert_eq!(request.path, "/v1/x?filter=a%20%3D%20%22%C3%BC%26%22&limit=5");
     }
 
     #[test]
-    fn exactly_the_routes_that_take_a_key_get_one() {
+    fn idempotency_keys_match_openapi_routes() {
         let document = std::fs::read_to_string("../api/openapi.json").unwrap();
         let document: serde_json::Value = serde_json::from_str(&document).unwrap();
-        let mut keyed = 0;
+        let mut keyed_count = 0;
         for (path, operations) in document["paths"].as_object().unwrap() {
             for (method, operation) in operations.as_object().unwrap() {
                 let parameters = operation["parameters"].as_array().into_iter().flatten();
-                let takes = parameters.into_iter().any(|one| one["name"] == "Idempotency-Key");
+                let takes_key = parameters.into_iter().any(|parameter| parameter["name"] == "Idempotency-Key");
                 let Ok(method) = Method::from_bytes(method.to_uppercase().as_bytes()) else { continue };
-                assert_eq!(Request::new(method.clone(), path).keyed().is_keyed(), takes, "{method} {path}");
-                keyed += usize::from(takes);
+                assert_eq!(
+                    Request::new(method.clone(), path).with_idempotency_key().has_idempotency_key(),
+                    takes_key,
+                    "{method} {path}"
+                );
+                keyed_count += usize::from(takes_key);
             }
         }
-        assert!(keyed > 3, "{keyed} routes take a key");
+        assert!(keyed_count > 3, "{keyed_count} routes take a key");
     }
 }

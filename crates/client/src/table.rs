@@ -11,7 +11,7 @@ use crate::answer::Answer;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::finite;
-use crate::request::{Request, SCAN_WITHIN, encode};
+use crate::request::{Request, SCAN_TIMEOUT, encode};
 use find::{Find, Page, Records};
 use follow::Changes;
 use http::Method;
@@ -28,7 +28,7 @@ pub struct Update {
     condition: Option<String>,
     creates: bool,
     /// The reason why it cannot be sent.
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 impl Update {
@@ -40,18 +40,18 @@ impl Update {
     /// Sets a field. The change fails if the value has NaN or an infinity. Build a map with [`crate::object!`], because
     /// `json!` makes `null` of these.
     pub fn set(self, field: &str, value: impl Into<Value>) -> Self {
-        self.with(field, finite::convert(field, value))
+        self.with_value(field, finite::convert(field, value))
     }
 
     /// Like [`Update::set`], for any type that serde writes, such as a time, a UUID or an enum.
     pub fn set_checked(self, field: &str, value: impl Serialize) -> Self {
-        self.with(field, finite::to_value(&value).map_err(|fault| format!("{field}: {fault}")))
+        self.with_value(field, finite::to_value(&value).map_err(|reason| format!("{field}: {reason}")))
     }
 
-    fn with(mut self, field: &str, value: Result<Value, String>) -> Self {
+    fn with_value(mut self, field: &str, value: Result<Value, String>) -> Self {
         match value {
             Ok(value) => drop(self.set.insert(field.to_owned(), value)),
-            Err(fault) => self.fault = Some(fault),
+            Err(reason) => self.error = Some(reason),
         }
         self
     }
@@ -100,10 +100,10 @@ impl Table {
     /// # Errors
     /// As [`Cluster::send`], like all methods.
     pub async fn get(&self, key: &str) -> Result<Option<Record>, Error> {
-        match self.cluster.send(Request::get(self.record(key))).await {
+        match self.cluster.send(Request::get(self.record_path(key))).await {
             Ok(answer) => {
                 let mut record = answer.json()?;
-                self.cluster.convert_read(&self.path, vec![&mut record]).await?;
+                self.cluster.decode_records(&self.path, vec![&mut record]).await?;
                 Ok(Some(record))
             }
             Err(Error::Refused(problem)) if problem.is_missing_record() => Ok(None),
@@ -117,15 +117,15 @@ impl Table {
     /// See [`Table::get`].
     pub async fn lookup(&self, keys: &[&str]) -> Result<Vec<Record>, Error> {
         #[derive(Deserialize)]
-        struct Found {
+        struct LookupResponse {
             records: Vec<Record>,
         }
         if keys.is_empty() {
             return Ok(Vec::new());
         }
         let request = Request::new(Method::POST, format!("{}/lookup", self.path)).json(&json!({"keys": keys}));
-        let Found { mut records } = self.cluster.send(request).await?.json()?;
-        self.cluster.convert_read(&self.path, records.iter_mut().collect()).await?;
+        let LookupResponse { mut records } = self.cluster.send(request).await?.json()?;
+        self.cluster.decode_records(&self.path, records.iter_mut().collect()).await?;
         Ok(records)
     }
 
@@ -135,12 +135,12 @@ impl Table {
     /// See [`Table::get`].
     pub async fn insert(&self, fields: impl Serialize) -> Result<String, Error> {
         #[derive(Deserialize)]
-        struct Inserted {
+        struct InsertResponse {
             key: String,
         }
-        let request =
-            Request::new(Method::POST, format!("{}/records", self.path)).json(&self.body(to_value(fields)?).await?);
-        Ok(self.cluster.send(request).await?.json::<Inserted>()?.key)
+        let request = Request::new(Method::POST, format!("{}/records", self.path))
+            .json(&self.record_body(to_value(fields)?).await?);
+        Ok(self.cluster.send(request).await?.json::<InsertResponse>()?.key)
     }
 
     /// Creates a record and returns its etag. Refused with [`crate::Kind::PreconditionFailed`] if it exists.
@@ -148,7 +148,8 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn create(&self, key: &str, fields: impl Serialize) -> Result<String, Error> {
-        let request = Request::new(Method::PUT, self.record(key)).json(&self.body(to_value(fields)?).await?);
+        let request =
+            Request::new(Method::PUT, self.record_path(key)).json(&self.record_body(to_value(fields)?).await?);
         self.write(request.header("if-none-match", "*")).await
     }
 
@@ -157,8 +158,9 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn replace(&self, key: &str, fields: impl Serialize, etag: Option<&str>) -> Result<String, Error> {
-        let request = Request::new(Method::PUT, self.record(key)).json(&self.body(to_value(fields)?).await?);
-        self.write(request.header("if-match", tag(etag))).await
+        let request =
+            Request::new(Method::PUT, self.record_path(key)).json(&self.record_body(to_value(fields)?).await?);
+        self.write(request.header("if-match", if_match_value(etag))).await
     }
 
     /// Sets some fields, adds to counters, and returns the new etag.
@@ -167,7 +169,7 @@ impl Table {
     /// See [`Table::get`].
     pub async fn update(&self, key: &str, update: Update) -> Result<String, Error> {
         let mut body = json!({"set": update.set, "increment": update.add});
-        self.cluster.convert_written(&self.path, &mut body["set"]).await?;
+        self.cluster.encode_fields(&self.path, &mut body["set"]).await?;
         // Earlier releases refuse these members.
         if let Some(condition) = update.condition {
             body["if"] = condition.into();
@@ -175,9 +177,9 @@ impl Table {
         if update.creates {
             body["create"] = true.into();
         }
-        let mut request = Request::new(Method::PATCH, self.record(key)).json(&body).failing(update.fault);
+        let mut request = Request::new(Method::PATCH, self.record_path(key)).json(&body).with_error(update.error);
         if !update.creates || update.etag.is_some() {
-            request = request.header("if-match", tag(update.etag.as_deref()));
+            request = request.header("if-match", if_match_value(update.etag.as_deref()));
         }
         self.write(request).await
     }
@@ -187,7 +189,7 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn delete(&self, key: &str, etag: Option<&str>) -> Result<(), Error> {
-        let request = Request::new(Method::DELETE, self.record(key)).header("if-match", tag(etag));
+        let request = Request::new(Method::DELETE, self.record_path(key)).header("if-match", if_match_value(etag));
         self.cluster.send(request).await.map(drop)
     }
 
@@ -202,8 +204,8 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn page(&self, find: impl Into<Find>, limit: usize, after: Option<&str>) -> Result<Page, Error> {
-        let request = find.into().ask(Request::get(format!("{}/records", self.path)).query("limit", limit));
-        Page::read(&self.cluster, &self.path, &mut None, request, after).await
+        let request = find.into().apply_to(Request::get(format!("{}/records", self.path)).query("limit", limit));
+        Page::fetch(&self.cluster, &self.path, &mut None, request, after).await
     }
 
     /// Returns the records that fulfil conditions, all of one moment. It needs no index.
@@ -219,11 +221,11 @@ impl Table {
     /// See [`Table::get`].
     pub async fn count(&self, find: impl Into<Find>) -> Result<u64, Error> {
         #[derive(Deserialize)]
-        struct Counted {
+        struct CountResponse {
             count: u64,
         }
-        let request = find.into().ask(Request::get(format!("{}/count", self.path)));
-        Ok(self.cluster.send(request).await?.json::<Counted>()?.count)
+        let request = find.into().apply_to(Request::get(format!("{}/count", self.path)));
+        Ok(self.cluster.send(request).await?.json::<CountResponse>()?.count)
     }
 
     /// Returns the present position for [`Table::follow`]. Take it before you list records, so that nothing is missed.
@@ -232,7 +234,7 @@ impl Table {
     /// See [`Table::get`].
     pub async fn position(&self) -> Result<String, Error> {
         let answer = self.cluster.send(Request::get(format!("{}/records", self.path)).query("limit", 1)).await?;
-        follow::position(&answer)
+        follow::position_after(&answer)
     }
 
     /// Returns the changes after a position, as they happen.
@@ -254,8 +256,8 @@ impl Table {
     /// See [`Table::get`].
     pub async fn change(&self, changes: &Value) -> Result<Value, Error> {
         let answer =
-            self.cluster.send(Request::new(Method::PATCH, &self.path).json(changes).within(SCAN_WITHIN)).await?;
-        self.cluster.kinds.clear();
+            self.cluster.send(Request::new(Method::PATCH, &self.path).json(changes).within(SCAN_TIMEOUT)).await?;
+        self.cluster.kinds_cache.clear();
         answer.json()
     }
 
@@ -265,7 +267,7 @@ impl Table {
     /// See [`Table::get`].
     pub async fn dry_run(&self, changes: &Value) -> Result<Value, Error> {
         let request = Request::new(Method::PATCH, &self.path).query("dry_run", true).json(changes);
-        self.cluster.send(request.within(SCAN_WITHIN)).await?.json()
+        self.cluster.send(request.within(SCAN_TIMEOUT)).await?.json()
     }
 
     /// Drops the table.
@@ -276,23 +278,23 @@ impl Table {
         self.cluster.send(Request::new(Method::DELETE, &self.path)).await.map(drop)
     }
 
-    fn record(&self, key: &str) -> String {
+    fn record_path(&self, key: &str) -> String {
         format!("{}/records/{}", self.path, encode(key))
     }
 
     /// Returns the body of a write of a whole record.
-    async fn body(&self, mut fields: Value) -> Result<Value, Error> {
-        self.cluster.convert_written(&self.path, &mut fields).await?;
+    async fn record_body(&self, mut fields: Value) -> Result<Value, Error> {
+        self.cluster.encode_fields(&self.path, &mut fields).await?;
         Ok(json!({"fields": fields}))
     }
 
     async fn write(&self, request: Request) -> Result<String, Error> {
         #[derive(Deserialize)]
-        struct Written {
+        struct WriteResponse {
             etag: String,
         }
         let answer: Answer = self.cluster.send(request).await?;
-        Ok(answer.json::<Written>()?.etag)
+        Ok(answer.json::<WriteResponse>()?.etag)
     }
 }
 
@@ -301,7 +303,7 @@ fn to_value(fields: impl Serialize) -> Result<Value, Error> {
 }
 
 /// Returns the precondition that a record has this etag, or that it exists.
-fn tag(etag: Option<&str>) -> String {
+fn if_match_value(etag: Option<&str>) -> String {
     etag.map_or_else(|| "*".to_owned(), |etag| format!("\"{etag}\""))
 }
 

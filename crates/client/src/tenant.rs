@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::request::{Request, SCAN_WITHIN, encode};
+use crate::request::{Request, SCAN_TIMEOUT, encode};
 use crate::{finite, kinds};
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::send`].
     pub async fn tables(&self, tenant: &str) -> Result<Value, Error> {
-        self.send(Request::get(path(tenant, "tables"))).await?.json()
+        self.send(Request::get(tenant_path(tenant, "tables"))).await?.json()
     }
 
     /// Creates a table, and returns its description. The API's document lists the members of `NewTable`.
@@ -56,8 +56,8 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::send`].
     pub async fn create_table(&self, tenant: &str, table: &Value) -> Result<Value, Error> {
-        let answer = self.send(Request::new(Method::POST, path(tenant, "tables")).json(table)).await?;
-        self.kinds.clear();
+        let answer = self.send(Request::new(Method::POST, tenant_path(tenant, "tables")).json(table)).await?;
+        self.kinds_cache.clear();
         answer.json()
     }
 
@@ -67,7 +67,7 @@ impl Cluster {
     /// As [`Cluster::send`].
     pub async fn transact(&self, tenant: &str, operations: &[Value]) -> Result<Vec<Outcome>, Error> {
         #[derive(Deserialize)]
-        struct Transacted {
+        struct TransactionResponse {
             results: Vec<Outcome>,
         }
         let mut operations = operations.to_vec();
@@ -75,11 +75,12 @@ impl Cluster {
             let table = self.table(tenant, operation["table"].as_str().unwrap_or_default());
             let member = if operation["op"] == "put" { "fields" } else { "set" };
             if let Some(fields) = operation.get_mut(member) {
-                self.convert_written(table.path(), fields).await?;
+                self.encode_fields(table.path(), fields).await?;
             }
         }
-        let request = Request::new(Method::POST, path(tenant, "transactions")).json(&json!({"operations": operations}));
-        Ok(self.send(request).await?.json::<Transacted>()?.results)
+        let request =
+            Request::new(Method::POST, tenant_path(tenant, "transactions")).json(&json!({"operations": operations}));
+        Ok(self.send(request).await?.json::<TransactionResponse>()?.results)
     }
 
     /// Runs a `SELECT` over a tenant's tables. Days begin in `time_zone`, such as `Europe/Berlin`, or else in UTC.
@@ -127,18 +128,18 @@ impl Cluster {
             values @ Value::Array(_) => body["parameters"] = values,
             _ => return Err(Error::Settings("the parameters are no list: put a single one in brackets".into())),
         }
-        let request = Request::new(Method::POST, path(tenant, "sql")).json(&body);
+        let request = Request::new(Method::POST, tenant_path(tenant, "sql")).json(&body);
         let request = recipient.into_iter().fold(request, |request, id| request.header("holdfast-recipient", id));
-        let mut result: Rows = self.send(request.within(SCAN_WITHIN)).await?.json()?;
+        let mut result: Rows = self.send(request.within(SCAN_TIMEOUT)).await?.json()?;
         if self.is_typed {
             for (value, column) in result.rows.iter_mut().flat_map(|row| row.iter_mut().zip(&result.columns)) {
-                kinds::read(&column.kind, value);
+                kinds::decode_value(&column.kind, value);
             }
         }
         Ok(result)
     }
 }
 
-fn path(tenant: &str, route: &str) -> String {
+fn tenant_path(tenant: &str, route: &str) -> String {
     format!("/v1/tenants/{}/{route}", encode(tenant))
 }

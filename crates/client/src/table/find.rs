@@ -4,7 +4,7 @@ use super::record::Record;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::finite;
-use crate::request::{Request, SCAN_WITHIN};
+use crate::request::{Request, SCAN_TIMEOUT};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ const PAGE_RECORDS: usize = 500;
 /// The time after which an export reads its next page early. A node keeps the snapshot for a minute after each page.
 const READ_AHEAD_AFTER: Duration = Duration::from_secs(15);
 /// The time limit for ending an export early. After a failure, the node ends it by itself.
-const RELEASE_WITHIN: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The records to find; all if nothing is said. Conditions and an order need an index.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +26,7 @@ pub struct Find {
     parameters: Vec<(&'static str, String)>,
     recipient: Option<String>,
     /// The reason why it cannot be sent.
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 impl Find {
@@ -39,7 +39,7 @@ impl Find {
     pub fn field(mut self, name: &str, value: impl Into<Value>) -> Self {
         let value = match finite::convert(name, value) {
             Ok(value) => value,
-            Err(fault) => return Self { fault: Some(fault), ..self },
+            Err(reason) => return Self { error: Some(reason), ..self },
         };
         self.filter.push(match value.as_array() {
             Some(values) => format!("{name} IN ({})", values.iter().map(literal).collect::<Vec<_>>().join(", ")),
@@ -78,7 +78,7 @@ impl Find {
 
 impl Find {
     /// Returns the filter. `AND` binds tighter than `OR`, and earlier releases know no parentheses.
-    fn text(&self) -> String {
+    fn filter_text(&self) -> String {
         let has_or =
             |text: &str| text.split(|c: char| !c.is_alphanumeric()).any(|word| word.eq_ignore_ascii_case("or"));
         let part =
@@ -87,16 +87,16 @@ impl Find {
     }
 
     /// Adds the conditions to a request.
-    pub(super) fn ask(self, mut request: Request) -> Request {
+    pub(super) fn apply_to(self, mut request: Request) -> Request {
         if !self.filter.is_empty() {
-            request = request.query("filter", self.text());
+            request = request.query("filter", self.filter_text());
         }
         if let Some(recipient) = &self.recipient {
             request = request.header("holdfast-recipient", recipient);
         }
         self.parameters
             .into_iter()
-            .fold(request.failing(self.fault), |request, (name, value)| request.query(name, value))
+            .fold(request.with_error(self.error), |request, (name, value)| request.query(name, value))
     }
 }
 
@@ -124,7 +124,7 @@ pub struct Page {
 }
 
 impl Page {
-    pub(super) async fn read(
+    pub(super) async fn fetch(
         cluster: &Cluster,
         table: &str,
         node: &mut Option<String>,
@@ -133,7 +133,7 @@ impl Page {
     ) -> Result<Self, Error> {
         let request = after.into_iter().fold(request, |request, token| request.query("page_token", token));
         let mut page: Self = cluster.send_to(node, request).await?.json()?;
-        cluster.convert_read(table, page.records.iter_mut().collect()).await?;
+        cluster.decode_records(table, page.records.iter_mut().collect()).await?;
         Ok(page)
     }
 }
@@ -147,29 +147,29 @@ pub struct Records {
     page: VecDeque<Record>,
     /// The token of the next page: `Some(None)` for the first one, and `None` after the last.
     next: Option<Option<String>>,
-    snapshot: Option<Snapshot>,
+    snapshot: Option<ExportSnapshot>,
 }
 
 /// The snapshot of an export.
 #[derive(Debug)]
-struct Snapshot {
+struct ExportSnapshot {
     /// The only node that has it.
     node: Option<String>,
     /// The time of the latest page.
-    read: Instant,
+    last_read_at: Instant,
 }
 
 impl Records {
     pub(super) fn list(cluster: Cluster, table: &str, find: Find) -> Self {
-        Self::new(cluster, table, find.ask(Request::get(format!("{table}/records"))), None)
+        Self::new(cluster, table, find.apply_to(Request::get(format!("{table}/records"))), None)
     }
 
     pub(super) fn export(cluster: Cluster, table: &str, find: Find) -> Self {
-        let request = find.ask(Request::get(format!("{table}/export")).within(SCAN_WITHIN));
-        Self::new(cluster, table, request, Some(Snapshot { node: None, read: Instant::now() }))
+        let request = find.apply_to(Request::get(format!("{table}/export")).within(SCAN_TIMEOUT));
+        Self::new(cluster, table, request, Some(ExportSnapshot { node: None, last_read_at: Instant::now() }))
     }
 
-    fn new(cluster: Cluster, table: &str, request: Request, snapshot: Option<Snapshot>) -> Self {
+    fn new(cluster: Cluster, table: &str, request: Request, snapshot: Option<ExportSnapshot>) -> Self {
         let table = table.to_owned();
         let request = request.query("limit", PAGE_RECORDS);
         Self { cluster, table, request, page: VecDeque::new(), next: Some(None), snapshot }
@@ -181,15 +181,16 @@ impl Records {
     /// As [`Cluster::send`].
     pub async fn next(&mut self) -> Result<Option<Record>, Error> {
         while let Some(after) = &self.next {
-            let is_due = self.snapshot.as_ref().is_some_and(|snapshot| snapshot.read.elapsed() >= READ_AHEAD_AFTER);
+            let is_due =
+                self.snapshot.as_ref().is_some_and(|snapshot| snapshot.last_read_at.elapsed() >= READ_AHEAD_AFTER);
             if !self.page.is_empty() && !is_due {
                 break;
             }
             let mut node = self.snapshot.as_ref().and_then(|snapshot| snapshot.node.clone());
             let page =
-                Page::read(&self.cluster, &self.table, &mut node, self.request.clone(), after.as_deref()).await?;
+                Page::fetch(&self.cluster, &self.table, &mut node, self.request.clone(), after.as_deref()).await?;
             if let Some(snapshot) = &mut self.snapshot {
-                *snapshot = Snapshot { node, read: Instant::now() };
+                *snapshot = ExportSnapshot { node, last_read_at: Instant::now() };
             }
             self.page.extend(page.records);
             self.next = page.next.map(Some);
@@ -206,9 +207,9 @@ impl Records {
 
     /// Returns the work that ends an unfinished export.
     fn release(&mut self) -> Option<impl Future<Output = ()> + use<>> {
-        let Snapshot { mut node, .. } = self.snapshot.take()?;
+        let ExportSnapshot { mut node, .. } = self.snapshot.take()?;
         let token = self.next.take()??;
-        let request = self.request.clone().query("page_token", token).query("end", true).within(RELEASE_WITHIN);
+        let request = self.request.clone().query("page_token", token).query("end", true).within(RELEASE_TIMEOUT);
         let cluster = self.cluster.clone();
         Some(async move { drop(cluster.send_to(&mut node, request).await) })
     }
@@ -240,11 +241,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_hold_exact_values() {
+    fn field_conditions_escape_values() {
         let find = Find::from("a > 1").field("b", "x\"*").field("c", 2).field("d", Value::Null);
-        assert_eq!(find.text(), r#"a > 1 AND b = "x\"\\*" AND c = 2 AND d = null"#);
-        assert_eq!(Find::from("a = 1 OR a = 2").field("b", 3).text(), "(a = 1 OR a = 2) AND b = 3");
-        assert_eq!(Find::all().field("a", vec!["x", "y*"]).text(), r#"a IN ("x", "y\\*")"#);
+        assert_eq!(find.filter_text(), r#"a > 1 AND b = "x\"\\*" AND c = 2 AND d = null"#);
+        assert_eq!(Find::from("a = 1 OR a = 2").field("b", 3).filter_text(), "(a = 1 OR a = 2) AND b = 3");
+        assert_eq!(Find::all().field("a", vec!["x", "y*"]).filter_text(), r#"a IN ("x", "y\\*")"#);
         assert!(Find::from(" ").filter.is_empty());
     }
 }

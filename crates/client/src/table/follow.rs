@@ -10,12 +10,12 @@ use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 /// The time that a node waits for changes, and that in which it must have answered.
-const WAIT: Duration = Duration::from_secs(10);
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const LONG_POLL_WAIT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time after which a follower says that no node answers.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 /// The number of changes that are recognised if they come again.
-const KNOWN_MAX: usize = 10_000;
+const SEEN_IDS_MAX: usize = 10_000;
 
 /// A change. `record` is as it was when the change was delivered; `None` if it had been deleted.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -47,7 +47,7 @@ pub struct Change {
 }
 
 #[derive(Deserialize)]
-struct Page {
+struct ChangePage {
     changes: VecDeque<Change>,
     #[serde(default)]
     stale: bool,
@@ -61,30 +61,31 @@ pub struct Changes {
     request: Request,
     page: VecDeque<Change>,
     /// The position before the page, and after it.
-    at: String,
-    next: String,
-    known: HashSet<String>,
+    page_start: String,
+    page_end: String,
+    seen_ids: HashSet<String>,
     /// The known ids, the oldest first.
-    ids: VecDeque<String>,
+    seen_order: VecDeque<String>,
     is_stale: bool,
 }
 
 impl Changes {
     pub(super) fn new(cluster: Cluster, table: &str, position: String) -> Self {
-        let mut request = Request::get(format!("{table}/changes")).query("wait", WAIT.as_secs()).within(GIVE_UP_AFTER);
-        request.attempt = Some(ANSWER_WITHIN);
+        let mut request =
+            Request::get(format!("{table}/changes")).query("wait", LONG_POLL_WAIT.as_secs()).within(GIVE_UP_AFTER);
+        request.attempt_timeout = Some(ATTEMPT_TIMEOUT);
         let page = VecDeque::new();
-        let known = HashSet::new();
-        let ids = VecDeque::new();
+        let seen_ids = HashSet::new();
+        let seen_order = VecDeque::new();
         Self {
             cluster,
             table: table.to_owned(),
             request,
             page,
-            at: position.clone(),
-            next: position,
-            known,
-            ids,
+            page_start: position.clone(),
+            page_end: position,
+            seen_ids,
+            seen_order,
             is_stale: false,
         }
     }
@@ -137,7 +138,7 @@ impl Changes {
             self.read_page().await?;
         }
         while let Some(change) = self.page.pop_front() {
-            if self.is_new(&change.id) {
+            if self.mark_seen(&change.id) {
                 return Ok(Some(change));
             }
         }
@@ -145,13 +146,13 @@ impl Changes {
     }
 
     async fn read_page(&mut self) -> Result<(), Error> {
-        self.at.clone_from(&self.next);
-        let answer = self.cluster.send(self.request.clone().header("holdfast-session", &self.at)).await?;
-        let Page { mut changes, stale } = answer.json()?;
+        self.page_start.clone_from(&self.page_end);
+        let answer = self.cluster.send(self.request.clone().header("holdfast-session", &self.page_start)).await?;
+        let ChangePage { mut changes, stale } = answer.json()?;
         let records = changes.iter_mut().flat_map(|change| [&mut change.record, &mut change.old, &mut change.new]);
         let records = records.flatten().collect();
-        self.cluster.convert_read(&self.table, records).await?;
-        self.next = position(&answer)?;
+        self.cluster.decode_records(&self.table, records).await?;
+        self.page_end = position_after(&answer)?;
         self.page = changes;
         if stale && !std::mem::replace(&mut self.is_stale, true) {
             tracing::warn!("a copy of the followed records may be wrong from here on: list them again");
@@ -167,25 +168,25 @@ impl Changes {
     /// Returns the position from which a later [`super::Table::follow`] has all changes that this one has not returned.
     /// It may repeat some, with the same ids.
     pub fn position(&self) -> &str {
-        if self.page.is_empty() { &self.next } else { &self.at }
+        if self.page.is_empty() { &self.page_end } else { &self.page_start }
     }
 
-    fn is_new(&mut self, id: &str) -> bool {
-        if !self.known.insert(id.to_owned()) {
+    fn mark_seen(&mut self, id: &str) -> bool {
+        if !self.seen_ids.insert(id.to_owned()) {
             return false;
         }
-        self.ids.push_back(id.to_owned());
-        if self.ids.len() > KNOWN_MAX
-            && let Some(oldest) = self.ids.pop_front()
+        self.seen_order.push_back(id.to_owned());
+        if self.seen_order.len() > SEEN_IDS_MAX
+            && let Some(oldest) = self.seen_order.pop_front()
         {
-            self.known.remove(&oldest);
+            self.seen_ids.remove(&oldest);
         }
         true
     }
 }
 
 /// Returns the position after an answer.
-pub(super) fn position(answer: &Answer) -> Result<String, Error> {
+pub(super) fn position_after(answer: &Answer) -> Result<String, Error> {
     let header = answer.header("holdfast-session").map(str::to_owned);
     header.ok_or_else(|| Error::Unreadable("it has no Holdfast-Session".into()))
 }
