@@ -2,7 +2,7 @@
 
 use super::tour::Tour;
 use anyhow::{Context as _, Result};
-use company::{Company, Happening, PROVIDER, plots};
+use company::{Company, CompanyEvent, PROVIDER, scenarios};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use tokio::io::AsyncWriteExt as _;
@@ -43,8 +43,8 @@ pub(super) async fn send(tour: &Tour, bytes: &[u8]) -> Result<usize> {
 }
 
 /// Joins the log lines among a company's events into one text.
-pub(super) fn text(life: &[Happening]) -> String {
-    life.iter().filter_map(Happening::line).flat_map(|line| [line, "\n"]).collect()
+pub(super) fn text(life: &[CompanyEvent]) -> String {
+    life.iter().filter_map(CompanyEvent::log_line).flat_map(|line| [line, "\n"]).collect()
 }
 
 pub(super) fn now_s() -> u64 {
@@ -53,7 +53,7 @@ pub(super) fn now_s() -> u64 {
 
 /// Generates the log of the sample company's bastion: deployments, and then a break-in.
 fn made(now_s: u64) -> String {
-    let mut life = Company { seed: 1, seats: 0, calls: 0 }.life(now_s - LOG_S..now_s - 60);
+    let mut life = Company { seed: 1, seats: 0, calls: 0 }.activity(now_s - LOG_S..now_s - 60);
     life.retain(|one| one.tenant == PROVIDER);
-    text(&life) + &text(&plots::break_in(now_s))
+    text(&life) + &text(&scenarios::break_in(now_s))
 }

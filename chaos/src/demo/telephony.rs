@@ -3,7 +3,7 @@
 use super::log;
 use super::tour::Tour;
 use anyhow::Result;
-use company::plots::{self, COSTLY_NUMBERS, FRAUDSTER, STOLEN_EXTENSION};
+use company::scenarios::{self, COSTLY_NUMBERS, FRAUDSTER_ADDRESS, STOLEN_EXTENSION};
 use serde_json::Value;
 
 const GUESSES: u64 = 40;
@@ -12,7 +12,7 @@ const RULES: [&str; 3] = ["sip_guessing", "sip_guessing_succeeded", "toll_fraud_
 
 /// Sends the security log and the call records.
 pub(super) async fn replay(tour: &mut Tour) -> Result<()> {
-    let lines = log::send(tour, log::text(&plots::toll_fraud(log::now_s(), GUESSES)).as_bytes()).await?;
+    let lines = log::send(tour, log::text(&scenarios::toll_fraud(log::now_s(), GUESSES)).as_bytes()).await?;
     tour.say(format!("replayed {lines} lines of Asterisk's security log and Master.csv"));
     Ok(())
 }
@@ -45,7 +45,7 @@ pub(super) fn judge(tour: &mut Tour, incidents: &[&Value]) {
     for rule in rules {
         tour.say(format!("           {}", text(&rule["title"])));
     }
-    if addresses != [FRAUDSTER] || numbers.len() != COSTLY_NUMBERS.len() {
+    if addresses != [FRAUDSTER_ADDRESS] || numbers.len() != COSTLY_NUMBERS.len() {
         tour.fall_short("the incident about the toll fraud does not name the address and all destinations");
     }
     for name in RULES.into_iter().filter(|name| rules.iter().all(|rule| rule["rule"] != *name)) {

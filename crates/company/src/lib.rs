@@ -4,20 +4,20 @@
 //! days must raise no alert above low; the attacks are in [`scenarios`]. Times are Unix seconds, and the company works
 //! in UTC. IP addresses and callers' numbers are from the ranges that are reserved for documentation and fiction.
 
-mod act;
 mod day;
-mod draw;
+mod event;
 mod logs;
 mod people;
-pub mod plots;
+mod rng;
+pub mod scenarios;
 mod systems;
 
-pub use act::{Act, Call, Happening, Queue};
+pub use event::{CallQueue, CompanyAction, CompanyEvent, PhoneCall};
 pub use people::{Agent, CUSTOMERS, Caller, OFFICE, PROVIDER, callers};
 
-use day::{DAY_S, Day};
+use day::{CustomerDay, DAY_S};
 use std::ops::Range;
-use systems::Systems;
+use systems::SystemLogs;
 
 /// The seed and the size of the company.
 #[derive(Clone, Copy, Debug)]
@@ -31,26 +31,26 @@ pub struct Company {
 
 impl Company {
     /// Returns the ordinary activity in a span of time, oldest first.
-    pub fn life(&self, span_s: Range<u64>) -> Vec<Happening> {
+    pub fn activity(&self, span_s: Range<u64>) -> Vec<CompanyEvent> {
         // A call may end after its day.
         let dates = (span_s.start / DAY_S).saturating_sub(1)..=span_s.end / DAY_S;
-        let days = dates.flat_map(|date| Day::draw(self.seed, self.seats, self.calls, date));
-        let mut life: Vec<Happening> = days.filter(|one| span_s.contains(&one.at_s)).collect();
-        life.sort_by_key(|one| one.at_s);
-        life
+        let days = dates.flat_map(|date| CustomerDay::generate(self.seed, self.seats, self.calls, date));
+        let mut events: Vec<CompanyEvent> = days.filter(|event| span_s.contains(&event.at_s)).collect();
+        events.sort_by_key(|event| event.at_s);
+        events
     }
 
     /// Returns the logs of the provider's own clouds and servers in a span of time, oldest first.
-    pub fn systems(&self, span_s: Range<u64>) -> Vec<Happening> {
-        let days = (span_s.start / DAY_S..=span_s.end / DAY_S).flat_map(|date| Systems::draw(self.seed, date));
-        let mut logs: Vec<Happening> = days.filter(|one| span_s.contains(&one.at_s)).collect();
-        logs.sort_by_key(|one| one.at_s);
+    pub fn system_logs(&self, span_s: Range<u64>) -> Vec<CompanyEvent> {
+        let days = (span_s.start / DAY_S..=span_s.end / DAY_S).flat_map(|date| SystemLogs::generate(self.seed, date));
+        let mut logs: Vec<CompanyEvent> = days.filter(|event| span_s.contains(&event.at_s)).collect();
+        logs.sort_by_key(|event| event.at_s);
         logs
     }
 
     /// Returns the agents that each customer has at the end of the day of this time.
     pub fn staff(&self, at_s: u64) -> Vec<Agent> {
-        (0..self.seats).map(|seat| Agent::on(seat, at_s / DAY_S)).collect()
+        (0..self.seats).map(|seat| Agent::at_seat(seat, at_s / DAY_S)).collect()
     }
 }
 
@@ -63,25 +63,25 @@ mod tests {
     const START_S: u64 = 20_000 * DAY_S;
 
     #[test]
-    fn a_span_is_the_same_however_it_is_cut_and_another_seed_differs() {
+    fn activity_depends_on_seed_not_on_span_boundaries() {
         let cut_s = START_S + DAY_S + 40_000;
         let end_s = START_S + 3 * DAY_S;
-        let whole = COMPANY.life(START_S..end_s);
-        assert_eq!(whole, [COMPANY.life(START_S..cut_s), COMPANY.life(cut_s..end_s)].concat());
-        assert_ne!(whole, Company { seed: 2, ..COMPANY }.life(START_S..end_s));
+        let full_span = COMPANY.activity(START_S..end_s);
+        assert_eq!(full_span, [COMPANY.activity(START_S..cut_s), COMPANY.activity(cut_s..end_s)].concat());
+        assert_ne!(full_span, Company { seed: 2, ..COMPANY }.activity(START_S..end_s));
     }
 
     #[test]
-    fn only_those_work_who_have_joined_and_not_left() {
+    fn only_current_staff_log_in_and_take_calls() {
         let names = |at_s| BTreeSet::from_iter(COMPANY.staff(at_s).into_iter().map(|agent| agent.name));
         let mut staff = names(START_S - 1);
         let mut left = BTreeSet::new();
         let end_s = START_S + 500 * DAY_S;
-        for one in COMPANY.life(START_S..end_s).into_iter().filter(|one| one.tenant == CUSTOMERS[0]) {
-            match one.act {
-                Act::Join { agent } => assert!(!left.contains(&agent.name) && staff.insert(agent.name)),
-                Act::Leave { agent } => assert!(staff.remove(&agent.name) && left.insert(agent.name)),
-                Act::Login { agent, .. } | Act::Call(Call { agent: Some(agent), .. }) => {
+        for event in COMPANY.activity(START_S..end_s).into_iter().filter(|event| event.tenant == CUSTOMERS[0]) {
+            match event.act {
+                CompanyAction::Join { agent } => assert!(!left.contains(&agent.name) && staff.insert(agent.name)),
+                CompanyAction::Leave { agent } => assert!(staff.remove(&agent.name) && left.insert(agent.name)),
+                CompanyAction::Login { agent, .. } | CompanyAction::Call(PhoneCall { agent: Some(agent), .. }) => {
                     assert!(staff.contains(&agent))
                 }
                 _ => {}

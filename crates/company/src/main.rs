@@ -1,7 +1,7 @@
 //! The program `company`: prints the company's events as JSON lines, for tests in other languages.
 
 use clap::{Parser, ValueEnum};
-use company::{Act, CUSTOMERS, Company, Happening, plots};
+use company::{CUSTOMERS, Company, CompanyAction, CompanyEvent, scenarios};
 use std::io::Write as _;
 
 /// Print the happenings between two times, oldest first.
@@ -24,11 +24,11 @@ struct Options {
     founding: bool,
     /// End with these.
     #[arg(long)]
-    plant: Vec<Plot>,
+    plant: Vec<Scenario>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Plot {
+enum Scenario {
     TollFraud,
     BreakIn,
     Intrusions,
@@ -38,23 +38,23 @@ enum Plot {
 fn main() -> std::io::Result<()> {
     let Options { from_s, until_s, seed, seats, calls, founding, plant } = Options::parse();
     let company = Company { seed, seats, calls };
-    let mut all = Vec::new();
+    let mut events = Vec::new();
     for tenant in CUSTOMERS.into_iter().filter(|_| founding) {
         let staff = company.staff(from_s.saturating_sub(1)).into_iter();
-        all.extend(staff.map(|agent| Happening { at_s: from_s, tenant, act: Act::Join { agent } }));
+        events.extend(staff.map(|agent| CompanyEvent { at_s: from_s, tenant, act: CompanyAction::Join { agent } }));
     }
-    all.extend(company.life(from_s..until_s));
-    all.extend(company.systems(from_s..until_s));
-    all.extend(plant.into_iter().flat_map(|plot| match plot {
-        Plot::TollFraud => plots::toll_fraud(until_s, 0),
-        Plot::BreakIn => plots::break_in(until_s),
-        Plot::Intrusions => plots::intrusions(until_s),
-        Plot::Erasure => plots::erasure(until_s),
+    events.extend(company.activity(from_s..until_s));
+    events.extend(company.system_logs(from_s..until_s));
+    events.extend(plant.into_iter().flat_map(|scenario| match scenario {
+        Scenario::TollFraud => scenarios::toll_fraud(until_s, 0),
+        Scenario::BreakIn => scenarios::break_in(until_s),
+        Scenario::Intrusions => scenarios::intrusions(until_s),
+        Scenario::Erasure => scenarios::erasure(until_s),
     }));
-    all.sort_by_key(|one| one.at_s);
+    events.sort_by_key(|event| event.at_s);
     let mut output = std::io::BufWriter::new(std::io::stdout().lock());
-    for one in &all {
-        writeln!(output, "{}", serde_json::to_string(one)?)?;
+    for event in &events {
+        writeln!(output, "{}", serde_json::to_string(event)?)?;
     }
     output.flush()
 }

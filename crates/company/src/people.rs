@@ -9,8 +9,8 @@ pub const CUSTOMERS: [&str; 2] = ["acme", "birch"];
 pub const OFFICE: &str = "192.0.2.10";
 
 /// The days for which an agent stays.
-const TENURE_DAYS: u64 = 420;
-const AGENTS: [&str; 13] =
+const EMPLOYMENT_DAYS: u64 = 420;
+const AGENT_NAMES: [&str; 13] =
     ["amira", "ben", "chiara", "deniz", "elin", "felix", "greta", "hugo", "imran", "jana", "kofi", "lucia", "marek"];
 const GIVEN_NAMES: [&str; 11] =
     ["Änne", "Anna", "José", "Zoë", "Łukasz", "François", "Søren", "Mei", "Olivia", "Çağla", "René"];
@@ -25,11 +25,11 @@ pub struct Agent {
 
 impl Agent {
     /// Returns the agent who has a seat on a date, in days since 1970.
-    pub(crate) fn on(seat: u64, date: u64) -> Self {
+    pub(crate) fn at_seat(seat: u64, date: u64) -> Self {
         // The seats change hands on different days.
-        let turn = (date + seat * 37) / TENURE_DAYS;
-        let name = AGENTS[(seat + turn) as usize % AGENTS.len()];
-        Self { name: format!("{name}-{}", turn * 1_000 + seat), extension: 2_000 + seat }
+        let generation = (date + seat * 37) / EMPLOYMENT_DAYS;
+        let name = AGENT_NAMES[(seat + generation) as usize % AGENT_NAMES.len()];
+        Self { name: format!("{name}-{}", generation * 1_000 + seat), extension: 2_000 + seat }
     }
 }
 

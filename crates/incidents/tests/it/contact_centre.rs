@@ -1,7 +1,7 @@
 //! Replays the logs of the sample company's exchanges, servers and clouds through the built-in rules, and checks the
 //! resulting incidents.
 
-use company::{CUSTOMERS, Company, Happening, plots};
+use company::{CUSTOMERS, Company, CompanyEvent, scenarios};
 use detection::engine::{self, Detector};
 use detection::rules::load_dir;
 use detection::{Position, RawEvent, Severity, SourceKind, entity};
@@ -15,13 +15,13 @@ const DAY_S: u64 = 86_400;
 const TICK_S: u64 = 600;
 
 /// Returns the incidents of the provider and one customer with 200 agents.
-fn replay_week(seed: u64, planted: Vec<Happening>) -> Vec<Incident> {
-    let mut week = [Company { seed, seats: 200, calls: 4 }.life(MONDAY_S..MONDAY_S + 7 * DAY_S), planted].concat();
+fn replay_week(seed: u64, planted: Vec<CompanyEvent>) -> Vec<Incident> {
+    let mut week = [Company { seed, seats: 200, calls: 4 }.activity(MONDAY_S..MONDAY_S + 7 * DAY_S), planted].concat();
     week.retain(|event| event.tenant != CUSTOMERS[1]);
     replay(week)
 }
 
-fn replay(mut events: Vec<Happening>) -> Vec<Incident> {
+fn replay(mut events: Vec<CompanyEvent>) -> Vec<Incident> {
     let (rules, errors) = load_dir(Path::new("../../cluster/rules"));
     assert!(errors.is_empty(), "{errors:?}");
     let mut detector = Detector::new(rules, engine::DetectorOptions::default());
@@ -29,7 +29,7 @@ fn replay(mut events: Vec<Happening>) -> Vec<Incident> {
     let mut effects = Vec::new();
     let mut last_tick_s = 0;
     events.sort_by_key(|event| event.at_s);
-    for (sequence, (at_s, line)) in (0..).zip(events.iter().filter_map(|event| Some((event.at_s, event.line()?)))) {
+    for (sequence, (at_s, line)) in (0..).zip(events.iter().filter_map(|event| Some((event.at_s, event.log_line()?)))) {
         let now_ms = at_s * 1_000;
         let position = Some(Position { stream: "events/eu".into(), sequence });
         let raw = RawEvent { source: SourceKind::Syslog, received_ms: now_ms, position, bytes: line.to_owned().into() };
@@ -67,7 +67,7 @@ fn normal_week_raises_only_low_incidents() {
 
 #[test]
 fn toll_fraud_forms_one_incident() {
-    let incidents = replay_week(2, plots::toll_fraud(MONDAY_S + 5 * DAY_S + 7_200, 60));
+    let incidents = replay_week(2, scenarios::toll_fraud(MONDAY_S + 5 * DAY_S + 7_200, 60));
     let severe: Vec<&Incident> = incidents.iter().filter(|incident| incident.severity > Severity::Low).collect();
     let [incident] = severe[..] else { panic!("{:?}", severe.iter().map(|item| &item.title).collect::<Vec<_>>()) };
     assert_eq!((&*incident.title, incident.severity), ("SIP password guessing succeeded", Severity::Critical));
@@ -84,9 +84,9 @@ const PROVIDER: Company = Company { seed: 3, seats: 0, calls: 0 };
 
 #[test]
 fn normal_year_parses_and_stays_low() {
-    let year = PROVIDER.systems(MONDAY_S..MONDAY_S + 365 * DAY_S);
+    let year = PROVIDER.system_logs(MONDAY_S..MONDAY_S + 365 * DAY_S);
     // Rules read most events of Windows as they are, without a parser.
-    for line in year.iter().take(500).filter_map(Happening::line).filter(|line| !line.contains("EventID")) {
+    for line in year.iter().take(500).filter_map(CompanyEvent::log_line).filter(|line| !line.contains("EventID")) {
         let bytes = line.to_owned().into();
         let raw = RawEvent { source: SourceKind::Syslog, received_ms: MONDAY_S * 1_000, position: None, bytes };
         assert!(detection::normalise::normalise(&raw).unwrap().is_understood(), "{line}");
@@ -98,8 +98,8 @@ fn normal_year_parses_and_stays_low() {
 
 #[test]
 fn each_intrusion_opens_separate_serious_incident() {
-    let day = PROVIDER.systems(MONDAY_S..MONDAY_S + DAY_S);
-    let incidents = replay([day, plots::intrusions(MONDAY_S + 10 * 3_600)].concat());
+    let day = PROVIDER.system_logs(MONDAY_S..MONDAY_S + DAY_S);
+    let incidents = replay([day, scenarios::intrusions(MONDAY_S + 10 * 3_600)].concat());
     let serious: Vec<&Incident> = incidents.iter().filter(|incident| incident.severity >= Severity::High).collect();
     for rule in [
         "push_storm_accepted",

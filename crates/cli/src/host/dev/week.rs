@@ -3,7 +3,7 @@
 use super::recorder::BUCKET;
 use crate::connection::Client;
 use anyhow::{Context as _, Result};
-use company::{Act, Call, Company, Happening, OFFICE, plots};
+use company::{Company, CompanyAction, CompanyEvent, OFFICE, PhoneCall, scenarios};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ const REQUESTS_AT_ONCE: usize = 4;
 const EVENTS_AT_ONCE: usize = 1_000;
 
 pub(super) struct Week {
-    life: Vec<Happening>,
+    life: Vec<CompanyEvent>,
     now_s: u64,
 }
 
@@ -30,22 +30,23 @@ impl Week {
     pub fn until(now_ms: u64) -> Self {
         let now_s = now_ms / 1_000;
         let planted = [
-            plots::erasure(now_s - 26 * HOUR_S),
-            plots::toll_fraud(now_s - HOUR_S / 2, 0),
-            plots::break_in(now_s - 60),
+            scenarios::erasure(now_s - 26 * HOUR_S),
+            scenarios::toll_fraud(now_s - HOUR_S / 2, 0),
+            scenarios::break_in(now_s - 60),
         ];
-        let mut life = [COMPANY.life(now_s - SPAN_S..now_s), planted.concat()].concat();
+        let mut life = [COMPANY.activity(now_s - SPAN_S..now_s), planted.concat()].concat();
         life.sort_by_key(|one| one.at_s);
         Self { life, now_s }
     }
 
-    fn of(&self, tenant: &'static str) -> impl Iterator<Item = &Happening> {
+    fn of(&self, tenant: &'static str) -> impl Iterator<Item = &CompanyEvent> {
         self.life.iter().filter(move |one| one.tenant == tenant)
     }
 
     /// Returns a customer's calls with their keys, oldest first.
-    fn calls(&self, tenant: &'static str) -> Vec<(String, &Call)> {
-        let calls = self.of(tenant).filter_map(|one| if let Act::Call(call) = &one.act { Some(call) } else { None });
+    fn calls(&self, tenant: &'static str) -> Vec<(String, &PhoneCall)> {
+        let calls =
+            self.of(tenant).filter_map(|one| if let CompanyAction::Call(call) = &one.act { Some(call) } else { None });
         (1..).zip(calls).map(|(number, call)| (format!("call-{number:04}"), call)).collect()
     }
 
@@ -95,10 +96,10 @@ impl Week {
     /// Sends the logs of a tenant's machines in their order, and the logins to the agents' desktop.
     pub async fn send_events(&self, analyst: &Client, tenant: &'static str) -> Result<()> {
         let mut events = Vec::new();
-        for Happening { at_s, act, .. } in self.of(tenant) {
+        for CompanyEvent { at_s, act, .. } in self.of(tenant) {
             match act {
-                Act::Log { line } => events.push(json!({"message": line})),
-                Act::Login { agent, typos } => events.extend((0..=*typos).rev().map(|left| {
+                CompanyAction::Log { line } => events.push(json!({"message": line})),
+                CompanyAction::Login { agent, typos } => events.extend((0..=*typos).rev().map(|left| {
                     json!({"class_uid": 3002, "activity_id": 1, "status_id": if left > 0 { 2 } else { 1 },
                         "time": (at_s - 5 * left) * 1_000, "user": {"name": agent}, "src_endpoint": {"ip": OFFICE},
                         "service": {"name": "desktop"}})

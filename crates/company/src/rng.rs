@@ -1,8 +1,8 @@
 //! A seeded random number generator (SplitMix64). It is defined here so that no upgrade of a library changes the data.
 
-pub(crate) struct Draw(u64);
+pub(crate) struct Rng(u64);
 
-impl Draw {
+impl Rng {
     pub fn new(seed: u64, date: u64) -> Self {
         Self(Self(seed).below(u64::MAX) ^ date.wrapping_mul(0xD6E8_FEB8_6659_FD93))
     }
@@ -18,7 +18,7 @@ impl Draw {
         self.below(count) == 0
     }
 
-    pub const fn pick<'a, T>(&mut self, all: &'a [T]) -> &'a T {
-        &all[self.below(all.len() as u64) as usize]
+    pub const fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.below(items.len() as u64) as usize]
     }
 }

@@ -4,24 +4,24 @@ use crate::people::{Agent, Caller};
 use serde::Serialize;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Happening {
+pub struct CompanyEvent {
     pub at_s: u64,
     /// A customer, or the provider.
     pub tenant: &'static str,
     #[serde(flatten)]
-    pub act: Act,
+    pub act: CompanyAction,
 }
 
-impl Happening {
+impl CompanyEvent {
     /// Returns the log line, if this event is one.
-    pub fn line(&self) -> Option<&str> {
-        if let Act::Log { line } = &self.act { Some(line) } else { None }
+    pub fn log_line(&self) -> Option<&str> {
+        if let CompanyAction::Log { line } = &self.act { Some(line) } else { None }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "act", rename_all = "kebab-case")]
-pub enum Act {
+pub enum CompanyAction {
     /// A PBX or a server logs a line, in the form of RFC 5424.
     Log {
         line: String,
@@ -32,7 +32,7 @@ pub enum Act {
         typos: u64,
     },
     /// An incoming call has ended. The PBX also logs it.
-    Call(Call),
+    Call(PhoneCall),
     /// The router reads the caller with this key.
     Lookup {
         key: String,
@@ -54,10 +54,10 @@ pub enum Act {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Call {
+pub struct PhoneCall {
     pub start_s: u64,
     pub caller: Caller,
-    pub queue: Queue,
+    pub queue: CallQueue,
     /// The agent who answered. A call without one was missed, and has no recording.
     pub agent: Option<String>,
     /// The duration of the conversation.
@@ -66,13 +66,13 @@ pub struct Call {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Queue {
+pub enum CallQueue {
     Support,
     Sales,
     Billing,
 }
 
-impl Queue {
+impl CallQueue {
     /// Returns the first seconds of a call in this queue, spoken by eSpeak NG, as a WAV file: mono, 8 kHz, 8 bits.
     pub const fn recording(self) -> &'static [u8] {
         match self {
