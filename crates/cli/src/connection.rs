@@ -3,7 +3,7 @@
 mod client;
 mod discovery;
 mod remote;
-pub mod stored;
+pub mod stored_login;
 
-pub use client::{Client, Response, kind, query};
-pub use remote::{Connected, Remote, remind};
+pub use client::{Client, Response, error_kind, with_query};
+pub use remote::{Remote, RemoteCommand, print_reminders};

@@ -28,21 +28,21 @@ use clap::Subcommand;
     holdfast controls export report --tenant acme -o report.html")]
 pub enum Command {
     /// Show which measures hold, which lack evidence and which fail, with the next step for each.
-    Status(status::Status),
+    Status(status::MeasureStatusArgs),
     /// Print the next steps, in an order that works.
-    Next(status::Next),
+    Next(status::NextArgs),
     /// Write the files for the set-up of a company and a customer into a folder. It contacts no node.
-    Template(template::Template),
+    Template(template::TemplateArgs),
     /// Record the evidence of a CSV file, for entries of any kind and for people.
-    Attest(attest::Attest),
+    Attest(attest::AttestFileArgs),
     /// Show a measure: its demand, its checks, and their findings.
-    Explain(status::Explain),
+    Explain(status::ExplainArgs),
     #[command(flatten)]
     Probes(probes::Command),
     /// Write a report, a spreadsheet, OSCAL, or evidence that can be verified offline.
-    Export(reports::Export),
+    Export(reports::ExportArgs),
     /// Verify exported evidence, without a cluster.
-    Verify(reports::Verify),
+    Verify(reports::VerifyArgs),
 }
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {

@@ -16,21 +16,21 @@ pub mod allocator;
 mod apply;
 mod backups;
 mod command;
+mod compat;
 mod connection;
 mod controls;
 mod data;
+#[cfg(test)]
+mod doc_commands;
 mod drill;
+mod hints;
 mod host;
 mod incidents;
-#[cfg(test)]
-mod pages;
-mod released;
 #[cfg(test)]
 mod sample;
 mod security;
 mod terminal;
 mod topology;
-mod words;
 
 pub use command::run;
 pub use host::start;

@@ -8,35 +8,35 @@ use utoipa::ToSchema;
 static OPENAPI: LazyLock<Value> = LazyLock::new(|| serde_json::to_value(node::http::ROUTES.document()).unwrap());
 
 /// Returns one of the API's types. Required members that `value` lacks are empty.
-pub fn of<T: DeserializeOwned + ToSchema>(mut value: Value) -> T {
+pub fn from_partial<T: DeserializeOwned + ToSchema>(mut value: Value) -> T {
     // The name of a schema can differ from that of its Rust type.
     let name = <T as ToSchema>::name();
-    complete(&OPENAPI["components"]["schemas"][&*name], &mut value);
+    fill_required(&OPENAPI["components"]["schemas"][&*name], &mut value);
     serde_json::from_value(value).unwrap()
 }
 
-fn complete(schema: &Value, value: &mut Value) {
-    let each = |name: &str| schema[name].as_array().into_iter().flatten();
+fn fill_required(schema: &Value, value: &mut Value) {
+    let items_of = |name: &str| schema[name].as_array().into_iter().flatten();
     if let Some(reference) = schema["$ref"].as_str() {
-        return complete(OPENAPI.pointer(&reference[1..]).unwrap(), value);
+        return fill_required(OPENAPI.pointer(&reference[1..]).unwrap(), value);
     }
     // Completing a value for all alternatives does no harm: each ignores the members of the others.
-    each("allOf").chain(each("oneOf")).for_each(|part| complete(part, value));
+    items_of("allOf").chain(items_of("oneOf")).for_each(|part| fill_required(part, value));
     match (schema["type"].as_str(), &mut *value) {
         (Some("object"), Value::Null | Value::Object(_)) => {
             let mut members = value.as_object().cloned().unwrap_or_default();
             for (name, member) in schema["properties"].as_object().into_iter().flatten() {
-                if each("required").any(|required| required == name)
-                    || members.get(name).is_some_and(|one| !one.is_null())
+                if items_of("required").any(|required| required == name)
+                    || members.get(name).is_some_and(|given| !given.is_null())
                 {
-                    complete(member, members.entry(name).or_insert(Value::Null));
+                    fill_required(member, members.entry(name).or_insert(Value::Null));
                 }
             }
             *value = members.into();
         }
-        (_, Value::Array(items)) => items.iter_mut().for_each(|item| complete(&schema["items"], item)),
+        (_, Value::Array(items)) => items.iter_mut().for_each(|item| fill_required(&schema["items"], item)),
         (Some("array"), Value::Null) => *value = json!([]),
-        (Some("string"), Value::Null) => *value = each("enum").next().cloned().unwrap_or(json!("")),
+        (Some("string"), Value::Null) => *value = items_of("enum").next().cloned().unwrap_or(json!("")),
         (Some("integer"), Value::Null) => *value = json!(0),
         (Some("boolean"), Value::Null) => *value = json!(false),
         _ => {}

@@ -6,11 +6,11 @@ mod change;
 mod progress;
 mod view;
 
-pub use change::{Options, change};
+pub use change::{ChangeOptions, run_change};
 
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, time};
+use crate::terminal::show::{self, format_time};
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub enum Command {
         replaces: Option<String>,
     },
     #[command(flatten)]
-    Change(Planned),
+    Change(ChangeCommand),
     /// List what is known to be missing from regions that are fenced or forgotten.
     Losses,
     /// Cancel the running change. Replicas and partitions move back.
@@ -70,20 +70,20 @@ pub enum Command {
 
 /// The changes that have a plan.
 #[derive(Subcommand)]
-pub enum Planned {
+pub enum ChangeCommand {
     /// Move leaders, leased tasks and replicas off a node.
     Drain {
         /// The node.
         node: String,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Undo a drain.
     Undrain {
         /// The node.
         node: String,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Remove a node for good. It destroys its keys and its data, and stops.
     RemoveNode {
@@ -96,7 +96,7 @@ pub enum Planned {
         #[arg(long)]
         fewer_copies: bool,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Name the failure domain of a node. The next rebalance goes by it.
     SetRack {
@@ -105,12 +105,12 @@ pub enum Planned {
         /// The rack. Without one, the node is in none.
         rack: Option<String>,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Spread replicas, leaders and partitions evenly over the nodes.
     Rebalance {
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Add empty groups, so that the next rebalance can use more nodes. Healing does this by itself.
     AddGroups {
@@ -118,7 +118,7 @@ pub enum Planned {
         #[arg(long)]
         total: u16,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Let the cluster rebuild the copies of dead nodes and rebalance by itself, or pause that.
     Healing {
@@ -129,7 +129,7 @@ pub enum Planned {
         #[arg(long, value_name = "TIME", value_parser = model::duration::parse)]
         dead_after: Option<u64>,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Move the partition of a tenant, with all its tenants, to another group.
     MovePartition {
@@ -139,40 +139,40 @@ pub enum Planned {
         #[arg(long)]
         group: u16,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Stop taking changes from a region that is lost or cut off.
     FenceRegion {
         /// The region.
         region: String,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Take changes from a fenced region again, and merge its late writes.
     UnfenceRegion {
         /// The region.
         region: String,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Give a fenced region up for good. This states that its nodes are stopped.
     ForgetRegion {
         /// The region.
         region: String,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Remove a running region that no tenant uses.
     RemoveRegion {
         /// The region.
         region: String,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
 }
 
-impl Planned {
-    fn split(self) -> (TopologyChange, Options) {
+impl ChangeCommand {
+    fn into_parts(self) -> (TopologyChange, ChangeOptions) {
         match self {
             Self::Drain { node, options } => (TopologyChange::Drain { node }, options),
             Self::Undrain { node, options } => (TopologyChange::Undrain { node }, options),
@@ -202,63 +202,69 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = remote.connect().await?;
     let response = match command {
         Command::Change(planned) => {
-            let (wanted, options) = planned.split();
-            return change(remote, &client, wanted, &options).await;
+            let (requested, options) = planned.into_parts();
+            return run_change(remote, &client, requested, &options).await;
         }
-        Command::Nodes => read(&client).await?,
+        Command::Nodes => fetch_topology(&client).await?,
         Command::Adopt { confirmation } => {
-            if read(&client).await?.read::<TopologyView>()?.epoch == 0 {
+            if fetch_topology(&client).await?.read::<TopologyView>()?.epoch == 0 {
                 confirmation.require("Adopt the cluster? This cannot be undone.")?;
             }
-            client.trigger("/v1/topology/adoption").await?
+            client.post_empty("/v1/topology/adoption").await?
         }
         Command::AddNode { name, region, rack, replaces } => {
             let invited = client.post("/v1/topology/tokens", &NewInvitation { name, region, rack, replaces }).await;
-            return remote.print(&client.explain_release(invited).await?, invitation);
+            return remote.print(&client.explain_old_release(invited).await?, format_invitation);
         }
         Command::Losses => {
             let losses = client.get("/v1/topology/losses").await;
-            return remote.print(&client.explain_release(losses).await?, view::losses);
+            return remote.print(&client.explain_old_release(losses).await?, view::format_losses);
         }
         Command::Cancel { confirmation } => {
-            let running = read(&client).await?.read::<TopologyView>()?.running.context("no change is running")?;
-            confirmation.require(&show::plain(&format!("Cancel change {} ({})?", running.id, running.title)))?;
+            let running =
+                fetch_topology(&client).await?.read::<TopologyView>()?.running.context("no change is running")?;
+            confirmation.require(&show::sanitise(&format!("Cancel change {} ({})?", running.id, running.title)))?;
             let response = client.post("/v1/topology/cancellation", &TopologyCancellation { id: running.id }).await?;
             let ended: TopologyView = response.read()?;
-            if ended.finished.iter().any(|one| one.id == running.id && !one.cancelled) {
-                progress::say(remote, &show::plain(&format!("Too late to cancel. Done: {}.", running.title)));
+            if ended.finished.iter().any(|finished| finished.id == running.id && !finished.cancelled) {
+                progress::print_status(
+                    remote,
+                    &show::sanitise(&format!("Too late to cancel. Done: {}.", running.title)),
+                );
             }
             response
         }
         Command::Wait { timeout } => {
-            let waiting = progress::follow(remote, &client, progress::is_at_rest);
-            let limit = timeout.map_or(Duration::MAX, Duration::from_secs);
-            let ended = tokio::time::timeout(limit, waiting).await.ok();
+            let waiting = progress::follow(remote, &client, progress::is_idle);
+            let duration = timeout.map_or(Duration::MAX, Duration::from_secs);
+            let ended = tokio::time::timeout(duration, waiting).await.ok();
             let response = ended.context("timed out, and the change continues: see `holdfast cluster nodes`")??;
             return remote.print(&response, |_: TopologyView| "No change is running, and no node is joining.".into());
         }
         Command::RecordDestruction { node, evidence } => {
             let recorded = client.post("/v1/topology/destructions", &NewDestruction { node, evidence }).await;
-            client.explain_release(recorded).await?
+            client.explain_old_release(recorded).await?
         }
-        Command::Describe => return remote.print(&read(&client).await?, |view: TopologyView| view.description),
+        Command::Describe => {
+            return remote.print(&fetch_topology(&client).await?, |view: TopologyView| view.description);
+        }
     };
-    remote.print(&response, view::topology)
+    remote.print(&response, view::format_topology)
 }
 
-async fn read(client: &Client) -> Result<Response> {
-    client.explain_release(client.get("/v1/topology").await).await
+async fn fetch_topology(client: &Client) -> Result<Response> {
+    client.explain_old_release(client.get("/v1/topology").await).await
 }
 
-fn invitation(invitation: InvitationView) -> String {
+fn format_invitation(invitation: InvitationView) -> String {
     let InvitationView { name, expires_ms, token, plan, .. } = invitation;
     format!(
         "{}\n\nThe token works once, until {}, and is shown only now. On the machine of {name}:\n  \
          holdfast join {} --folder /etc/holdfast/nodes/{name} --host ADDRESS --root-key FILE\nAdd --like OTHER/node.toml for [sessions], [api] and all settings that are not stored.\n\
          If the nodes have firewalls, first add its network to the zone `protected`, and load `holdfast bia firewall` again.\n\
          Afterwards, add it to load balancers and to Prometheus.",
-        plan.as_ref().map(view::plan).unwrap_or_default(),
-        time(expires_ms),
-        show::plain(&token.unwrap_or_default())
+        plan.as_ref().map(view::format_plan).unwrap_or_default(),
+        format_time(expires_ms),
+        show::sanitise(&token.unwrap_or_default())
     )
 }

@@ -108,7 +108,7 @@ enum Task {
         #[arg(long)]
         seconds: Option<u64>,
         /// Runs only this set of so many seeds, counted from 0, and neither the walk nor the planted bugs.
-        #[arg(long, conflicts_with = "seconds")]
+        #[arg(long, conflicts_with = "per_second_stats")]
         slice: Option<u64>,
     },
     /// Runs a real node as `holdfast start` does, with a planted bug: for `chaos model --plant`.

@@ -1,8 +1,8 @@
 //! `holdfast access logs`: reviews of failed logins and of access to records.
 
-use crate::connection::{Client, Remote, Response, query};
+use crate::connection::{Client, Remote, Response, with_query};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, parse_time, text, time, when, word};
+use crate::terminal::show::{self, cells, format_time, parse_enum, parse_time, text_if, to_text};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use holdfast_client::encode;
@@ -10,9 +10,9 @@ use iam::types::{LogDecision, LogItem, LogKind, LogReview, SignLogReview};
 use topology::types::NodeList;
 
 #[derive(Args)]
-pub struct Review {
+pub struct LogReviewArgs {
     /// The log: failed-logins, which is reviewed every week, or access-log, every quarter.
-    #[arg(value_parser = word::<LogKind>)]
+    #[arg(value_parser = parse_enum::<LogKind>)]
     kind: LogKind,
     /// The end of the reviewed period. Default: now, or earlier if there are too many items for one review.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
@@ -30,28 +30,28 @@ pub struct Review {
     finding: Vec<String>,
 }
 
-impl Review {
+impl LogReviewArgs {
     /// Prints the review with a value `UNTIL_MS-HASH`. Given that as `--sign`, signs it: items without a finding pass.
     pub async fn run(&self, remote: &Remote, client: &Client) -> Result<()> {
-        let path = format!("/v1/access/logs/{}", text(&self.kind));
-        let client = &in_region(client, self.region.as_deref()).await?;
-        let mut sign = self.sign.clone().unwrap_or_default();
-        if sign.is_empty() {
-            let response = signable(client, &path, self.until).await?;
+        let path = format!("/v1/access/logs/{}", to_text(&self.kind));
+        let client = &region_client(client, self.region.as_deref()).await?;
+        let mut value = self.sign.clone().unwrap_or_default();
+        if value.is_empty() {
+            let response = fetch_signable(client, &path, self.until).await?;
             if self.sign.is_none() {
                 return remote.print(&response, |review| {
-                    format!("{}\nTo sign it: --sign {}", describe(&review), signing(&review))
+                    format!("{}\nTo sign it: --sign {}", describe(&review), sign_value(&review))
                 });
             }
             ensure!(self.finding.is_empty(), "a finding names an item of a printed review: give --sign its value");
             let review = response.read()?;
             eprintln!("{}", describe(&review));
             self.confirmation.require("Sign that all of this is in order?")?;
-            sign = signing(&review);
+            value = sign_value(&review);
         }
-        let read = sign.split_once('-').and_then(|(until_ms, hash)| Some((until_ms.parse().ok()?, hash.to_owned())));
-        let (until_ms, hash) = read.context("--sign: invalid value; run this command without --sign to get one")?;
-        let (review, _) = summary(client, &path, Some(until_ms)).await?;
+        let parsed = value.split_once('-').and_then(|(until_ms, hash)| Some((until_ms.parse().ok()?, hash.to_owned())));
+        let (until_ms, hash) = parsed.context("--sign: invalid value; run this command without --sign to get one")?;
+        let (review, _) = fetch_review(client, &path, Some(until_ms)).await?;
         let mut decisions = vec![LogDecision { fine: true, why: None }; review.items.len()];
         for finding in &self.finding {
             let (number, why) = finding.split_once('=').unwrap_or((finding, ""));
@@ -59,16 +59,16 @@ impl Review {
             *decision.with_context(|| format!("there is no item {number}"))? =
                 LogDecision { fine: false, why: Some(why.into()) };
         }
-        let done = client.post(&path, &SignLogReview { until_ms, hash, decisions }).await?;
-        remote.print(&done, |done: LogReview| format!("Reviewed until {}.", time(done.until_ms)))
+        let signed = client.post(&path, &SignLogReview { until_ms, hash, decisions }).await?;
+        remote.print(&signed, |signed: LogReview| format!("Reviewed until {}.", format_time(signed.until_ms)))
     }
 }
 
 /// Shows the review of a log, and signs that all of it is in order.
 pub async fn sign(client: &Client, log: &str, region: Option<&str>, confirmation: &Confirmation) -> Result<Response> {
-    let client = &in_region(client, region).await?;
+    let client = &region_client(client, region).await?;
     let path = format!("/v1/access/logs/{}", encode(log));
-    let review: LogReview = signable(client, &path, None).await?.read()?;
+    let review: LogReview = fetch_signable(client, &path, None).await?.read()?;
     eprintln!("{}", describe(&review));
     confirmation.require("Sign that all of this is in order?")?;
     let decisions = vec![LogDecision { fine: true, why: None }; review.items.len()];
@@ -76,15 +76,18 @@ pub async fn sign(client: &Client, log: &str, region: Option<&str>, confirmation
 }
 
 /// Returns the review until a time, or as much of it as one signature covers.
-async fn signable(client: &Client, path: &str, until_ms: Option<u64>) -> Result<Response> {
-    let (review, response) = summary(client, path, until_ms).await?;
+async fn fetch_signable(client: &Client, path: &str, until_ms: Option<u64>) -> Result<Response> {
+    let (review, response) = fetch_review(client, path, until_ms).await?;
     let Some(shorter_ms) = review.signable_until_ms else { return Ok(response) };
-    eprintln!("Too many items for one review: this one ends at {}. Sign it, then review the rest.", time(shorter_ms));
-    Ok(summary(client, path, Some(shorter_ms)).await?.1)
+    eprintln!(
+        "Too many items for one review: this one ends at {}. Sign it, then review the rest.",
+        format_time(shorter_ms)
+    );
+    Ok(fetch_review(client, path, Some(shorter_ms)).await?.1)
 }
 
 /// Returns a client of a region's nodes.
-async fn in_region(client: &Client, region: Option<&str>) -> Result<Client> {
+async fn region_client(client: &Client, region: Option<&str>) -> Result<Client> {
     let Some(region) = region else { return Ok(client.clone()) };
     let list: NodeList = client.read("/v1/nodes").await?;
     if list.region == region {
@@ -93,18 +96,18 @@ async fn in_region(client: &Client, region: Option<&str>) -> Result<Client> {
     let urls: Vec<&str> =
         list.nodes.iter().filter(|node| node.region == region).map(|node| node.url.as_str()).collect();
     ensure!(!urls.is_empty(), "--region: no node serves a region named {region}");
-    client.at(&urls.join(","))
+    client.with_nodes(&urls.join(","))
 }
 
 /// Returns the value for `--sign`, which identifies the period and the content of a review.
-fn signing(review: &LogReview) -> String {
+fn sign_value(review: &LogReview) -> String {
     format!("{}-{}", review.until_ms, review.hash)
 }
 
 /// Requests a review until the node has read its whole period. Returns it typed, and raw for `--json`.
-async fn summary(client: &Client, path: &str, mut until_ms: Option<u64>) -> Result<(LogReview, Response)> {
+async fn fetch_review(client: &Client, path: &str, mut until_ms: Option<u64>) -> Result<(LogReview, Response)> {
     loop {
-        let response = client.get(&query(path, [("until_ms", until_ms.map(|ms| ms.to_string()))])).await?;
+        let response = client.get(&with_query(path, [("until_ms", until_ms.map(|ms| ms.to_string()))])).await?;
         let review: LogReview = response.read()?;
         let Some(percent) = review.read_percent else { return Ok((review, response)) };
         eprintln!("{percent}% of the period is read");
@@ -113,15 +116,16 @@ async fn summary(client: &Client, path: &str, mut until_ms: Option<u64>) -> Resu
 }
 
 fn describe(review: &LogReview) -> String {
-    let late = when(review.overlaps, "\nAfter an upgrade or a restore, the end of the last period counts again.");
+    let overlap_note =
+        text_if(review.overlaps, "\nAfter an upgrade or a restore, the end of the last period counts again.");
     let LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut, .. } = review.clone();
     let row = |(number, item): (usize, LogItem)| {
-        cells![number, item.user, item.address.or(item.table), item.count, item.changes, time(item.last_ms)]
+        cells![number, item.user, item.address.or(item.table), item.count, item.changes, format_time(item.last_ms)]
     };
     let table = show::table(["", "user", "address or table", "times", "changes", "last"], (1..).zip(items).map(row));
-    let more = when(others > 0 || cut, "\nThe period has more items than one review lists.");
-    let [from, until, due] = [from_ms, until_ms, due_ms].map(time);
-    let kind = text(&kind);
+    let overflow_note = text_if(others > 0 || cut, "\nThe period has more items than one review lists.");
+    let [from, until, due] = [from_ms, until_ms, due_ms].map(format_time);
+    let kind = to_text(&kind);
     let title = format!("{kind} of {region} from {from} to {until}, due {due}");
-    format!("{title}\n{table}{more}{late}")
+    format!("{title}\n{table}{overflow_note}{overlap_note}")
 }

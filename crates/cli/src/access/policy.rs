@@ -29,26 +29,28 @@ pub async fn run(remote: &Remote, client: &Client, command: Command) -> anyhow::
             let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
             let policy = toml::from_str::<Value>(&text).with_context(|| file.display().to_string())?;
             let applied = client.put(PATH, &policy).await?;
-            warn_of_withheld(client).await;
+            warn_of_withheld_roles(client).await;
             applied
         }
     };
-    let text = toml(&policy.0)?;
+    let text = to_toml(&policy.0)?;
     remote.print(&policy, |_: Value| text)
 }
 
 /// Lists the roles that the new policy withholds. Errors are ignored: the policy may have removed the caller's own
 /// right to list accounts.
-async fn warn_of_withheld(client: &Client) {
+async fn warn_of_withheld_roles(client: &Client) {
     let mut accounts = Vec::new();
-    for (path, list, name) in [("/v1/users", "users", "login"), ("/v1/programs", "programs", "name")] {
-        let Ok(found) = client.get(path).await else { continue };
-        for account in found.0[list].as_array().into_iter().flatten().filter(|one| one["disabled"] != true) {
+    for (path, list_member, name_member) in [("/v1/users", "users", "login"), ("/v1/programs", "programs", "name")] {
+        let Ok(response) = client.get(path).await else { continue };
+        for account in
+            response.0[list_member].as_array().into_iter().flatten().filter(|account| account["disabled"] != true)
+        {
             let reasons: Vec<String> = serde_json::from_value(account["withheld"].clone()).unwrap_or_default();
-            accounts.push((account[name].as_str().unwrap_or_default().to_owned(), reasons));
+            accounts.push((account[name_member].as_str().unwrap_or_default().to_owned(), reasons));
         }
     }
-    let text = crate::accounts::grants::withheld(accounts.iter().map(|(login, reasons)| (login, reasons)));
+    let text = crate::accounts::grants::format_withheld(accounts.iter().map(|(login, reasons)| (login, reasons)));
     if !text.is_empty() {
         eprintln!("{}", text.trim());
     }
@@ -57,7 +59,7 @@ async fn warn_of_withheld(client: &Client) {
 /// Returns the settings that differ, as `- KEY = OLD` and `+ KEY = NEW`. Each line has the whole key, so that it needs
 /// no lines around it.
 pub fn differences(current: &Value, proposed: &Value) -> Vec<String> {
-    let [old, new] = [current, proposed].map(|policy| settings("", &without_null(policy)));
+    let [old, new] = [current, proposed].map(|policy| flatten_settings("", &without_null(policy)));
     let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let mut lines = Vec::new();
     for key in keys.into_iter().filter(|key| old.get(*key) != new.get(*key)) {
@@ -68,20 +70,20 @@ pub fn differences(current: &Value, proposed: &Value) -> Vec<String> {
 }
 
 /// Returns the values below an object by their dotted keys. A list is one value.
-fn settings(prefix: &str, object: &Value) -> BTreeMap<String, Value> {
-    let mut found = BTreeMap::new();
+fn flatten_settings(prefix: &str, object: &Value) -> BTreeMap<String, Value> {
+    let mut values = BTreeMap::new();
     for (name, value) in object.as_object().into_iter().flatten() {
         if value.is_object() {
-            found.extend(settings(&format!("{prefix}{name}."), value));
+            values.extend(flatten_settings(&format!("{prefix}{name}."), value));
         } else {
-            found.insert(format!("{prefix}{name}"), value.clone());
+            values.insert(format!("{prefix}{name}"), value.clone());
         }
     }
-    found
+    values
 }
 
 /// Writes a policy as TOML, which has no null.
-fn toml(policy: &Value) -> anyhow::Result<String> {
+fn to_toml(policy: &Value) -> anyhow::Result<String> {
     toml::to_string_pretty(&without_null(policy)).context("cannot convert the policy to TOML")
 }
 
@@ -101,18 +103,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_printed_policy_can_be_applied_again() {
+    fn policy_round_trips_through_toml() {
         let policy = serde_json::json!({"version": 3, "needs": ["identity"],
             "roles": {"clerk": {"like": "agent", "actions": null}},
             "groups": {"support": {"owner": "olga", "roles": [{"role": "clerk", "tables": ["contacts:name"]}]}},
             "offices": {"cio": [{"holder": "carl", "until_ms": 7}], "cto": []}});
-        let mut read: Value = toml::from_str(&toml(&policy).unwrap()).unwrap();
-        read["roles"]["clerk"]["actions"] = Value::Null;
-        assert_eq!(read, policy);
+        let mut parsed: Value = toml::from_str(&to_toml(&policy).unwrap()).unwrap();
+        parsed["roles"]["clerk"]["actions"] = Value::Null;
+        assert_eq!(parsed, policy);
     }
 
     #[test]
-    fn only_changed_settings_are_shown_each_with_its_whole_key() {
+    fn differences_list_changed_settings_by_full_key() {
         let current = serde_json::json!({"version": 3, "roles": {"clerk": {"actions": ["record.read"]}},
             "groups": {"support": {"owner": "olga", "roles": [{"role": "clerk", "tables": ["calls"]}]}}});
         let proposed = serde_json::json!({"version": 3, "roles": {"clerk": {"actions": null}},

@@ -2,7 +2,7 @@
 
 use crate::connection::{Client, Remote};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, list, parse_span, time, when};
+use crate::terminal::show::{self, cells, comma_list, format_time, parse_span, text_if};
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use holdfast_client::encode;
@@ -20,25 +20,25 @@ const PLATFORM: &str = "platform";
     holdfast strict delegate values --for 8h")]
 pub enum Command {
     /// Show whether strict mode is on, the approvers, and what it refuses or would refuse.
-    Show(Target),
+    Show(TargetArgs),
     /// List what strict mode would refuse, and turn it on. Without a terminal, this needs --yes.
     Enable {
         #[command(flatten)]
-        target: Target,
+        target: TargetArgs,
         #[command(flatten)]
         confirmation: Confirmation,
     },
     /// Turn strict mode off. This needs a second person, and opens an incident.
     Disable {
         #[command(flatten)]
-        target: Target,
+        target: TargetArgs,
         #[command(flatten)]
         confirmation: Confirmation,
     },
     /// Give the platform a right in your tenant for a time. This needs a second person.
     Delegate {
         /// The right.
-        right: Right,
+        right: DelegatedRight,
         /// The duration, in whole hours or days. It begins when the approved command is repeated.
         #[arg(long = "for", value_name = "DURATION", value_parser = parse_hours)]
         hours: u32,
@@ -46,7 +46,7 @@ pub enum Command {
     /// End a delegation at once.
     Revoke {
         /// The right.
-        right: Right,
+        right: DelegatedRight,
         /// The tenant. Default: your own.
         #[arg(long)]
         tenant: Option<String>,
@@ -54,32 +54,32 @@ pub enum Command {
 }
 
 #[derive(Args)]
-pub struct Target {
+pub struct TargetArgs {
     /// The tenant. Default: your own, which for the platform's accounts is the whole cluster.
     #[arg(long)]
     tenant: Option<String>,
     /// The whole cluster, with all its tenants.
-    #[arg(long, conflicts_with = "tenant")]
+    #[arg(long, conflicts_with = "resolve_tenant")]
     cluster: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-pub enum Right {
+pub enum DelegatedRight {
     /// Managing the tenant's accounts.
     Accounts,
     /// Seeing the tenant's events and the values in its audit log.
     Values,
 }
 
-impl Target {
-    fn named(self) -> Option<String> {
+impl TargetArgs {
+    fn into_tenant(self) -> Option<String> {
         if self.cluster { Some(PLATFORM.to_owned()) } else { self.tenant }
     }
 }
 
-impl Right {
+impl DelegatedRight {
     /// Returns the change that delegates the right; 0 hours end the delegation.
-    fn delegated(self, hours: u32) -> StrictChanges {
+    fn to_changes(self, hours: u32) -> StrictChanges {
         match self {
             Self::Accounts => StrictChanges { delegate_accounts_hours: Some(hours), ..Default::default() },
             Self::Values => StrictChanges { delegate_values_hours: Some(hours), ..Default::default() },
@@ -89,32 +89,34 @@ impl Right {
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
-    let switched = |enabled| StrictChanges { enabled: Some(enabled), ..Default::default() };
+    let set_enabled = |enabled| StrictChanges { enabled: Some(enabled), ..Default::default() };
     let (tenant, changes) = match command {
         Command::Show(target) => {
-            let mode = client.get(&path(&tenant_or_own(client, target.named()).await?)).await?;
-            return remote.print(&mode, |mode: StrictView| format!("{}\n\n{}", describe(&mode), refusals(&mode)));
+            let mode = client.get(&path(&tenant_or_own(client, target.into_tenant()).await?)).await?;
+            return remote
+                .print(&mode, |mode: StrictView| format!("{}\n\n{}", describe(&mode), format_refusals(&mode)));
         }
         Command::Enable { target, confirmation } => {
-            let tenant = tenant_or_own(client, target.named()).await?;
-            eprintln!("{}", refusals(&client.read::<StrictView>(&path(&tenant)).await?));
-            let subject = subject(&tenant);
-            confirmation.require(&format!("Turn strict mode on for {subject}? Turning it off takes two people."))?;
-            (tenant, switched(true))
+            let tenant = tenant_or_own(client, target.into_tenant()).await?;
+            eprintln!("{}", format_refusals(&client.read::<StrictView>(&path(&tenant)).await?));
+            let scope = describe_scope(&tenant);
+            confirmation.require(&format!("Turn strict mode on for {scope}? Turning it off takes two people."))?;
+            (tenant, set_enabled(true))
         }
         Command::Disable { target, confirmation } => {
-            let tenant = tenant_or_own(client, target.named()).await?;
-            confirmation.confirm(&format!("Turn strict mode off for {}? This opens an incident.", subject(&tenant)))?;
-            (tenant, switched(false))
+            let tenant = tenant_or_own(client, target.into_tenant()).await?;
+            confirmation
+                .confirm(&format!("Turn strict mode off for {}? This opens an incident.", describe_scope(&tenant)))?;
+            (tenant, set_enabled(false))
         }
-        Command::Delegate { right, hours } => (tenant_or_own(client, None).await?, right.delegated(hours)),
-        Command::Revoke { right, tenant } => (tenant_or_own(client, tenant).await?, right.delegated(0)),
+        Command::Delegate { right, hours } => (tenant_or_own(client, None).await?, right.to_changes(hours)),
+        Command::Revoke { right, tenant } => (tenant_or_own(client, tenant).await?, right.to_changes(0)),
     };
     remote.print(&client.patch(&path(&tenant), &changes).await?, |mode: StrictView| describe(&mode))
 }
 
-async fn tenant_or_own(client: &Client, named: Option<String>) -> Result<String> {
-    match named {
+async fn tenant_or_own(client: &Client, requested: Option<String>) -> Result<String> {
+    match requested {
         Some(tenant) => Ok(tenant),
         None => Ok(client.me().await?.user.tenant.unwrap_or_else(|| PLATFORM.to_owned())),
     }
@@ -124,7 +126,7 @@ fn path(tenant: &str) -> String {
     format!("/v1/tenants/{}/strict", encode(tenant))
 }
 
-fn subject(tenant: &str) -> String {
+fn describe_scope(tenant: &str) -> String {
     if tenant == PLATFORM { "the cluster".to_owned() } else { format!("the tenant {tenant}") }
 }
 
@@ -139,9 +141,9 @@ fn parse_hours(text: &str) -> Result<u32> {
 
 fn describe(mode: &StrictView) -> String {
     let state = if mode.strict { "on" } else { "off" };
-    let cause = when(mode.strict && !mode.enabled, ", because it is on for the cluster");
-    let approvers = if mode.approvers.is_empty() { "none".to_owned() } else { list(&mode.approvers) };
-    let mut lines = vec![format!("Strict mode is {state} for {}{cause}.", subject(&mode.tenant))];
+    let cause = text_if(mode.strict && !mode.enabled, ", because it is on for the cluster");
+    let approvers = if mode.approvers.is_empty() { "none".to_owned() } else { comma_list(&mode.approvers) };
+    let mut lines = vec![format!("Strict mode is {state} for {}{cause}.", describe_scope(&mode.tenant))];
     lines.push(format!("Approvers: {approvers}"));
     if !mode.set_up {
         lines.push("Until there are two, one administrator appoints approvers and writes the policy alone.".into());
@@ -150,17 +152,17 @@ fn describe(mode: &StrictView) -> String {
         ("manage accounts", mode.accounts_delegated_until_ms),
         ("see events and audit values", mode.values_delegated_until_ms),
     ] {
-        lines.extend(until_ms.map(|until_ms| format!("The platform may {right} until {}.", time(until_ms))));
+        lines.extend(until_ms.map(|until_ms| format!("The platform may {right} until {}.", format_time(until_ms))));
     }
-    show::lines(lines)
+    show::join_lines(lines)
 }
 
-fn refusals(mode: &StrictView) -> String {
+fn format_refusals(mode: &StrictView) -> String {
     let verb = if mode.strict { "refuses" } else { "would refuse" };
     if mode.refusals.is_empty() {
         return format!("Strict mode {verb} none of the present accounts, groups and settings.");
     }
-    let rows = mode.refusals.iter().map(|one| cells![one.tenant, one.subject, one.reason]);
+    let rows = mode.refusals.iter().map(|refusal| cells![refusal.tenant, refusal.subject, refusal.reason]);
     format!("Strict mode {verb}:\n{}", show::table(["tenant", "subject", "reason"], rows))
 }
 
@@ -170,7 +172,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_delegation_lasts_whole_hours_up_to_a_year() {
+    fn delegation_takes_whole_hours_within_one_year() {
         for (text, hours) in [("8h", 8), ("120m", 2), ("1d 2h", 26), ("366d", 8_784)] {
             assert_eq!(parse_hours(text).unwrap(), hours, "{text}");
         }
@@ -180,8 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_is_told_whose_switch_applies_and_what_it_has_delegated() {
-        let mode: StrictView = crate::sample::of(json!({"tenant": "acme", "strict": true, "set_up": true,
+    fn description_shows_cluster_mode_and_delegations() {
+        let mode: StrictView = crate::sample::from_partial(json!({"tenant": "acme", "strict": true, "set_up": true,
             "approvers": ["ann", "bob"], "values_delegated_until_ms": 3_600_000}));
         assert_eq!(
             describe(&mode),

@@ -1,9 +1,9 @@
 //! `holdfast account`: your own account, its password and its second factors.
 
-use crate::connection::stored::Stored;
-use crate::connection::{Client, Remote, Response, kind};
-use crate::terminal::prompt::{self, Confirmation, Secrets};
-use crate::terminal::show::{self, cells, list, plain, time};
+use crate::connection::stored_login::StoredLogin;
+use crate::connection::{Client, Remote, Response, error_kind};
+use crate::terminal::prompt::{self, Confirmation, SecretPrompt};
+use crate::terminal::show::{self, cells, comma_list, format_time, sanitise};
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use holdfast_client::{Kind, Method, Request, encode};
@@ -15,7 +15,7 @@ use replica::world::SystemEntropy;
 
 /// The number of times that a person is prompted again after a password or a code was refused.
 pub(super) const RETRIES_MAX: usize = 2;
-const UNUSED_CODE: &str = "An unused one-time code:";
+const CODE_PROMPT: &str = "An unused one-time code:";
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -28,10 +28,10 @@ pub enum Command {
         #[arg(long, env = "HOLDFAST_NEW_PASSWORD", hide_env_values = true)]
         new: Option<String>,
         #[command(flatten)]
-        proof: Proof,
+        proof: CredentialArgs,
     },
     /// Enrol or replace an authenticator for one-time codes, and print recovery codes. All your sessions end.
-    ChangeTotp(Proof),
+    ChangeTotp(CredentialArgs),
     /// List your passkeys. The console enrols them.
     ListPasskeys,
     /// Delete a passkey. All your sessions end.
@@ -46,18 +46,18 @@ pub enum Command {
 
 /// The credentials that a change of credentials requires.
 #[derive(Args)]
-pub struct Proof {
+pub struct CredentialArgs {
     /// An unused one-time code or a recovery code, if the account has a second factor. A password that must be
     /// changed needs none after a recent login.
     #[arg(long, value_name = "CODE")]
     second_totp: Option<String>,
     #[command(flatten)]
-    secrets: Secrets,
+    secrets: SecretPrompt,
 }
 
-impl Proof {
+impl CredentialArgs {
     fn password(&self, remote: &Remote) -> Result<String> {
-        self.secrets.get(remote.password.as_deref(), "Current password", "HOLDFAST_PASSWORD")
+        self.secrets.given_or_prompt(remote.password.as_deref(), "Current password", "HOLDFAST_PASSWORD")
     }
 
     /// Returns the code of `--second-totp`, or else that of `--totp` unless the login has already used it.
@@ -68,7 +68,7 @@ impl Proof {
 
     fn code(&self, remote: &Remote, me: &Me) -> Result<Option<String>> {
         match self.given_code(remote) {
-            None if me.user.mfa && self.secrets.can_prompt() => prompt::line(UNUSED_CODE).map(Some),
+            None if me.user.mfa && self.secrets.can_prompt() => prompt::read_line(CODE_PROMPT).map(Some),
             given => Ok(given),
         }
     }
@@ -80,13 +80,16 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::ChangePassword { new, proof } => change_password(remote, new.as_deref(), &proof).await,
         Command::ChangeTotp(proof) => change_totp(remote, &proof).await,
         Command::ListPasskeys => {
-            remote.print(&remote.connect().await?.get("/v1/me/passkeys").await?, |found: PasskeyList| {
-                let rows = found.passkeys.iter().map(|one| cells![one.id, one.name, time(one.created_ms)]);
+            remote.print(&remote.connect().await?.get("/v1/me/passkeys").await?, |list: PasskeyList| {
+                let rows = list
+                    .passkeys
+                    .iter()
+                    .map(|passkey| cells![passkey.id, passkey.name, format_time(passkey.created_ms)]);
                 show::table(["id", "name", "enrolled"], rows)
             })
         }
         Command::DeletePasskey { id, confirmation } => {
-            confirmation.ask(&format!("Delete passkey {id}"))?;
+            confirmation.confirm_irreversible(&format!("Delete passkey {id}"))?;
             remote.session().await?.delete(&format!("/v1/me/passkeys/{}", encode(&id))).await?;
             println!("The passkey is deleted. All sessions have ended.");
             Ok(())
@@ -94,17 +97,17 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     }
 }
 
-async fn change_password(remote: &Remote, given: Option<&str>, proof: &Proof) -> Result<()> {
+async fn change_password(remote: &Remote, given: Option<&str>, credentials: &CredentialArgs) -> Result<()> {
     let client = remote.session().await?;
     let me = client.me().await?;
-    let current = proof.password(remote)?;
-    let new = new_password(&proof.secrets, given)?;
-    let totp = if me.must_change_password { proof.given_code(remote) } else { proof.code(remote, &me)? };
+    let current = credentials.password(remote)?;
+    let new = new_password(&credentials.secrets, given)?;
+    let totp = if me.must_change_password { credentials.given_code(remote) } else { credentials.code(remote, &me)? };
     let stored = if remote.token.is_none() && remote.login.is_none() { remote.resolve()?.2 } else { None };
     let change = ChangePassword { current, new, totp };
-    let session = set_password(&client, &proof.secrets, change, stored.is_some()).await?;
+    let session = set_password(&client, &credentials.secrets, change, stored.is_some()).await?;
     if let Some((stored, session)) = stored.zip(session) {
-        Stored { token: session.token().to_owned(), ..stored }.save()?;
+        StoredLogin { token: session.token().to_owned(), ..stored }.save()?;
         println!("The password is changed. You stay logged in here; all other sessions have ended.");
     } else {
         println!("The password is changed. All sessions have ended: run `holdfast login`.");
@@ -113,10 +116,10 @@ async fn change_password(remote: &Remote, given: Option<&str>, proof: &Proof) ->
 }
 
 /// Returns the given password, or prompts for a new one twice.
-pub(super) fn new_password(secrets: &Secrets, given: Option<&str>) -> Result<String> {
-    let new = secrets.get(given, "New password", "HOLDFAST_NEW_PASSWORD")?;
-    let again = secrets.get(given, "New password again", "HOLDFAST_NEW_PASSWORD")?;
-    ensure!(new == again, "the passwords differ; nothing was changed");
+pub(super) fn new_password(secrets: &SecretPrompt, given: Option<&str>) -> Result<String> {
+    let new = secrets.given_or_prompt(given, "New password", "HOLDFAST_NEW_PASSWORD")?;
+    let repeated = secrets.given_or_prompt(given, "New password again", "HOLDFAST_NEW_PASSWORD")?;
+    ensure!(new == repeated, "the passwords differ; nothing was changed");
     Ok(new)
 }
 
@@ -124,46 +127,47 @@ pub(super) fn new_password(secrets: &Secrets, given: Option<&str>) -> Result<Str
 /// returns the client with the session that replaces the current one, if the node has issued it.
 pub(super) async fn set_password(
     client: &Client,
-    secrets: &Secrets,
+    secrets: &SecretPrompt,
     mut change: ChangePassword,
     wants_session: bool,
 ) -> Result<Option<Client>> {
     let prefer = if wants_session { "return=representation" } else { "return=minimal" };
-    let answer = loop {
+    let response = loop {
         let request = Request::new(Method::PUT, "/v1/me/password").json(&change).header("prefer", prefer);
         let error = match client.cluster().send(request).await {
-            Ok(answer) => break answer,
+            Ok(response) => break response,
             Err(error) => anyhow::Error::new(error),
         };
-        if kind(&error) != Some(Kind::MfaRequired) || change.totp.is_some() {
+        if error_kind(&error) != Some(Kind::MfaRequired) || change.totp.is_some() {
             return Err(error.context("cannot change the password"));
         }
         if !secrets.can_prompt() {
             return Err(error.context("this change needs an unused one-time code: give it with --second-totp"));
         }
-        change.totp = Some(prompt::line(UNUSED_CODE)?);
+        change.totp = Some(prompt::read_line(CODE_PROMPT)?);
     };
     // Nodes of earlier releases never send a body.
-    let changed: PasswordChangeResponse = if answer.body.is_empty() {
-        let warnings = Vec::from_iter(answer.header("holdfast-warning").map(str::to_owned));
+    let changed: PasswordChangeResponse = if response.body.is_empty() {
+        let warnings = Vec::from_iter(response.header("holdfast-warning").map(str::to_owned));
         PasswordChangeResponse { warnings, session: None }
     } else {
-        answer.json()?
+        response.json()?
     };
     for warning in &changed.warnings {
-        eprintln!("holdfast: warning: {}", plain(warning));
+        eprintln!("holdfast: warning: {}", sanitise(warning));
     }
-    Ok(changed.session.map(|session| client.with(&session.token)))
+    Ok(changed.session.map(|session| client.with_token(&session.token)))
 }
 
-async fn change_totp(remote: &Remote, proof: &Proof) -> Result<()> {
+async fn change_totp(remote: &Remote, credentials: &CredentialArgs) -> Result<()> {
     let client = remote.session().await?;
     let me = client.me().await?;
     // Accounts with single sign-on have no password.
-    let current = if me.user.password_expires_ms.is_some() { proof.password(remote)? } else { String::new() };
-    let (response, _) = enrol(&client, &proof.secrets, &me.user.login, current, || proof.code(remote, &me)).await?;
-    remote.print(&response, |made: RecoveryCodes| {
-        format!("Logins now require a one-time code. All sessions have ended.\n{}", recovery_codes(&made))
+    let current = if me.user.password_expires_ms.is_some() { credentials.password(remote)? } else { String::new() };
+    let (response, _) =
+        enrol(&client, &credentials.secrets, &me.user.login, current, || credentials.code(remote, &me)).await?;
+    remote.print(&response, |codes: RecoveryCodes| {
+        format!("Logins now require a one-time code. All sessions have ended.\n{}", format_recovery_codes(&codes))
     })
 }
 
@@ -171,7 +175,7 @@ async fn change_totp(remote: &Remote, proof: &Proof) -> Result<()> {
 /// `old_code` returns a code of the current second factor.
 pub(super) async fn enrol(
     client: &Client,
-    secrets: &Secrets,
+    secrets: &SecretPrompt,
     login: &str,
     current: String,
     old_code: impl FnOnce() -> Result<Option<String>>,
@@ -180,7 +184,7 @@ pub(super) async fn enrol(
     let uri = secret.uri(login, "Holdfast");
     eprintln!("Add this to your authenticator:\n\n  {uri}\n\n  or type in: {}\n", secret.to_base32());
     let new_code = || -> Result<String> {
-        let code = prompt::line("The code that it shows now:")?;
+        let code = prompt::read_line("The code that it shows now:")?;
         ensure!(!code.is_empty(), "no code was entered; nothing was changed");
         Ok(code)
     };
@@ -188,16 +192,16 @@ pub(super) async fn enrol(
     let mut retries = if secrets.can_prompt() { RETRIES_MAX } else { 0 };
     loop {
         match client.put("/v1/me/second-factor", &change).await {
-            Err(error) if retries > 0 && kind(&error) == Some(Kind::Invalid) => eprintln!("holdfast: {error:#}"),
-            done => return Ok((done?, change.code)),
+            Err(error) if retries > 0 && error_kind(&error) == Some(Kind::Invalid) => eprintln!("holdfast: {error:#}"),
+            result => return Ok((result?, change.code)),
         }
         change.code = new_code()?;
         retries = retries - 1;
     }
 }
 
-pub(super) fn recovery_codes(made: &RecoveryCodes) -> String {
-    let codes = made.recovery_codes.join("\n  ");
+pub(super) fn format_recovery_codes(response: &RecoveryCodes) -> String {
+    let codes = response.recovery_codes.join("\n  ");
     format!("Keep these recovery codes in a safe place. Each replaces one code of the authenticator:\n\n  {codes}")
 }
 
@@ -209,17 +213,17 @@ fn describe(Me { user, expires_ms, roles, needs_second_factor, .. }: Me) -> Stri
     };
     // Nodes of earlier releases send only the grants.
     let names = if roles.is_empty() {
-        list(user.grants.iter().map(|grant| &grant.role))
+        comma_list(user.grants.iter().map(|grant| &grant.role))
     } else {
-        list(roles.iter().filter(|held| held.withheld.is_none()).map(|held| &held.role))
+        comma_list(roles.iter().filter(|held| held.withheld.is_none()).map(|held| &held.role))
     };
     let rows = [
         cells!["person", user.person],
         cells!["tenant", user.tenant.as_deref().unwrap_or("platform")],
         cells!["roles", names],
         cells!["second factor", second_factor],
-        cells!["password expires", time(user.password_expires_ms)],
-        cells!["session expires", time(expires_ms)],
+        cells!["password expires", format_time(user.password_expires_ms)],
+        cells!["session expires", format_time(expires_ms)],
     ];
     let account = show::table(["login", &user.login], rows);
     if roles.is_empty() {
@@ -239,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_role_is_shown_with_its_own_name_its_tables_its_access_and_why_it_is_withheld() {
+    fn role_row_shows_tables_source_and_withheld_reason() {
         let tables = Some(vec!["contacts:name,city".to_owned(), "calls".to_owned()]);
         let clerk = HeldRole { role: "clerk".into(), tables, access: Some(7), withheld: Some("no nda".into()) };
         assert_eq!(role_row(&clerk), ["clerk", "contacts:name,city calls", "access 7", "no nda"]);

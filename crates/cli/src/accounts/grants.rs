@@ -1,14 +1,14 @@
 //! The tenant and the roles of an account, in the syntax of the command line.
 
 use crate::connection::Client;
-use crate::terminal::show::{self, cells, list};
+use crate::terminal::show::{self, cells, comma_list};
 use anyhow::{Result, ensure};
 use iam::types::Grant;
 use identity::Role;
 
 /// Returns the tenant of a new account: the named one, or the caller's. The platform is `None`.
-pub async fn tenant(client: &Client, named: Option<String>) -> Result<Option<String>> {
-    match named {
+pub async fn resolve_tenant(client: &Client, requested: Option<String>) -> Result<Option<String>> {
+    match requested {
         Some(name) => Ok(Some(name).filter(|name| name != "platform")),
         None => Ok(client.me().await?.user.tenant),
     }
@@ -17,9 +17,9 @@ pub async fn tenant(client: &Client, named: Option<String>) -> Result<Option<Str
 /// Removes `TENANT/` from the values of `--table`, and returns the tenant that they or `--tenant` name.
 pub fn take_tenant(mut tenant: Option<String>, tables: &mut [String]) -> Result<Option<String>> {
     for table in tables {
-        let Some((of, rest)) = table.split_once('/') else { continue };
-        let tenant = tenant.get_or_insert_with(|| of.to_owned());
-        ensure!(tenant == of, "--table {table}: the account belongs to the tenant {tenant}");
+        let Some((prefix, rest)) = table.split_once('/') else { continue };
+        let tenant = tenant.get_or_insert_with(|| prefix.to_owned());
+        ensure!(tenant == prefix, "--table {table}: the account belongs to the tenant {tenant}");
         *table = rest.to_owned();
     }
     Ok(tenant)
@@ -33,33 +33,33 @@ pub fn parse(roles: Vec<String>, tables: &[String]) -> Result<Vec<Grant>> {
         tables.is_empty() || roles.iter().any(|role| takes_tables(role)),
         "--table limits only the roles agent, reader and auditor: name one of them with --role, or leave it out"
     );
-    let limited = |role: String| if takes_tables(&role) { grant(role, tables) } else { grant(role, &[]) };
-    Ok(roles.into_iter().map(limited).collect())
+    let to_grant = |role: String| if takes_tables(&role) { parse_grant(role, tables) } else { parse_grant(role, &[]) };
+    Ok(roles.into_iter().map(to_grant).collect())
 }
 
 /// Returns a role for tables such as `invoices` and `contacts:name,city`; for all if none is named.
-pub fn grant(role: String, tables: &[String]) -> Grant {
-    let one = |table: &String| match table.split_once(':') {
+pub fn parse_grant(role: String, tables: &[String]) -> Grant {
+    let parse_table = |table: &String| match table.split_once(':') {
         None => (table.clone(), None),
         Some((table, fields)) => (table.to_owned(), Some(fields.split(',').map(str::to_owned).collect())),
     };
-    Grant { role, tables: (!tables.is_empty()).then(|| tables.iter().map(one).collect()) }
+    Grant { role, tables: (!tables.is_empty()).then(|| tables.iter().map(parse_table).collect()) }
 }
 
 /// Formats roles with their tables and fields, such as `agent(contacts:name,city)`.
-pub fn roles(grants: &[Grant]) -> String {
+pub fn format_roles(grants: &[Grant]) -> String {
     let table = |(table, fields): (&String, &Option<Vec<String>>)| match fields {
         None => table.clone(),
         Some(fields) => format!("{table}:{}", fields.join(",")),
     };
-    list(grants.iter().map(|grant| match &grant.tables {
+    comma_list(grants.iter().map(|grant| match &grant.tables {
         None => grant.role.clone(),
         Some(tables) => format!("{}({})", grant.role, tables.iter().map(table).collect::<Vec<_>>().join(" ")),
     }))
 }
 
 /// Formats the withheld roles of accounts, each given with its login, as a section; an empty text if there are none.
-pub fn withheld<'a>(accounts: impl Iterator<Item = (&'a String, &'a Vec<String>)>) -> String {
+pub fn format_withheld<'a>(accounts: impl Iterator<Item = (&'a String, &'a Vec<String>)>) -> String {
     let rows = accounts.flat_map(|(login, reasons)| reasons.iter().map(move |reason| cells![login, reason]));
     show::section("Withheld roles, which do not count now:", ["account", "role and reason"], rows)
 }
@@ -70,23 +70,23 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn tables_are_written_as_they_are_read() {
-        let agent = grant("agent".into(), &["contacts:name,city".to_owned(), "invoices".to_owned()]);
+    fn grant_syntax_round_trips() {
+        let agent = parse_grant("agent".into(), &["contacts:name,city".to_owned(), "invoices".to_owned()]);
         assert_eq!(json!(agent.tables), json!({"contacts": ["name", "city"], "invoices": null}));
-        assert_eq!(roles(&[agent, grant("soc".into(), &[])]), "agent(contacts:name,city invoices), soc");
+        assert_eq!(format_roles(&[agent, parse_grant("soc".into(), &[])]), "agent(contacts:name,city invoices), soc");
     }
 
     #[test]
-    fn tables_limit_every_role_that_takes_them_and_are_refused_if_none_does() {
-        let parsed = |named: &[&str]| parse(named.iter().map(ToString::to_string).collect(), &["calls".to_owned()]);
-        assert_eq!(roles(&parsed(&["auditor", "soc", "agent"]).unwrap()), "auditor(calls), soc, agent(calls)");
-        for named in [&["soc", "tenant-admin"][..], &[][..]] {
-            assert!(parsed(named).unwrap_err().to_string().starts_with("--table limits only"), "{named:?}");
+    fn table_option_limits_only_roles_with_tables() {
+        let parsed = |names: &[&str]| parse(names.iter().map(ToString::to_string).collect(), &["calls".to_owned()]);
+        assert_eq!(format_roles(&parsed(&["auditor", "soc", "agent"]).unwrap()), "auditor(calls), soc, agent(calls)");
+        for names in [&["soc", "tenant-admin"][..], &[][..]] {
+            assert!(parsed(names).unwrap_err().to_string().starts_with("--table limits only"), "{names:?}");
         }
     }
 
     #[test]
-    fn all_tables_are_of_one_tenant() {
+    fn tables_must_share_one_tenant() {
         let mut tables = ["acme/calls:who".to_owned(), "contacts".to_owned()];
         assert_eq!(take_tenant(None, &mut tables).unwrap().as_deref(), Some("acme"));
         assert_eq!(tables, ["calls:who", "contacts"]);

@@ -1,8 +1,8 @@
 //! `holdfast service-accounts`: the accounts of applications. Their route is `/v1/programs`.
 
-use super::grants::{self, roles};
+use super::grants::{self, format_roles};
 use crate::connection::{Client, Remote};
-use crate::terminal::show::{self, cells, parse_time, plain, time, when};
+use crate::terminal::show::{self, cells, format_time, parse_time, sanitise, text_if};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
 use iam::types::{NewSecret, NewServiceAccount, ServiceAccountChanges, ServiceAccountList, ServiceAccountView};
@@ -55,7 +55,7 @@ pub enum Command {
         revoke: bool,
     },
     /// Keep a service account, its present secret and its key for S3 for a year from now.
-    Extend(Name),
+    Extend(AccountName),
     /// Change the roles, the expiry, the owner or the networks of a service account.
     Change {
         /// The service account.
@@ -78,50 +78,51 @@ pub enum Command {
         network: Vec<String>,
     },
     /// Disable a service account at once.
-    Disable(Name),
+    Disable(AccountName),
     /// Enable a disabled service account.
-    Enable(Name),
+    Enable(AccountName),
 }
 
 #[derive(Args)]
-pub struct Name {
+pub struct AccountName {
     /// The service account.
     name: String,
 }
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let client = remote.connect().await?;
-    let none = ServiceAccountChanges::default();
+    let unchanged = ServiceAccountChanges::default();
     let (name, changes) = match command {
         Command::List => {
-            return remote.print(&client.get(PATH).await?, |found: ServiceAccountList| list(&found.programs));
+            return remote
+                .print(&client.get(PATH).await?, |response: ServiceAccountList| format_list(&response.programs));
         }
         Command::Create { name, tenant, role, mut table, owner, expires, network } => {
             let tenant = grants::take_tenant(tenant, &mut table)?;
-            let tenant = grants::tenant(&client, tenant).await?;
+            let tenant = grants::resolve_tenant(&client, tenant).await?;
             let grants = grants::parse(role, &table)?;
             let new = NewServiceAccount { name, tenant, owner, grants, expires_ms: expires, networks: network };
-            return remote.print(&client.post(PATH, &new).await?, secret);
+            return remote.print(&client.post(PATH, &new).await?, format_secret);
         }
         Command::Rotate { name, revoke } => {
-            let path = format!("{}/secret{}", path(&name), when(revoke, "?revoke=true"));
-            return remote.print(&client.trigger(&path).await?, secret);
+            let path = format!("{}/secret{}", path(&name), text_if(revoke, "?revoke=true"));
+            return remote.print(&client.post_empty(&path).await?, format_secret);
         }
-        Command::Extend(Name { name }) => (name, ServiceAccountChanges { extend: true, ..none }),
+        Command::Extend(AccountName { name }) => (name, ServiceAccountChanges { extend: true, ..unchanged }),
         Command::Change { name, expires, owner, role, mut table, network } => {
             if !table.is_empty() {
                 let ServiceAccountList { programs } = client.read(PATH).await?;
                 grants::take_tenant(
-                    programs.into_iter().find(|one| one.name == name).and_then(|one| one.tenant),
+                    programs.into_iter().find(|account| account.name == name).and_then(|account| account.tenant),
                     &mut table,
                 )?;
             }
             let grants = Some(grants::parse(role, &table)?).filter(|grants| !grants.is_empty());
             let networks = (!network.is_empty()).then_some(network);
-            (name, ServiceAccountChanges { expires_ms: expires, owner, grants, networks, ..none })
+            (name, ServiceAccountChanges { expires_ms: expires, owner, grants, networks, ..unchanged })
         }
-        Command::Disable(Name { name }) => (name, ServiceAccountChanges { disabled: Some(true), ..none }),
-        Command::Enable(Name { name }) => (name, ServiceAccountChanges { disabled: Some(false), ..none }),
+        Command::Disable(AccountName { name }) => (name, ServiceAccountChanges { disabled: Some(true), ..unchanged }),
+        Command::Enable(AccountName { name }) => (name, ServiceAccountChanges { disabled: Some(false), ..unchanged }),
     };
     change(remote, &client, &name, &changes).await
 }
@@ -133,7 +134,7 @@ pub async fn change(
     name: &str,
     changes: &ServiceAccountChanges,
 ) -> anyhow::Result<()> {
-    remote.print(&client.patch(&path(name), changes).await?, |changed| list(&[changed]))
+    remote.print(&client.patch(&path(name), changes).await?, |changed| format_list(&[changed]))
 }
 
 fn path(name: &str) -> String {
@@ -141,31 +142,35 @@ fn path(name: &str) -> String {
 }
 
 /// Returns only the secret for standard output, so that scripts can capture it.
-fn secret(NewSecret { program, secret }: NewSecret) -> String {
+fn format_secret(NewSecret { program, secret }: NewSecret) -> String {
     for reason in &program.withheld {
-        eprintln!("holdfast: warning: a role is withheld: {}", plain(reason));
+        eprintln!("holdfast: warning: a role is withheld: {}", sanitise(reason));
     }
-    eprintln!("The secret of {} is shown only now. It expires at {}:", program.name, time(program.secret_expires_ms));
+    eprintln!(
+        "The secret of {} is shown only now. It expires at {}:",
+        program.name,
+        format_time(program.secret_expires_ms)
+    );
     secret
 }
 
-pub fn list(accounts: &[ServiceAccountView]) -> String {
-    let row = |one: &ServiceAccountView| {
-        let owner = format!("{}{}", one.owner, when(one.owner_disabled, " (has left)"));
-        let state = match (one.disabled, one.owner_disabled, one.needs_new_secret) {
+pub fn format_list(accounts: &[ServiceAccountView]) -> String {
+    let row = |account: &ServiceAccountView| {
+        let owner = format!("{}{}", account.owner, text_if(account.owner_disabled, " (has left)"));
+        let state = match (account.disabled, account.owner_disabled, account.needs_new_secret) {
             (true, _, _) => "disabled",
             (false, true, _) => "needs a new owner and secret",
             (false, false, true) => "needs a new secret",
             (false, false, false) => "active",
         };
-        let tenant = one.tenant.as_deref().unwrap_or("platform");
-        let expires = time(one.expires_ms);
-        let secret = time(one.secret_expires_ms);
-        let review = time(one.review_due_ms);
-        cells![one.name, tenant, roles(&one.grants), owner, expires, secret, review, state]
+        let tenant = account.tenant.as_deref().unwrap_or("platform");
+        let expires = format_time(account.expires_ms);
+        let secret = format_time(account.secret_expires_ms);
+        let review = format_time(account.review_due_ms);
+        cells![account.name, tenant, format_roles(&account.grants), owner, expires, secret, review, state]
     };
     let header = ["name", "tenant", "roles", "owner", "expires", "secret expires", "review due", "state"];
-    let withheld = grants::withheld(accounts.iter().map(|one| (&one.name, &one.withheld)));
+    let withheld = grants::format_withheld(accounts.iter().map(|account| (&account.name, &account.withheld)));
     show::table(header, accounts.iter().map(row)) + &withheld
 }
 
@@ -175,15 +180,15 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_list_says_which_accounts_need_a_secret_and_which_roles_are_withheld() {
+    fn list_shows_needed_secrets_and_withheld_roles() {
         let account = json!({"name": "acme-app", "needs_new_secret": true, "withheld": ["agent: it is unbound"]});
-        let listed = list(&[crate::sample::of(account)]);
+        let listed = format_list(&[crate::sample::from_partial(account)]);
         let (table, withheld) = listed.split_once("Withheld roles").unwrap();
         assert!(table.contains("needs a new secret") && withheld.contains("agent: it is unbound"), "{listed}");
     }
 
     #[test]
-    fn nodes_of_the_second_release_get_no_member_that_they_would_refuse() {
+    fn unset_reviewed_is_omitted_for_older_nodes() {
         assert!(json!(ServiceAccountChanges::default()).get("reviewed").is_none());
         assert_eq!(json!(ServiceAccountChanges { reviewed: true, ..Default::default() })["reviewed"], true);
     }

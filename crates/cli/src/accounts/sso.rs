@@ -1,7 +1,7 @@
 //! OpenID Connect login: the provider redirects the browser, with the code, to a loopback port (RFC 8252).
 
 use crate::connection::Client;
-use crate::terminal::show::plain;
+use crate::terminal::show::sanitise;
 use anyhow::{Context as _, bail};
 use iam::types::{LoginResponse, OidcLogin, OidcOptions, OidcStart};
 use std::collections::BTreeMap;
@@ -24,32 +24,33 @@ pub(super) async fn login(client: &Client, provider: &str, port: u16, totp: Opti
         redirect_uri: format!("http://{}/callback", listener.local_addr()?),
     };
     let OidcOptions { url, state, ticket } = client.post("/v1/sessions/oidc/options", &start).await?.read()?;
-    eprintln!("Open this page in a browser on this machine:\n\n  {}\n", plain(&url));
-    let waiting = async {
+    eprintln!("Open this page in a browser on this machine:\n\n  {}\n", sanitise(&url));
+    let wait_for_redirect = async {
         loop {
             let (stream, _) = listener.accept().await?;
-            if let Ok(Some(parameters)) = timeout(REQUEST_TIMEOUT, callback(stream, &state)).await {
+            if let Ok(Some(parameters)) = timeout(REQUEST_TIMEOUT, handle_callback(stream, &state)).await {
                 return anyhow::Ok(parameters);
             }
         }
     };
     let lifetime = Duration::from_millis(identity::challenge::LIFETIME_MS);
-    let redirect = timeout(lifetime, waiting).await.context("the login was not completed within five minutes")??;
+    let redirect =
+        timeout(lifetime, wait_for_redirect).await.context("the login was not completed within five minutes")??;
     let Some(code) = redirect.get("code") else {
-        let why = redirect.get("error_description").or_else(|| redirect.get("error"));
-        bail!("the provider refused the login: {}", plain(why.map_or("it gives no reason", String::as_str)));
+        let reason = redirect.get("error_description").or_else(|| redirect.get("error"));
+        bail!("the provider refused the login: {}", sanitise(reason.map_or("it gives no reason", String::as_str)));
     };
     let login = OidcLogin { ticket, code: code.clone(), iss: redirect.get("iss").cloned(), totp };
-    Ok(client.with(&client.post("/v1/sessions/oidc", &login).await?.read::<LoginResponse>()?.token))
+    Ok(client.with_token(&client.post("/v1/sessions/oidc", &login).await?.read::<LoginResponse>()?.token))
 }
 
 /// Responds to a request of the browser, and returns its query parameters if their `state` is that of this login.
-async fn callback(mut stream: TcpStream, state: &str) -> Option<BTreeMap<String, String>> {
+async fn handle_callback(mut stream: TcpStream, state: &str) -> Option<BTreeMap<String, String>> {
     let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
-    let first = lines.next_line().await.ok()??;
+    let request_line = lines.next_line().await.ok()??;
     // Unread headers would reset the connection.
     while !lines.next_line().await.ok()??.is_empty() {}
-    let url = reqwest::Url::parse(&format!("http://127.0.0.1{}", first.split(' ').nth(1)?)).ok()?;
+    let url = reqwest::Url::parse(&format!("http://127.0.0.1{}", request_line.split(' ').nth(1)?)).ok()?;
     let parameters: BTreeMap<String, String> = url.query_pairs().into_owned().collect();
     let is_expected = parameters.get("state").is_some_and(|given| given == state);
     let (status, page) = if is_expected {

@@ -1,9 +1,9 @@
 //! `holdfast users`: the accounts of people, from joining to leaving.
 
-use super::grants::{self, roles};
+use super::grants::{self, format_roles};
 use super::service_accounts;
-use crate::connection::{Client, Remote, Response, kind};
-use crate::host::recover::Recover;
+use crate::connection::{Client, Remote, Response, error_kind};
+use crate::host::recover::RecoverArgs;
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells};
 use anyhow::{Result, bail};
@@ -61,13 +61,13 @@ pub enum Command {
         new_second_factor: bool,
     },
     /// Disable a user. The user's sessions end.
-    Disable(User),
+    Disable(UserLogin),
     /// Enable a disabled user.
-    Enable(User),
+    Enable(UserLogin),
     /// End the lockout after failed logins.
-    Unlock(User),
+    Unlock(UserLogin),
     /// Give the only administrator of a tenant a new password and second factor. Run it on a node's machine.
-    Recover(Recover),
+    Recover(RecoverArgs),
     /// Permanently end the account of a person who has left, with all its grants and credentials.
     Delete {
         /// The login.
@@ -78,7 +78,7 @@ pub enum Command {
 }
 
 #[derive(Args)]
-pub struct User {
+pub struct UserLogin {
     /// The login.
     user: String,
 }
@@ -88,58 +88,61 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         return recover.run(remote.json).await;
     }
     let client = remote.connect().await?;
-    let none = UserChanges::default();
+    let unchanged = UserChanges::default();
     let (user, changes) = match command {
-        Command::List => return remote.print(&client.get("/v1/users").await?, |found: UserList| list(&found.users)),
+        Command::List => {
+            return remote.print(&client.get("/v1/users").await?, |response: UserList| format_list(&response.users));
+        }
         Command::Create { user, person, tenant, role, mut table } => {
             let tenant = grants::take_tenant(tenant, &mut table)?;
-            let tenant = grants::tenant(&client, tenant).await?;
+            let tenant = grants::resolve_tenant(&client, tenant).await?;
             let password = initial_password(&user);
             let grants = grants::parse(role, &table)?;
             let new = NewUser { login: user, person, tenant, password, grants, change: None };
-            return print(remote, client.post("/v1/users", &new).await?, Some(new.password));
+            return print_account(remote, client.post("/v1/users", &new).await?, Some(new.password));
         }
         Command::Change { user, person, email, sso_name, new_password, new_second_factor } => {
             let password = new_password.then(|| initial_password(&user));
-            (user, UserChanges { person, email, sso_name, password, new_second_factor, ..none })
+            (user, UserChanges { person, email, sso_name, password, new_second_factor, ..unchanged })
         }
-        Command::Disable(User { user }) => (user, UserChanges { disabled: Some(true), ..none }),
-        Command::Enable(User { user }) => (user, UserChanges { disabled: Some(false), ..none }),
+        Command::Disable(UserLogin { user }) => (user, UserChanges { disabled: Some(true), ..unchanged }),
+        Command::Enable(UserLogin { user }) => (user, UserChanges { disabled: Some(false), ..unchanged }),
         Command::Recover(_) => unreachable!("`recover` is handled above, without a session"),
-        Command::Unlock(User { user }) => (user, UserChanges { unlock: true, ..none }),
+        Command::Unlock(UserLogin { user }) => (user, UserChanges { unlock: true, ..unchanged }),
         Command::Delete { user, confirmation } => {
             warn_of_service_accounts(&client, &user).await;
-            confirmation.ask(&format!("End the account {user}, with all its grants and credentials"))?;
-            (user, UserChanges { left: true, ..none })
+            confirmation
+                .confirm_irreversible(&format!("End the account {user}, with all its grants and credentials"))?;
+            (user, UserChanges { left: true, ..unchanged })
         }
     };
     match client.patch(&format!("/v1/users/{}", encode(&user)), &changes).await {
-        Err(error) if kind(&error) == Some(Kind::Forbidden) && is_unknown(&client, &user).await => {
+        Err(error) if error_kind(&error) == Some(Kind::Forbidden) && is_unknown_user(&client, &user).await => {
             bail!("there is no user '{user}' in your tenant: see `holdfast users list`")
         }
-        changed => print(remote, changed?, changes.password),
+        changed => print_account(remote, changed?, changes.password),
     }
 }
 
 /// Names the service accounts that would lose their owner.
 async fn warn_of_service_accounts(client: &Client, login: &str) {
-    let all = match client.read::<ServiceAccountList>(service_accounts::PATH).await {
+    let accounts = match client.read::<ServiceAccountList>(service_accounts::PATH).await {
         Ok(list) => list.programs,
         // Only a warning: the account of a person who has left must be closed in any case.
         Err(error) => return eprintln!("warning: the service accounts of {login} could not be checked: {error:#}"),
     };
-    for owned in all.iter().filter(|one| one.owner == login && !one.disabled) {
+    for account in accounts.iter().filter(|account| account.owner == login && !account.disabled) {
         eprintln!(
             "warning: {login} owns the service account {}, which needs a new owner and a new secret. In strict mode it \
              stops until it has them.",
-            owned.name
+            account.name
         );
     }
 }
 
 /// Returns whether the caller manages users, but none with this login. The API gives 403 for unknown logins too.
-async fn is_unknown(client: &Client, login: &str) -> bool {
-    client.read("/v1/users").await.is_ok_and(|all: UserList| all.users.iter().all(|user| user.login != login))
+async fn is_unknown_user(client: &Client, login: &str) -> bool {
+    client.read("/v1/users").await.is_ok_and(|response: UserList| response.users.iter().all(|user| user.login != login))
 }
 
 /// Generates a password of 80 random bits.
@@ -156,33 +159,34 @@ fn initial_password(login: &str) -> String {
 }
 
 /// Prints an account with the secrets that its user needs.
-fn print(remote: &Remote, mut account: Response, password: Option<String>) -> Result<()> {
+fn print_account(remote: &Remote, mut account: Response, password: Option<String>) -> Result<()> {
     account.0["password"] = password.clone().into();
     remote.print(&account, |CreatedUser { user, totp_uri }| {
         let secrets = [("Initial password", password), ("Second factor", totp_uri)].into_iter();
         let secrets = secrets.filter_map(|(label, secret)| Some(format!("\n{label}, shown only now: {}", secret?)));
-        list(&[user]) + &secrets.collect::<String>()
+        format_list(&[user]) + &secrets.collect::<String>()
     })
 }
 
-fn list(users: &[UserView]) -> String {
-    let row = |one: &UserView| {
-        let state = match (one.left, one.disabled) {
+fn format_list(users: &[UserView]) -> String {
+    let row = |user: &UserView| {
+        let state = match (user.left, user.disabled) {
             (true, _) => "left",
             (false, true) => "disabled",
             (false, false) => "active",
         };
-        let groups = (!one.group_roles.is_empty()).then(|| format!(" (by groups: {})", one.group_roles.join(", ")));
+        let groups = (!user.group_roles.is_empty()).then(|| format!(" (by groups: {})", user.group_roles.join(", ")));
         cells![
-            one.login,
-            one.person,
-            one.tenant,
+            user.login,
+            user.person,
+            user.tenant,
             state,
-            roles(&one.grants) + &groups.unwrap_or_default(),
-            one.email,
-            one.sso_name
+            format_roles(&user.grants) + &groups.unwrap_or_default(),
+            user.email,
+            user.sso_name
         ]
     };
     let header = ["login", "person", "tenant", "state", "direct roles", "e-mail", "single sign-on"];
-    show::table(header, users.iter().map(row)) + &grants::withheld(users.iter().map(|one| (&one.login, &one.withheld)))
+    show::table(header, users.iter().map(row))
+        + &grants::format_withheld(users.iter().map(|user| (&user.login, &user.withheld)))
 }

@@ -1,6 +1,6 @@
 //! The file of `holdfast apply`. A section that it lacks is left as it is.
 
-use crate::controls::registers::named_hash;
+use crate::controls::registers::resolve_file_hash;
 use anyhow::{Context as _, Result};
 use iam::types::AccessPolicyView;
 use recordings::types::{BucketRetention, BucketVersioning};
@@ -16,16 +16,16 @@ pub(super) type Section<T> = Option<BTreeMap<String, T>>;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Description {
+pub(super) struct TenantSpec {
     pub tenant: String,
     /// Whether the entries of its registers are marked as sample data.
     pub sample: Option<bool>,
     pub regions: Option<Vec<String>>,
     pub continuity_class: Option<u8>,
     pub quota: Option<Quota>,
-    pub people: Section<Person>,
-    pub tables: Section<Table>,
-    pub buckets: Section<Bucket>,
+    pub people: Section<PersonSpec>,
+    pub tables: Section<TableSpec>,
+    pub buckets: Section<BucketSpec>,
     /// The periods of a tenant's tables and buckets, or of the platform's logs.
     pub retention: Section<String>,
     pub access: Option<AccessPolicyView>,
@@ -36,7 +36,7 @@ pub(super) struct Description {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Person {
+pub(super) struct PersonSpec {
     pub name: String,
     pub email: Option<String>,
     pub superior: Option<String>,
@@ -46,7 +46,7 @@ pub(super) struct Person {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Table {
+pub(super) struct TableSpec {
     pub fields: Vec<FieldSpec>,
     pub indexes: Option<Vec<Vec<String>>>,
     pub unique_indexes: Option<Vec<Vec<String>>>,
@@ -58,7 +58,7 @@ pub(super) struct Table {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Bucket {
+pub(super) struct BucketSpec {
     pub versioning: Option<BucketVersioning>,
     pub object_lock: Option<bool>,
     pub default_retention: Option<BucketRetention>,
@@ -67,49 +67,55 @@ pub(super) struct Bucket {
     pub move_out_days: Option<u32>,
 }
 
-pub(super) struct File {
+pub(super) struct ApplyFile {
     name: String,
     text: String,
-    pub wanted: Description,
+    pub desired: TenantSpec,
 }
 
-impl File {
+impl ApplyFile {
     pub fn read(path: &Path) -> Result<Self> {
         let name = path.display().to_string();
         let text = crate::host::init::read_text(path)?;
-        let mut file = Self { wanted: toml::from_str(&text).with_context(|| name.clone())?, name, text };
-        let mut tables = file.wanted.tables.take();
+        let mut file = Self { desired: toml::from_str(&text).with_context(|| name.clone())?, name, text };
+        let mut tables = file.desired.tables.take();
         for (name, table) in tables.iter_mut().flatten() {
-            table.fields.iter_mut().try_for_each(normalise).with_context(|| file.place(&["tables", name, "fields"]))?;
+            table
+                .fields
+                .iter_mut()
+                .try_for_each(normalise)
+                .with_context(|| file.locate(&["tables", name, "fields"]))?;
         }
-        file.wanted.tables = tables;
-        let mut registers = file.wanted.registers.take();
+        file.desired.tables = tables;
+        let mut registers = file.desired.registers.take();
         for (kind, entries) in registers.iter_mut().flatten() {
-            for (id, (name, value)) in entries.iter_mut().flat_map(|(id, all)| all.iter_mut().map(move |one| (id, one)))
+            for (id, (name, value)) in
+                entries.iter_mut().flat_map(|(id, fields)| fields.iter_mut().map(move |field| (id, field)))
             {
-                let hash = named_hash(kind, (name, value.as_str().unwrap_or_default()), &path.with_file_name("."));
-                if let Some(hash) = hash.with_context(|| file.place(&["registers", kind, id, name]))? {
+                let hash =
+                    resolve_file_hash(kind, (name, value.as_str().unwrap_or_default()), &path.with_file_name("."));
+                if let Some(hash) = hash.with_context(|| file.locate(&["registers", kind, id, name]))? {
                     *value = hash.into();
                 }
             }
         }
-        file.wanted.registers = registers;
+        file.desired.registers = registers;
         Ok(file)
     }
 
     /// Returns `FILE:LINE: KEYS`, with the line of as many of the keys as the file has.
-    pub fn place(&self, keys: &[impl AsRef<str>]) -> String {
+    pub fn locate(&self, keys: &[impl AsRef<str>]) -> String {
         let keys = Vec::from_iter(keys.iter().map(AsRef::as_ref));
         let root = DeTable::parse(&self.text).ok();
         let mut table = root.as_ref().map(|root| root.get_ref());
         let mut start = 0;
         for key in &keys {
-            let Some((found, value)) = table.and_then(|table| table.iter().find(|(known, _)| known.get_ref() == key))
+            let Some((entry_key, value)) = table.and_then(|table| table.iter().find(|(name, _)| name.get_ref() == key))
             else {
                 break;
             };
             table = value.get_ref().as_table();
-            start = found.span().start;
+            start = entry_key.span().start;
         }
         format!("{}:{}: {}", self.name, self.text[..start].matches('\n').count() + 1, keys.join("."))
     }
@@ -120,8 +126,8 @@ fn normalise(field: &mut FieldSpec) -> Result<()> {
     let mut spec = serde_json::json!(field);
     for (name, rule) in spec.as_object_mut().into_iter().flatten().filter(|(_, rule)| !rule.is_null()) {
         let values = match (name.as_str(), rule) {
-            ("enum", serde_json::Value::Array(all)) => &mut all[..],
-            ("default" | "minimum" | "maximum", one) => std::slice::from_mut(one),
+            ("enum", serde_json::Value::Array(values)) => &mut values[..],
+            ("default" | "minimum" | "maximum", value) => std::slice::from_mut(value),
             _ => continue,
         };
         for value in values {

@@ -2,9 +2,9 @@
 //!
 //! A second approver ends a tenant's set-up. So everything that would then need an approval comes before that step.
 
-use super::file::{Description, File, PLATFORM, Person, Section, items};
-use super::present::{ESCALATION, OPERATOR, OWN, Present};
-use super::tables::{self, differing};
+use super::current::{CurrentState, ESCALATION_PATH, PLATFORM_ADMIN, TENANT_ADMIN};
+use super::file::{ApplyFile, PLATFORM, PersonSpec, Section, TenantSpec, items};
+use super::tables::{self, changed_members};
 use crate::access::policy::{self, without_null};
 use crate::host::init::generate_password;
 use crate::terminal::show;
@@ -19,10 +19,10 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The registers that come before the access policy, and those that end the plan, each after what it refers to.
-const EARLY: [&str; 5] = ["nda", "recipient", "categories", "agreement", "application"];
-const LATE: [&str; 2] = ["safeguard", "plan"];
+const EARLY_REGISTERS: [&str; 5] = ["nda", "recipient", "categories", "agreement", "application"];
+const LATE_REGISTERS: [&str; 2] = ["safeguard", "plan"];
 
-pub(super) struct Step {
+pub(super) struct ApplyStep {
     /// The path of the keys in the file that cause this step.
     pub keys: Vec<String>,
     /// The change in words.
@@ -33,69 +33,69 @@ pub(super) struct Step {
 }
 
 #[derive(Default)]
-pub(super) struct Plan {
-    pub steps: Vec<Step>,
+pub(super) struct ApplyPlan {
+    pub steps: Vec<ApplyStep>,
     /// The differences that are not applied, and the sections that another role must apply.
     pub notes: Vec<String>,
     /// Whether it creates the tenant.
-    pub is_new: bool,
+    pub creates_tenant: bool,
 }
 
 struct Planner<'a> {
-    file: &'a File,
-    wanted: &'a Description,
-    present: &'a Present,
+    file: &'a ApplyFile,
+    desired: &'a TenantSpec,
+    current: &'a CurrentState,
     /// The path of the tenant.
     path: String,
-    deletes: bool,
-    plan: Plan,
+    allows_delete: bool,
+    plan: ApplyPlan,
     /// The steps that remove something. They come last, when nothing refers to the removed item any more.
-    removals: Vec<Step>,
+    removals: Vec<ApplyStep>,
 }
 
-impl Plan {
-    pub fn new(file: &File, present: &Present, deletes: bool) -> Result<Self> {
-        let wanted = &file.wanted;
-        let plan = Self { is_new: !present.exists, ..Self::default() };
-        let path = format!("/v1/tenants/{}", encode(&wanted.tenant));
-        let mut planner = Planner { file, wanted, present, path, deletes, plan, removals: Vec::new() };
-        super::check::names(file, present)?;
-        planner.tenant()?;
-        planner.people(false)?;
-        planner.buckets();
-        planner.tables()?;
-        planner.retention()?;
-        planner.escalation()?;
-        planner.registers(true)?;
-        planner.people(true)?;
-        planner.access();
-        planner.registers(false)?;
+impl ApplyPlan {
+    pub fn new(file: &ApplyFile, current: &CurrentState, allows_delete: bool) -> Result<Self> {
+        let desired = &file.desired;
+        let plan = Self { creates_tenant: !current.exists, ..Self::default() };
+        let path = format!("/v1/tenants/{}", encode(&desired.tenant));
+        let mut planner = Planner { file, desired, current, path, allows_delete, plan, removals: Vec::new() };
+        super::check::check_references(file, current)?;
+        planner.plan_tenant()?;
+        planner.plan_people(false)?;
+        planner.plan_buckets();
+        planner.plan_tables()?;
+        planner.plan_retention()?;
+        planner.plan_escalation()?;
+        planner.plan_registers(true)?;
+        planner.plan_people(true)?;
+        planner.plan_access();
+        planner.plan_registers(false)?;
         let Planner { mut plan, removals, .. } = planner;
         plan.steps.extend(removals.into_iter().rev());
-        for who in BTreeSet::from_iter(present.unread.iter().map(|(_, who)| who)) {
-            let sections = present.unread.iter().filter(|(_, other)| other == who).map(|(section, _)| section);
-            plan.notes.push(format!("Not compared, and left to {who}: {}.", show::list(sections)));
+        for reader in BTreeSet::from_iter(current.unreadable.iter().map(|(_, reader)| reader)) {
+            let sections = current.unreadable.iter().filter(|(_, other)| other == reader).map(|(section, _)| section);
+            plan.notes.push(format!("Not compared, and left to {reader}: {}.", show::comma_list(sections)));
         }
         Ok(plan)
     }
 }
 
-fn step(sign: char, keys: &[&str], (method, path): (&str, &str), body: &Value) -> Step {
+fn new_step(sign: char, keys: &[&str], (method, path): (&str, &str), body: &Value) -> ApplyStep {
     let request = PlanStep { method: method.into(), path: path.into(), body: without_null(body) };
     let details = if method == "PATCH" { policy::differences(&Null, body) } else { Vec::new() };
     let lines = [format!("{sign} {}", keys.join("."))]
         .into_iter()
         .chain(details.iter().map(|line| format!("    {}", &line[2..])));
-    Step { keys: keys.iter().map(ToString::to_string).collect(), lines: lines.collect(), request, condition: None }
+    ApplyStep { keys: keys.iter().map(ToString::to_string).collect(), lines: lines.collect(), request, condition: None }
 }
 
 impl Planner<'_> {
     fn create(&mut self, keys: &[&str], request: (&str, &str), body: &Value) {
-        self.plan.steps.push(step('+', keys, request, body));
+        self.plan.steps.push(new_step('+', keys, request, body));
     }
 
     fn patch(&mut self, keys: &[&str], path: &str, members: serde_json::Map<String, Value>) {
-        self.plan.steps.extend((!members.is_empty()).then(|| step('~', keys, ("PATCH", path), &members.into())));
+        self.plan.steps.extend((!members.is_empty()).then(|| new_step('~', keys, ("PATCH", path), &members.into())));
     }
 
     /// Adds a request that replaces a whole object, if its two forms differ.
@@ -105,47 +105,49 @@ impl Planner<'_> {
         request: (&str, &str),
         body: &Value,
         [old, new]: [&Value; 2],
-    ) -> Option<&mut Step> {
-        let mut made = step(if old.is_null() { '+' } else { '~' }, keys, request, body);
+    ) -> Option<&mut ApplyStep> {
+        let mut step = new_step(if old.is_null() { '+' } else { '~' }, keys, request, body);
         let differences = policy::differences(old, new);
         (old.is_null() || !differences.is_empty()).then_some(())?;
-        made.lines.truncate(1);
-        made.lines.extend(differences.iter().filter(|_| !old.is_null()).map(|line| format!("    {line}")));
-        self.plan.steps.push(made);
+        step.lines.truncate(1);
+        step.lines.extend(differences.iter().filter(|_| !old.is_null()).map(|line| format!("    {line}")));
+        self.plan.steps.push(step);
         self.plan.steps.last_mut()
     }
 
     /// Returns whether an item that is not in the file may be removed. If not, adds a note that it is kept.
-    fn may_remove(&mut self, what: &str) -> bool {
-        self.plan.notes.extend((!self.deletes).then(|| format!("Not in the file, and kept without --delete: {what}")));
-        self.deletes
+    fn may_remove(&mut self, item: &str) -> bool {
+        self.plan
+            .notes
+            .extend((!self.allows_delete).then(|| format!("Not in the file, and kept without --delete: {item}")));
+        self.allows_delete
     }
 
     fn remove(&mut self, keys: &[&str], request: (&str, &str), body: &Value) {
         if self.may_remove(&keys.join(".")) {
-            self.removals.push(step('-', keys, request, body));
+            self.removals.push(new_step('-', keys, request, body));
         }
     }
 
     /// Refuses a change that deletes data, unless `--delete` allows that.
     fn require_delete(&self, keys: &[&str], loss: &str, command: &str) -> Result<()> {
-        ensure!(self.deletes, "{}: {loss}: give --delete, or use `holdfast {command}`", self.file.place(keys));
+        ensure!(self.allows_delete, "{}: {loss}: give --delete, or use `holdfast {command}`", self.file.locate(keys));
         Ok(())
     }
 
-    fn tenant(&mut self) -> Result<()> {
-        let Description { tenant, regions, continuity_class, quota, .. } = self.wanted;
-        let is = &self.present.is;
-        let foreign =
+    fn plan_tenant(&mut self) -> Result<()> {
+        let TenantSpec { tenant, regions, continuity_class, quota, .. } = self.desired;
+        let existing = &self.current.spec;
+        let forbidden_keys =
             if tenant == PLATFORM { &["tables", "buckets", "quota", "continuity_class"][..] } else { &["escalation"] };
-        if let Some(key) = foreign.iter().find(|key| !json!(self.wanted)[**key].is_null()) {
+        if let Some(key) = forbidden_keys.iter().find(|key| !json!(self.desired)[**key].is_null()) {
             bail!(
                 "{}: this belongs into the file of {}",
-                self.file.place(&[key]),
+                self.file.locate(&[key]),
                 if tenant == PLATFORM { "a customer" } else { "the platform" }
             );
         }
-        if self.plan.is_new {
+        if self.plan.creates_tenant {
             self.create(
                 &["tenant"],
                 ("POST", "/v1/tenants"),
@@ -155,7 +157,7 @@ impl Planner<'_> {
         // A move has a plan of its own, with losses to accept, and may take days.
         if let Some((new, old)) = regions
             .as_ref()
-            .zip(is.regions.as_ref())
+            .zip(existing.regions.as_ref())
             .filter(|(new, old)| BTreeSet::from_iter(*new) != BTreeSet::from_iter(*old))
         {
             let command = if tenant == PLATFORM {
@@ -165,67 +167,67 @@ impl Planner<'_> {
             };
             bail!(
                 "{}: it is in {}: write that, or first run `holdfast {command}`",
-                self.file.place(&["regions"]),
+                self.file.locate(&["regions"]),
                 old.join(", ")
             );
         }
-        if let Some((_, old)) = continuity_class.zip(is.continuity_class).filter(|(new, old)| new != old) {
-            bail!("{}: it is {old}, and cannot be changed", self.file.place(&["continuity_class"]));
+        if let Some((_, old)) = continuity_class.zip(existing.continuity_class).filter(|(new, old)| new != old) {
+            bail!("{}: it is {old}, and cannot be changed", self.file.locate(&["continuity_class"]));
         }
         let home = |regions: &Option<Vec<String>>| regions.iter().flatten().next().cloned();
         if let Some((_, old)) =
-            home(regions).zip(home(&is.regions)).filter(|(new, old)| new != old && tenant != PLATFORM)
+            home(regions).zip(home(&existing.regions)).filter(|(new, old)| new != old && tenant != PLATFORM)
         {
             self.plan.notes.push(format!("The home region stays {old}, unless you run `holdfast tenants move`."));
         }
         // The API replaces the whole quota.
         let mut limits = json!(quota);
-        for (name, limit) in json!(is.quota).as_object().into_iter().flatten().filter(|_| quota.is_some()) {
+        for (name, limit) in json!(existing.quota).as_object().into_iter().flatten().filter(|_| quota.is_some()) {
             if limits[name].is_null() && !self.may_remove(&format!("quota.{name}")) {
                 limits[name] = limit.clone();
             }
         }
-        match differing(&json!({"quota": is.quota}), &json!({"quota": limits})) {
-            changes if self.present.is_operator || changes.is_empty() => {
+        match changed_members(&json!({"quota": existing.quota}), &json!({"quota": limits})) {
+            changes if self.current.is_operator || changes.is_empty() => {
                 self.patch(&["quota"], &self.path.clone(), changes)
             }
-            _ => self.plan.notes.push(format!("The quota differs, and is left to {OPERATOR}.")),
+            _ => self.plan.notes.push(format!("The quota differs, and is left to {PLATFORM_ADMIN}.")),
         }
         Ok(())
     }
 
     /// With `is_late`, plans the new administrators and their direct reports; without it, all other people.
-    fn people(&mut self, is_late: bool) -> Result<()> {
-        let (Some(wanted), Some(known)) = (&self.wanted.people, &self.present.is.people) else { return Ok(()) };
-        let is_admin = |person: &Person| {
+    fn plan_people(&mut self, is_late: bool) -> Result<()> {
+        let (Some(desired), Some(existing)) = (&self.desired.people, &self.current.spec.people) else { return Ok(()) };
+        let is_admin = |person: &PersonSpec| {
             person.roles.iter().flatten().any(|role| role == "tenant-admin" || role == "platform-admin")
         };
         let is_new_admin =
-            |login: &String| wanted.get(login).is_some_and(is_admin) && !known.get(login).is_some_and(is_admin);
-        if !self.present.is_own {
-            if is_late && self.present.users.is_empty() {
-                let first = wanted.iter().find(|(_, person)| is_admin(person));
+            |login: &String| desired.get(login).is_some_and(is_admin) && !existing.get(login).is_some_and(is_admin);
+        if !self.current.is_own_tenant {
+            if is_late && self.current.users.is_empty() {
+                let first = desired.iter().find(|(_, person)| is_admin(person));
                 let (login, person) = first
-                    .with_context(|| format!("{}: give one the role tenant-admin", self.file.place(&["people"])))?;
+                    .with_context(|| format!("{}: give one the role tenant-admin", self.file.locate(&["people"])))?;
                 self.create_person(login, person);
             }
             self.plan
                 .notes
-                .extend(is_late.then(|| format!("All people but the first administrator are left to {OWN}.")));
+                .extend(is_late.then(|| format!("All people but the first administrator are left to {TENANT_ADMIN}.")));
             return Ok(());
         }
-        for (login, person) in wanted.iter().filter(|(login, _)| is_new_admin(login) == is_late) {
-            self.person(login, person);
+        for (login, person) in desired.iter().filter(|(login, _)| is_new_admin(login) == is_late) {
+            self.plan_person(login, person);
         }
-        for (login, Person { superior, .. }) in wanted {
-            let is_disabled = self.present.users.iter().any(|user| user.login == *login && user.disabled);
+        for (login, PersonSpec { superior, .. }) in desired {
+            let is_disabled = self.current.users.iter().any(|user| user.login == *login && user.disabled);
             if superior.iter().chain([login]).any(is_new_admin) == is_late && !is_disabled {
-                let changes = differing(&json!(known.get(login)), &json!({"superior": superior}));
+                let changes = changed_members(&json!(existing.get(login)), &json!({"superior": superior}));
                 self.patch(&["people", login], &format!("/v1/access/people/{}", encode(login)), changes);
             }
         }
         for login in
-            known.keys().filter(|login| is_late && !wanted.contains_key(*login) && **login != self.present.login)
+            existing.keys().filter(|login| is_late && !desired.contains_key(*login) && **login != self.current.login)
         {
             self.remove(
                 &["people", login],
@@ -236,21 +238,21 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn create_person(&mut self, login: &str, person: &Person) {
+    fn create_person(&mut self, login: &str, person: &PersonSpec) {
         let grants = Vec::from_iter(person.roles.iter().flatten().map(|role| json!({"role": role})));
-        let tenant = Some(&self.wanted.tenant).filter(|name| *name != PLATFORM);
+        let tenant = Some(&self.desired.tenant).filter(|name| *name != PLATFORM);
         let password = generate_password(login, &SystemEntropy);
         let body =
             json!({"login": login, "person": person.name, "tenant": tenant, "grants": grants, "password": password});
         self.create(&["people", login], ("POST", "/v1/users"), &body);
     }
 
-    fn person(&mut self, login: &str, person: &Person) {
+    fn plan_person(&mut self, login: &str, person: &PersonSpec) {
         let keys = ["people", login];
         let path = format!("/v1/users/{}", encode(login));
-        let Some(user) = self.present.users.iter().find(|user| user.login == login) else {
+        let Some(user) = self.current.users.iter().find(|user| user.login == login) else {
             self.create_person(login, person);
-            return self.patch(&keys, &path, differing(&Null, &json!({"email": person.email})));
+            return self.patch(&keys, &path, changed_members(&Null, &json!({"email": person.email})));
         };
         // An outdated file must not re-enable a person who has left.
         if user.disabled {
@@ -261,68 +263,71 @@ impl Planner<'_> {
         }
         let mut grants = user.grants.clone();
         // Omitted `roles` mean none, except for the caller, who must not lock themselves out by accident.
-        if let Some(roles) = person.roles.clone().or((login != self.present.login).then(Vec::new)) {
-            grants.retain(|one| {
-                one.tables.is_some()
-                    || roles.contains(&one.role)
-                    || !self.may_remove(&format!("the role {} of {login}", one.role))
+        if let Some(roles) = person.roles.clone().or((login != self.current.login).then(Vec::new)) {
+            grants.retain(|grant| {
+                grant.tables.is_some()
+                    || roles.contains(&grant.role)
+                    || !self.may_remove(&format!("the role {} of {login}", grant.role))
             });
-            let lacking =
-                roles.iter().filter(|role| !user.grants.iter().any(|one| one.role == **role && one.tables.is_none()));
+            let missing = roles
+                .iter()
+                .filter(|role| !user.grants.iter().any(|grant| grant.role == **role && grant.tables.is_none()));
             // A grant has replaced the role with which a first administrator began.
-            let lacking = lacking.filter(|role| !user.group_roles.contains(role));
-            grants.extend(lacking.map(|role| iam::types::Grant { role: role.clone(), tables: None }));
+            let missing = missing.filter(|role| !user.group_roles.contains(role));
+            grants.extend(missing.map(|role| iam::types::Grant { role: role.clone(), tables: None }));
         }
         self.patch(
             &keys,
             &path,
-            differing(&json!(user), &json!({"person": person.name, "email": person.email, "grants": grants})),
+            changed_members(&json!(user), &json!({"person": person.name, "email": person.email, "grants": grants})),
         );
     }
 
-    fn buckets(&mut self) {
-        let (Some(known), path) = (&self.present.is.buckets, format!("{}/buckets", self.path)) else { return };
-        for (name, bucket) in items(&self.wanted.buckets) {
-            match known.get(name) {
-                Some(old) => {
-                    self.patch(&["buckets", name], &format!("{path}/{name}"), differing(&json!(old), &json!(bucket)))
-                }
-                None => self.create(&["buckets", name], ("POST", &path), &named(name, json!(bucket))),
+    fn plan_buckets(&mut self) {
+        let (Some(existing), path) = (&self.current.spec.buckets, format!("{}/buckets", self.path)) else { return };
+        for (name, bucket) in items(&self.desired.buckets) {
+            match existing.get(name) {
+                Some(old) => self.patch(
+                    &["buckets", name],
+                    &format!("{path}/{name}"),
+                    changed_members(&json!(old), &json!(bucket)),
+                ),
+                None => self.create(&["buckets", name], ("POST", &path), &with_name(name, json!(bucket))),
             }
         }
-        for name in beyond(known, &self.wanted.buckets) {
+        for name in undeclared(existing, &self.desired.buckets) {
             self.remove(&["buckets", name], ("DELETE", &format!("{path}/{name}")), &Null);
         }
     }
 
-    fn tables(&mut self) -> Result<()> {
-        let (Some(wanted), Some(known), path) =
-            (&self.wanted.tables, &self.present.is.tables, format!("{}/tables", self.path))
+    fn plan_tables(&mut self) -> Result<()> {
+        let (Some(desired), Some(existing), path) =
+            (&self.desired.tables, &self.current.spec.tables, format!("{}/tables", self.path))
         else {
             return Ok(());
         };
-        for (name, table) in tables::in_order(wanted) {
-            let Some(old) = known.get(name) else {
-                self.create(&["tables", name], ("POST", &path), &named(name, json!(table)));
+        for (name, table) in tables::in_dependency_order(desired) {
+            let Some(old) = existing.get(name) else {
+                self.create(&["tables", name], ("POST", &path), &with_name(name, json!(table)));
                 continue;
             };
             let table = &tables::with_kept_rules(old, table, |rule| self.may_remove(&format!("tables.{name}.{rule}")))?;
-            let [mut changes, mut removals] = tables::changes(old, table, self.deletes);
+            let [mut changes, mut removals] = tables::changes(old, table, self.allows_delete);
             let keys = ["tables", name];
             let path = format!("{path}/{name}");
-            if let Some(loss) = tables::loss(old, table) {
+            if let Some(loss) = tables::data_loss(old, table) {
                 self.require_delete(&keys, &loss, "tables change")?;
             }
-            if let Some((old, new)) = tables::renamed(old, table).filter(|_| self.deletes) {
+            if let Some((old, new)) = tables::possible_rename(old, table).filter(|_| self.allows_delete) {
                 bail!(
                     "{}: {old} would lose its values, and {new} begin empty: run `holdfast tables change {}/{name} \
                      --rename-field {old}={new}`, or if that is meant, first apply the file without --delete",
-                    self.file.place(&keys),
-                    self.wanted.tenant
+                    self.file.locate(&keys),
+                    self.desired.tenant
                 );
             }
-            removals.retain(|what, list| {
-                self.may_remove(&format!("the {} {list} of {name}", what.rsplit('_').next().unwrap_or(what)))
+            removals.retain(|member, list| {
+                self.may_remove(&format!("the {} {list} of {name}", member.rsplit('_').next().unwrap_or(member)))
             });
             // An index may come back as one of the other kind, so it goes in a request of its own.
             self.patch(&keys, &path, removals.remove_entry("drop_indexes").into_iter().collect());
@@ -334,21 +339,25 @@ impl Planner<'_> {
                 step.lines.extend(tables::field_differences(old, table).iter().map(|line| format!("    {line}")));
             }
         }
-        for (name, _) in tables::in_order(known).into_iter().filter(|(name, _)| !wanted.contains_key(*name)) {
+        for (name, _) in
+            tables::in_dependency_order(existing).into_iter().filter(|(name, _)| !desired.contains_key(*name))
+        {
             self.remove(&["tables", name], ("DELETE", &format!("{path}/{name}")), &Null);
         }
         Ok(())
     }
 
-    fn retention(&mut self) -> Result<()> {
-        let known = &self.present.is.retention;
-        let tenant = &self.wanted.tenant;
+    fn plan_retention(&mut self) -> Result<()> {
+        let existing = &self.current.spec.retention;
+        let tenant = &self.desired.tenant;
         let request = ("PATCH", "/v1/retention");
-        for (name, period) in items(&self.wanted.retention) {
-            let ms = model::duration::parse(period).with_context(|| self.file.place(&["retention", name]))?;
-            let Some(old) = known.as_ref().map(|known| known.get(name)) else { continue };
-            if self.plan.is_new {
-                self.plan.notes.push(format!("The retention of {name} waits for its table: repeat this after {OWN}."));
+        for (name, period) in items(&self.desired.retention) {
+            let ms = model::duration::parse(period).with_context(|| self.file.locate(&["retention", name]))?;
+            let Some(old) = existing.as_ref().map(|existing| existing.get(name)) else { continue };
+            if self.plan.creates_tenant {
+                self.plan
+                    .notes
+                    .push(format!("The retention of {name} waits for its table: repeat this after {TENANT_ADMIN}."));
                 continue;
             }
             if let Some(old) = old
@@ -361,39 +370,42 @@ impl Planner<'_> {
                 PLATFORM => json!({"logs": {name: ms / 1_000}}),
                 _ => json!({"tables": [{"tenant": tenant, "table": name, "seconds": ms / 1_000}]}),
             };
-            let forms = [json!({"deleted after": old}), json!({"deleted after": model::duration::format(ms)})];
+            let versions = [json!({"deleted after": old}), json!({"deleted after": model::duration::format(ms)})];
             // The platform cannot see whether a table has records, and a first period is part of each set-up.
             if let Some(step) =
-                self.replace(&["retention", name], request, &body, forms.each_ref()).filter(|_| old.is_none())
+                self.replace(&["retention", name], request, &body, versions.each_ref()).filter(|_| old.is_none())
             {
                 step.lines.push("    this also deletes what is older already".into());
             }
         }
-        for name in known.iter().filter(|_| tenant != PLATFORM).flat_map(|known| beyond(known, &self.wanted.retention))
+        for name in existing
+            .iter()
+            .filter(|_| tenant != PLATFORM)
+            .flat_map(|existing| undeclared(existing, &self.desired.retention))
         {
             self.remove(&["retention", name], request, &json!({"tables": [{"tenant": tenant, "table": name}]}));
         }
         Ok(())
     }
 
-    fn escalation(&mut self) -> Result<()> {
-        let is_read = self.present.unread.iter().all(|(section, _)| *section != "escalation");
-        let Some(wanted) = self.wanted.escalation.as_ref().filter(|_| is_read) else { return Ok(()) };
-        let body = json!({"text": toml::to_string(wanted)?});
-        let forms = [json!(self.present.is.escalation), json!(wanted)];
+    fn plan_escalation(&mut self) -> Result<()> {
+        let is_read = self.current.unreadable.iter().all(|(section, _)| *section != "escalation");
+        let Some(desired) = self.desired.escalation.as_ref().filter(|_| is_read) else { return Ok(()) };
+        let body = json!({"text": toml::to_string(desired)?});
+        let versions = [json!(self.current.spec.escalation), json!(desired)];
         let condition =
-            self.present.escalation_tag.clone().map_or(("if-none-match", "*".into()), |tag| ("if-match", tag));
-        if let Some(step) = self.replace(&["escalation"], ("PUT", ESCALATION), &body, forms.each_ref()) {
+            self.current.escalation_tag.clone().map_or(("if-none-match", "*".into()), |tag| ("if-match", tag));
+        if let Some(step) = self.replace(&["escalation"], ("PUT", ESCALATION_PATH), &body, versions.each_ref()) {
             step.condition = Some(condition);
         }
         Ok(())
     }
 
-    fn access(&mut self) {
-        let (Some(wanted), Some(known)) = (&self.wanted.access, &self.present.is.access) else { return };
-        let [mut old, mut new] = [known, wanted].map(|policy| without_null(&json!(policy)));
-        old["version"] = self.present.policy_version.into();
-        new["version"] = self.present.policy_version.into();
+    fn plan_access(&mut self) {
+        let (Some(desired), Some(existing)) = (&self.desired.access, &self.current.spec.access) else { return };
+        let [mut old, mut new] = [existing, desired].map(|policy| without_null(&json!(policy)));
+        old["version"] = self.current.policy_version.into();
+        new["version"] = self.current.policy_version.into();
         let is_absent = |value: &Value| value.is_null() || *value == json!([]);
         for (part, value) in old.as_object().into_iter().flatten().filter(|(_, value)| !is_absent(value)) {
             if value.is_array() && is_absent(&new[part]) && !self.may_remove(&format!("access.{part}")) {
@@ -409,24 +421,26 @@ impl Planner<'_> {
         self.replace(&["access"], ("PUT", policy::PATH), &new, [&old, &new]);
     }
 
-    fn registers(&mut self, is_early: bool) -> Result<()> {
-        let (Some(all), none) = (&self.present.is.registers, BTreeMap::new()) else { return Ok(()) };
+    fn plan_registers(&mut self, is_early: bool) -> Result<()> {
+        let (Some(registers), empty) = (&self.current.spec.registers, BTreeMap::new()) else { return Ok(()) };
         let mut kinds = Vec::from_iter(
-            items(&self.wanted.registers).filter(|(kind, _)| EARLY.contains(&kind.as_str()) == is_early),
+            items(&self.desired.registers).filter(|(kind, _)| EARLY_REGISTERS.contains(&kind.as_str()) == is_early),
         );
-        kinds.sort_by_key(|(kind, _)| (EARLY.iter().chain(&LATE).position(|known| known == kind), *kind != "site"));
+        kinds.sort_by_key(|(kind, _)| {
+            (EARLY_REGISTERS.iter().chain(&LATE_REGISTERS).position(|existing| existing == kind), *kind != "site")
+        });
         for (kind, entries) in kinds {
-            let names = || show::list(self.present.kinds.iter().map(|one| &one.name));
-            let form = self.present.kinds.iter().find(|one| one.name == *kind);
-            let form = form.with_context(|| {
-                format!("{}: a file describes these registers: {}", self.file.place(&["registers", kind]), names())
+            let names = || show::comma_list(self.current.kinds.iter().map(|other| &other.name));
+            let schema = self.current.kinds.iter().find(|other| other.name == *kind);
+            let schema = schema.with_context(|| {
+                format!("{}: a file describes these registers: {}", self.file.locate(&["registers", kind]), names())
             })?;
-            let known = all.get(kind).unwrap_or(&none);
+            let existing = registers.get(kind).unwrap_or(&empty);
             let path = |id: &str| format!("/v1/registers/{kind}/{}", encode(id));
             for (id, entry) in entries {
                 let keys = ["registers", kind, id];
-                let old = known.get(id).map(|old| entry_body(form, old)).transpose()?.unwrap_or_default();
-                let mut new = entry_body(form, entry).with_context(|| self.file.place(&keys))?;
+                let old = existing.get(id).map(|old| entry_body(schema, old)).transpose()?.unwrap_or_default();
+                let mut new = entry_body(schema, entry).with_context(|| self.file.locate(&keys))?;
                 for member in ["title", "owner", "expires_ms"] {
                     new[member] = new.get(member).unwrap_or(&old[member]).clone();
                 }
@@ -436,10 +450,10 @@ impl Planner<'_> {
                     }
                 }
                 let mut body = new.clone();
-                body["sample"] = self.wanted.sample.into();
+                body["sample"] = self.desired.sample.into();
                 self.replace(&keys, ("PUT", &path(id)), &body, [&old, &new]);
             }
-            for id in known.keys().filter(|id| !entries.contains_key(*id)) {
+            for id in existing.keys().filter(|id| !entries.contains_key(*id)) {
                 self.remove(&["registers", kind, id], ("DELETE", &path(id)), &Null);
             }
         }
@@ -447,14 +461,14 @@ impl Planner<'_> {
     }
 }
 
-fn named(name: &str, mut body: Value) -> Value {
+fn with_name(name: &str, mut body: Value) -> Value {
     body["name"] = name.into();
     body
 }
 
 /// Returns the existing names that a section does not list; none if the file omits the section.
-fn beyond<'a, T>(known: &'a BTreeMap<String, T>, wanted: &'a Section<T>) -> impl Iterator<Item = &'a String> {
-    known.keys().filter(|name| wanted.as_ref().is_some_and(|wanted| !wanted.contains_key(*name)))
+fn undeclared<'a, T>(existing: &'a BTreeMap<String, T>, desired: &'a Section<T>) -> impl Iterator<Item = &'a String> {
+    existing.keys().filter(|name| desired.as_ref().is_some_and(|desired| !desired.contains_key(*name)))
 }
 
 /// Returns the normalised request body for an entry. A field with a reserved name, such as `title`, is under `fields`.
@@ -462,7 +476,7 @@ fn entry_body(kind: &RegisterKind, entry: &toml::Table) -> Result<Value> {
     fn text(value: &toml::Value) -> String {
         match value {
             toml::Value::String(text) => Vec::from_iter(text.split_whitespace()).join(" "),
-            toml::Value::Boolean(is_so) => if *is_so { "yes" } else { "no" }.into(),
+            toml::Value::Boolean(flag) => if *flag { "yes" } else { "no" }.into(),
             toml::Value::Array(list) => Vec::from_iter(list.iter().map(text)).join(","),
             toml::Value::Datetime(time) => time.to_string(),
             other => other.to_string(),
@@ -470,8 +484,8 @@ fn entry_body(kind: &RegisterKind, entry: &toml::Table) -> Result<Value> {
     }
     let mut body = json!({"fields": {}});
     for (name, value) in entry {
-        let form = kind.field(name);
-        match (name.as_str(), value.as_table(), form) {
+        let field = kind.field(name);
+        match (name.as_str(), value.as_table(), field) {
             ("title" | "owner", ..) => body[name] = text(value).into(),
             ("expires", ..) => {
                 body["expires_ms"] =
@@ -480,7 +494,7 @@ fn entry_body(kind: &RegisterKind, entry: &toml::Table) -> Result<Value> {
             ("fields", Some(inner), _) => {
                 inner.iter().for_each(|(name, value)| body["fields"][name] = text(value).into())
             }
-            (_, _, Some(form)) => body["fields"][name] = normalise_offline(form, &text(value)).into(),
+            (_, _, Some(field)) => body["fields"][name] = normalise_offline(field, &text(value)).into(),
             (_, _, None) if kind.name != "categories" => bail!(
                 "there is no field {name}: see `holdfast registers kinds`; evidence is given with `holdfast registers attest`"
             ),

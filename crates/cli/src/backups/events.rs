@@ -4,7 +4,7 @@
 //! finished its check for lost files.
 
 use crate::connection::Client;
-use crate::terminal::show::{self, cells, plain};
+use crate::terminal::show::{self, cells, sanitise};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backup::restore::RestoreSource;
 use holdfast_client::Method;
@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) const PATH: &str = "/v1/restores/events";
 /// The time without a new file after which the command stops waiting for the region to finish its check.
-const CHECK_WAIT: Duration = Duration::from_secs(60);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) fn table(files: &[LostEventFile]) -> String {
-    let row = |file: &LostEventFile| cells![file.id, file.tenant, show::time(file.hour_ms), file.events];
+pub(crate) fn format_files(files: &[LostEventFile]) -> String {
+    let row = |file: &LostEventFile| cells![file.id, file.tenant, show::format_time(file.hour_ms), file.events];
     show::table(["file", "tenant", "hour", "events"], files.iter().map(row))
 }
 
@@ -32,28 +32,29 @@ pub(super) async fn restore(client: &Client, source: &RestoreSource) -> Result<(
         "these are the backups of {0}, and the node is in {region}: give the --api of a node in {0}",
         source.catalog.region
     );
-    let read = block_in_place(|| source.event_file_reader())?;
+    let read_file = block_in_place(|| source.event_file_reader())?;
     let mut tried = BTreeSet::new();
     let mut restored = Vec::new();
     let mut failed = 0;
-    let mut deadline = Instant::now() + CHECK_WAIT;
+    let mut deadline = Instant::now() + CHECK_TIMEOUT;
     loop {
         for file in lost.files.into_iter().filter(|file| tried.insert(file.id.clone())) {
-            let result = match block_in_place(|| read(&file)) {
-                Ok(Some(bytes)) => send(client, &file, bytes).await,
+            let result = match block_in_place(|| read_file(&file)) {
+                Ok(Some(bytes)) => upload(client, &file, bytes).await,
                 Ok(None) if file.accepted => continue,
                 Ok(None) => {
                     Err(anyhow!("the backups do not have it: `holdfast tenants accept-loss platform` gives it up"))
                 }
                 Err(error) => Err(error),
             };
-            deadline = Instant::now() + CHECK_WAIT;
+            deadline = Instant::now() + CHECK_TIMEOUT;
             match result {
                 Ok(()) => restored.push(file),
                 // One damaged file must not stop the restore of the others.
                 Err(error) => {
-                    let events = format!("{} events of {} from {}", file.events, file.tenant, show::time(file.hour_ms));
-                    eprintln!("holdfast: {}", plain(&format!("{} ({events}): {error:#}", file.id)));
+                    let events =
+                        format!("{} events of {} from {}", file.events, file.tenant, show::format_time(file.hour_ms));
+                    eprintln!("holdfast: {}", sanitise(&format!("{} ({events}): {error:#}", file.id)));
                     failed += 1;
                 }
             }
@@ -65,7 +66,7 @@ pub(super) async fn restore(client: &Client, source: &RestoreSource) -> Result<(
         lost = client.read(PATH).await?;
     }
     if !restored.is_empty() {
-        println!("Restored in {region}:\n{}", table(&restored));
+        println!("Restored in {region}:\n{}", format_files(&restored));
     } else if !tried.is_empty() {
         println!("The backups have brought none of the lost files in {region} back.");
     } else if lost.complete {
@@ -79,11 +80,12 @@ pub(super) async fn restore(client: &Client, source: &RestoreSource) -> Result<(
     Ok(())
 }
 
-async fn send(client: &Client, file: &LostEventFile, bytes: Vec<u8>) -> Result<()> {
-    let limit = super::recordings::time_limit(file.size_bytes);
-    let client = client.within(limit);
+async fn upload(client: &Client, file: &LostEventFile, bytes: Vec<u8>) -> Result<()> {
+    let timeout = super::recordings::upload_timeout(file.size_bytes);
+    let client = client.with_timeout(timeout);
     let path = format!("{PATH}/{}/content", file.id);
-    let sent = client.send(Method::PUT, &path, |request| request.body("application/octet-stream", bytes).within(limit));
-    let progress: RestoreProgress = sent.await?.read()?;
+    let response =
+        client.send(Method::PUT, &path, |request| request.body("application/octet-stream", bytes).within(timeout));
+    let progress: RestoreProgress = response.await?.read()?;
     (progress.state == RestoreState::Restored).then_some(()).context("too few nodes have stored it")
 }

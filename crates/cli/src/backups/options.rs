@@ -18,14 +18,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The error for using the private key on a node's machine in strict mode.
-pub(super) const STRICT_MODE: &str = "strict mode keeps the private key of the backups in the backup zone, and \
+pub(super) const STRICT_MODE_ERROR: &str = "strict mode keeps the private key of the backups in the backup zone, and \
     --config says that this is a node: remove the key from this machine. Generate a key pair here with `age-keygen -o \
     once.key`, give its public key to `holdfast restore handover` in the zone, and run this again with --identity \
     once.key --handover FILE. In the zone, give --location, --region and --signer instead of --config";
 
 /// The backups of a region.
 #[derive(Args)]
-pub struct Backups {
+pub struct LocationArgs {
     /// The configuration of a node (node.toml), which names the backups of its region. On another machine give --location,
     /// --region and --signer instead.
     #[arg(long, conflicts_with = "region")]
@@ -70,7 +70,7 @@ pub struct Backups {
 
 /// The private key, and room to use it.
 #[derive(Args)]
-pub struct Opening {
+pub struct DecryptionArgs {
     /// The file with the private key of a recipient, as `age-keygen` writes it.
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_IDENTITY")]
     pub(super) identity: Option<PathBuf>,
@@ -83,33 +83,33 @@ pub struct Opening {
 }
 
 /// Returns a progress bar for this many bytes.
-pub fn bar(label: &'static str, size_bytes: u64) -> Result<ProgressBar> {
+pub fn progress_bar(label: &'static str, size_bytes: u64) -> Result<ProgressBar> {
     let style = ProgressStyle::with_template("{prefix} {bar:30} {bytes} of {total_bytes}, {eta} left")?;
     Ok(ProgressBar::new(size_bytes).with_style(style).with_prefix(label))
 }
 
 /// Advances a bar. It grows with the bytes of recordings, which are not known beforehand.
-pub fn advance(bar: &ProgressBar, size_bytes: u64) {
+pub fn advance_progress(bar: &ProgressBar, size_bytes: u64) {
     bar.inc(size_bytes);
     bar.set_length(bar.position().max(bar.length().unwrap_or(0)));
 }
 
 /// Formats the age of a backup. It is the only sign that later backups were removed from the location.
-pub fn age(of: &backup::Manifest) -> String {
+pub fn format_age(manifest: &backup::Manifest) -> String {
     format!(
         "it is of {}, {} ago",
-        backup::format_time(of.timestamp_ms),
-        show::span(show::now_ms().saturating_sub(of.timestamp_ms))
+        backup::format_time(manifest.timestamp_ms),
+        show::span(show::now_ms().saturating_sub(manifest.timestamp_ms))
     )
 }
 
-impl Opening {
-    pub fn scratch(&self) -> &Path {
+impl DecryptionArgs {
+    pub fn scratch_folder(&self) -> &Path {
         &self.scratch
     }
 
     /// Reads the private key. Fails if `--identity` is not given.
-    pub fn identities(&self) -> Result<Arc<Identities>> {
+    pub fn load_identities(&self) -> Result<Arc<Identities>> {
         read_identities(self.identity.as_ref().context(
             "backups are opened with the private key of a recipient, which only the backup zone has: run this there, with \
              --identity FILE, or let it hand the keys over with `holdfast restore handover`",
@@ -119,14 +119,14 @@ impl Opening {
     /// Returns whether the private key of the backups is used on a node, whose configuration was given.
     ///
     /// The key is used on a node, and the cluster in the backups is in strict mode.
-    pub fn check_place(&self, backups: &Backups) -> Result<bool> {
-        let Some((_, cluster)) = backups.config()? else { return Ok(false) };
+    pub fn check_key_location(&self, backups: &LocationArgs) -> Result<bool> {
+        let Some((_, cluster)) = backups.load_config()? else { return Ok(false) };
         // Without the keys of a handover, since that may have been made for the private key itself.
-        let cipher = self.identities()?;
-        let catalog = backups.catalog()?;
-        let alone = RestoreSource { catalog, cipher, at_ms: None, defect: model::PlantedDefect::NONE };
-        match alone.is_strict(&cluster) {
-            Ok(true) => bail!("{STRICT_MODE}"),
+        let cipher = self.load_identities()?;
+        let catalog = backups.open_catalog()?;
+        let source = RestoreSource { catalog, cipher, at_ms: None, defect: model::PlantedDefect::NONE };
+        match source.is_strict(&cluster) {
+            Ok(true) => bail!("{STRICT_MODE_ERROR}"),
             Ok(false) => Ok(true),
             // The key does not open the backups, or they cannot be read. The restore reports that more precisely.
             Err(_) => Ok(self.handover.is_none()),
@@ -134,20 +134,20 @@ impl Opening {
     }
 
     /// Opens the backups with the private key, or with the keys of a handover. `PlantedDefect::NONE`: no test bug is planted.
-    pub fn source(&self, backups: &Backups) -> Result<RestoreSource> {
-        let identities = self.identities()?;
-        let catalog = backups.catalog()?;
+    pub fn open_source(&self, backups: &LocationArgs) -> Result<RestoreSource> {
+        let identities = self.load_identities()?;
+        let catalog = backups.open_catalog()?;
         let mut at_ms = backups.at;
         if let Some(path) = &self.handover {
-            let taken = std::fs::read(path).and_then(|handover| identities.import_handover(handover));
-            let subject: Handover = serde_json::from_str(&taken.with_context(|| path.display().to_string())?)?;
-            let Handover { cluster, region, .. } = &subject;
+            let decrypted = std::fs::read(path).and_then(|handover| identities.import_handover(handover));
+            let scope: HandoverScope = serde_json::from_str(&decrypted.with_context(|| path.display().to_string())?)?;
+            let HandoverScope { cluster, region, .. } = &scope;
             ensure!(
                 *cluster == catalog.cluster && *region == catalog.region,
                 "{}: the handover is for {cluster}/{region}",
                 path.display()
             );
-            at_ms = subject.at_ms;
+            at_ms = scope.at_ms;
         }
         Ok(RestoreSource { catalog, cipher: identities, at_ms, defect: model::PlantedDefect::NONE })
     }
@@ -155,14 +155,14 @@ impl Opening {
 
 /// The restore that a handover is for.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Handover {
+pub(crate) struct HandoverScope {
     pub(crate) cluster: String,
     pub(crate) region: String,
     pub(crate) at_ms: Option<u64>,
 }
 
 /// Returns whether a configuration names a zone.
-pub fn is_zone(path: &Path) -> bool {
+pub fn is_zone_config(path: &Path) -> bool {
     let table = config::read_file(path).ok().and_then(|text| toml::from_str::<toml::Table>(&text).ok());
     table.is_some_and(|table| table.contains_key("zone"))
 }
@@ -171,7 +171,7 @@ pub(super) fn read_identities(path: &Path) -> Result<Arc<Identities>> {
     Ok(Arc::new(Identities::parse(&config::read_file(path)?).with_context(|| path.display().to_string())?))
 }
 
-impl Backups {
+impl LocationArgs {
     /// Rejects `--at` if a later backup is dated in the future, or if it lies in a gap without `--accept-gap`. The time
     /// of a handover was checked when the handover was made.
     pub(super) fn check_time(&self, source: &RestoreSource) -> Result<()> {
@@ -183,17 +183,17 @@ impl Backups {
     }
 
     /// Returns the configuration that was given, with the cluster's description.
-    pub fn config(&self) -> Result<Option<(Config, model::cluster::Cluster)>> {
+    pub fn load_config(&self) -> Result<Option<(Config, model::cluster::Cluster)>> {
         ensure!(
-            !self.config.as_deref().is_some_and(is_zone),
+            !self.config.as_deref().is_some_and(is_zone_config),
             "--config: this file configures the backup zone, which `holdfast start --config` runs. For this command, \
              give --location, --region and --signer instead: the file has them in `from` and [regions]"
         );
         Ok(self.config.as_deref().map(Config::load).transpose()?)
     }
 
-    fn store(&self, from: &str) -> Result<Arc<dyn BackupStore>> {
-        let bucket = self.endpoint.clone().filter(|_| from.starts_with("s3://")).map(|endpoint| BucketConfig {
+    fn open_store(&self, location: &str) -> Result<Arc<dyn BackupStore>> {
+        let bucket = self.endpoint.clone().filter(|_| location.starts_with("s3://")).map(|endpoint| BucketConfig {
             endpoint,
             region: self.bucket_region.clone(),
             virtual_host: self.virtual_host,
@@ -203,18 +203,18 @@ impl Backups {
             authority: self.authority.clone(),
         });
         let access = bucket.as_ref().map(BucketConfig::load_access).transpose()?;
-        Ok(backup::open(from, access.as_ref())?)
+        Ok(backup::open(location, access.as_ref())?)
     }
 
     /// Opens the backups that `--config` names, or else `--region` and `--signer`. `--location` overrides node.toml.
-    pub fn catalog(&self) -> Result<Catalog> {
-        let (store, cluster, region, signer) = match self.config()? {
+    pub fn open_catalog(&self) -> Result<Catalog> {
+        let (store, cluster, region, signer) = match self.load_config()? {
             Some((config, cluster)) => {
                 let (region, _) = cluster.node_by_name(&config.node).context("the configuration was checked")?;
                 let section = node::settings::with_stored_backup(config.clone())?.backup;
                 let store = match (&self.from, &section) {
-                    (Some(from), _) => self.store(from)?,
-                    (None, own) => own
+                    (Some(from), _) => self.open_store(from)?,
+                    (None, configured) => configured
                         .as_ref()
                         .context("node.toml has no [backup], nor has the node's disk stored settings: give --location")?
                         .open_store()?,
@@ -232,7 +232,7 @@ impl Backups {
                 let region = self.region.as_deref().and_then(|region| region.split_once('/'));
                 let (cluster, region) = region.context("--region: expected CLUSTER/REGION, such as main/eu")?;
                 let signer = VerifyingKey::from_base64(self.signer.as_deref().unwrap_or_default());
-                let store = self.store(self.from.as_deref().context("--location is missing")?)?;
+                let store = self.open_store(self.from.as_deref().context("--location is missing")?)?;
                 (store, cluster.to_owned(), region.to_owned(), signer.context("--signer")?)
             }
         };
@@ -247,7 +247,7 @@ impl Backups {
 }
 
 /// Warns if the store lacks files of recordings that a full backup and its increments name. Returns whether it does.
-pub(super) fn warn_of_absent(catalog: &backup::Catalog, numbers: std::ops::RangeInclusive<u64>) -> Result<bool> {
+pub(super) fn warn_of_missing_blobs(catalog: &backup::Catalog, numbers: std::ops::RangeInclusive<u64>) -> Result<bool> {
     let count = backup::blob::inventory::count_missing(catalog, numbers.clone())?;
     if count > 0 {
         eprintln!(

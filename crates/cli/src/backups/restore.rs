@@ -3,11 +3,11 @@
 //! Invariant: a restore into a running cluster checks the location of the private key before it writes anything, and a
 //! handover is written only after a test restore has succeeded.
 
-use super::options::{Backups, Handover, Opening, STRICT_MODE, advance, bar};
+use super::options::{DecryptionArgs, HandoverScope, LocationArgs, STRICT_MODE_ERROR, advance_progress, progress_bar};
 use super::{events, recordings, tables, tenant};
 use crate::connection::{Client, Remote};
 use crate::data::name::TableName;
-use crate::terminal::show::plain;
+use crate::terminal::show::sanitise;
 use anyhow::{Context as _, Result};
 use backup::restore::scratch::RestoredTenant;
 use backup::restore::{RestoreSource, scratch};
@@ -29,15 +29,15 @@ pub enum Command {
         holdfast restore region --config node.toml --identity once.key --handover eu.handover")]
     Region {
         #[command(flatten)]
-        backups: Backups,
+        backups: LocationArgs,
         #[command(flatten)]
-        opening: Opening,
+        decryption: DecryptionArgs,
         /// Restore into a temporary folder, and remove it again.
         #[arg(long)]
         dry_run: bool,
         /// Restore a copy that may run beside the original: it writes no backups, notifies nobody, and connects to no
         /// other node.
-        #[arg(long, conflicts_with = "dry_run")]
+        #[arg(long, conflicts_with = "format_dry_run")]
         trial: bool,
     },
     /// In the backup zone: test a restore, and encrypt the keys of the files that it reads for a node, so that the private key
@@ -53,9 +53,9 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
         #[command(flatten)]
-        backups: Backups,
+        backups: LocationArgs,
         #[command(flatten)]
-        opening: Opening,
+        decryption: DecryptionArgs,
     },
     /// Restore tables of a tenant under new names, beside the live ones, with their rules and indexes. `holdfast tables
     /// swap` puts one in the live one's place. If it is interrupted, run it again.
@@ -67,12 +67,12 @@ pub enum Command {
         #[arg(required = true, value_name = "TENANT/TABLE")]
         tables: Vec<String>,
         /// The ending of the new names.
-        #[arg(long, default_value = "-restored", allow_hyphen_values = true, value_parser = suffix)]
+        #[arg(long, default_value = "-restored", allow_hyphen_values = true, value_parser = parse_suffix)]
         suffix: String,
         #[command(flatten)]
-        backups: Backups,
+        backups: LocationArgs,
         #[command(flatten)]
-        opening: Opening,
+        decryption: DecryptionArgs,
         /// Only show what would be restored.
         #[arg(long)]
         dry_run: bool,
@@ -93,12 +93,12 @@ pub enum Command {
         /// The tenant.
         tenant: String,
         /// The ending of the names that the replaced tables get. Default: -replaced- and the restored time of day.
-        #[arg(long, allow_hyphen_values = true, value_parser = suffix)]
+        #[arg(long, allow_hyphen_values = true, value_parser = parse_suffix)]
         suffix: Option<String>,
         #[command(flatten)]
-        backups: Backups,
+        backups: LocationArgs,
         #[command(flatten)]
-        opening: Opening,
+        decryption: DecryptionArgs,
         #[command(flatten)]
         confirmation: crate::terminal::prompt::Confirmation,
         #[command(flatten)]
@@ -114,11 +114,11 @@ pub enum Command {
         #[arg(value_name = "TENANT/BUCKET")]
         bucket: crate::data::buckets::BucketName,
         #[command(flatten)]
-        selection: recordings::Selection,
+        selection: recordings::RecordingSelection,
         #[command(flatten)]
-        backups: Backups,
+        backups: LocationArgs,
         #[command(flatten)]
-        opening: Opening,
+        decryption: DecryptionArgs,
         #[command(flatten)]
         remote: Remote,
     },
@@ -127,9 +127,9 @@ pub enum Command {
         holdfast restore events --identity backup.key --location /mnt/backups --region main/eu --signer KEY")]
     Events {
         #[command(flatten)]
-        backups: Backups,
+        backups: LocationArgs,
         #[command(flatten)]
-        opening: Opening,
+        decryption: DecryptionArgs,
         #[command(flatten)]
         remote: Remote,
     },
@@ -137,69 +137,69 @@ pub enum Command {
 
 pub async fn run(command: &Command) -> Result<()> {
     match command {
-        Command::Region { backups, opening, dry_run, trial } => {
+        Command::Region { backups, decryption: opening, dry_run, trial } => {
             block_in_place(|| restore_region(backups, opening, *dry_run, *trial))
         }
-        Command::Handover { recipient, out, backups, opening } => {
+        Command::Handover { recipient, out, backups, decryption: opening } => {
             block_in_place(|| hand_over(backups, opening, recipient, out))
         }
-        Command::Tables { tables, suffix, backups, opening, dry_run, with_expiry, renew, remote } => {
-            let (tenant, tables) = names(tables)?;
+        Command::Tables { tables, suffix, backups, decryption: opening, dry_run, with_expiry, renew, remote } => {
+            let (tenant, tables) = parse_table_names(tables)?;
             // Connected first, because a restore may take long.
             let client = match remote.connect().await {
-                Ok(client) => Some(client.retrying()),
+                Ok(client) => Some(client.with_retries()),
                 Err(error) if *dry_run => {
                     eprintln!("erasures and existing tables are not looked at: {error:#}");
                     None
                 }
                 Err(error) => return Err(error),
             };
-            let (_, scratch) = read(client.as_ref(), &tenant, backups, opening).await?;
+            let (_, scratch) = unpack_tenant(client.as_ref(), &tenant, backups, opening).await?;
             tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run, (*with_expiry, *renew)).await
         }
-        Command::Tenant { tenant, suffix, backups, opening, confirmation, remote } => {
-            let client = remote.connect().await?.retrying();
-            let (source, scratch) = read(Some(&client), tenant, backups, opening).await?;
+        Command::Tenant { tenant, suffix, backups, decryption: opening, confirmation, remote } => {
+            let client = remote.connect().await?.with_retries();
+            let (source, scratch) = unpack_tenant(Some(&client), tenant, backups, opening).await?;
             confirmation.require(&format!(
                 "Put the tables of {tenant} back to that moment? Later writes are then only in the replaced tables."
             ))?;
             tenant::restore(&client, &source, &scratch, suffix.clone()).await
         }
-        Command::Recordings { bucket: name, selection, backups, opening, remote } => {
-            let client = &remote.connect().await?.retrying();
-            let (source, scratch) = &read(Some(client), &name.tenant, backups, opening).await?;
+        Command::Recordings { bucket: name, selection, backups, decryption: opening, remote } => {
+            let client = &remote.connect().await?.with_retries();
+            let (source, scratch) = &unpack_tenant(Some(client), &name.tenant, backups, opening).await?;
             let bucket = scratch
                 .tenant
                 .bucket(&name.bucket)
                 .with_context(|| format!("there was no bucket {name} at that point in time"))?;
-            let is_whole = recordings::Job { client, source, scratch, bucket, selection }.run().await?;
-            anyhow::ensure!(is_whole, "some recordings were not restored");
+            let is_complete = recordings::RecordingRestore { client, source, scratch, bucket, selection }.run().await?;
+            anyhow::ensure!(is_complete, "some recordings were not restored");
             Ok(())
         }
-        Command::Events { backups, opening, remote } => {
-            let client = remote.connect().await?.retrying();
-            let has_private_key = block_in_place(|| opening.check_place(backups))?;
-            anyhow::ensure!(!(has_private_key && is_strict(&client, "platform").await), "{STRICT_MODE}");
-            events::restore(&client, &block_in_place(|| opening.source(backups))?).await
+        Command::Events { backups, decryption: opening, remote } => {
+            let client = remote.connect().await?.with_retries();
+            let has_private_key = block_in_place(|| opening.check_key_location(backups))?;
+            anyhow::ensure!(!(has_private_key && is_strict(&client, "platform").await), "{STRICT_MODE_ERROR}");
+            events::restore(&client, &block_in_place(|| opening.open_source(backups))?).await
         }
     }
 }
 
 /// Checks the user and the key, and unpacks a tenant from the backups.
-async fn read(
+async fn unpack_tenant(
     client: Option<&Client>,
     tenant: &str,
-    backups: &Backups,
-    opening: &Opening,
+    backups: &LocationArgs,
+    decryption: &DecryptionArgs,
 ) -> Result<(RestoreSource, RestoredTenant)> {
-    let has_private_key = block_in_place(|| opening.check_place(backups))?;
-    let source = block_in_place(|| opening.source(backups))?;
+    let has_private_key = block_in_place(|| decryption.check_key_location(backups))?;
+    let source = block_in_place(|| decryption.open_source(backups))?;
     block_in_place(|| backups.check_time(&source))?;
     if let Some(client) = client {
-        anyhow::ensure!(!(has_private_key && is_strict(client, tenant).await), "{STRICT_MODE}");
+        anyhow::ensure!(!(has_private_key && is_strict(client, tenant).await), "{STRICT_MODE_ERROR}");
         tables::require_roles(client, tenant).await?;
     }
-    let scratch = block_in_place(|| tables::read(&source, tenant, opening.scratch()))?;
+    let scratch = block_in_place(|| tables::unpack(&source, tenant, decryption.scratch_folder()))?;
     eprintln!("The backups have {tenant} as it was at {}.", format_time(scratch.point_in_time_ms));
     scratch.locks.note().iter().for_each(|note| eprintln!("{note}"));
     Ok((source, scratch))
@@ -211,7 +211,7 @@ async fn is_strict(client: &Client, tenant: &str) -> bool {
 }
 
 /// Returns the tenant and the names of its tables. No names means all tables.
-fn names(given: &[String]) -> Result<(String, Vec<String>)> {
+fn parse_table_names(given: &[String]) -> Result<(String, Vec<String>)> {
     if let [tenant] = given
         && !tenant.contains('/')
     {
@@ -222,46 +222,51 @@ fn names(given: &[String]) -> Result<(String, Vec<String>)> {
     Ok((names[0].tenant.clone(), names.into_iter().map(|name| name.table).collect()))
 }
 
-fn suffix(text: &str) -> Result<String, &'static str> {
+fn parse_suffix(text: &str) -> Result<String, &'static str> {
     let reason = "a restore never writes into a live table: restore beside it, then `holdfast tables swap`";
     if text.is_empty() { Err(reason) } else { Ok(text.to_owned()) }
 }
 
-fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial: bool) -> Result<()> {
-    let (config, cluster) = backups.config()?.context("--config: name the node whose region is restored")?;
-    let has_private_key = opening.check_place(backups)?;
-    let source = opening.source(backups)?;
+fn restore_region(backups: &LocationArgs, decryption: &DecryptionArgs, dry_run: bool, is_trial: bool) -> Result<()> {
+    let (config, cluster) = backups.load_config()?.context("--config: name the node whose region is restored")?;
+    let has_private_key = decryption.check_key_location(backups)?;
+    let source = decryption.open_source(backups)?;
     backups.check_time(&source)?;
     let chain = source.region_chain()?;
     let job =
         RegionRestore { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key, is_trial };
-    let bar = bar("restoring", chain.size_bytes())?;
-    let progress = |size_bytes| advance(&bar, size_bytes);
-    let restored = if dry_run { job.test_restore(opening.scratch(), &progress) } else { job.run(&progress) };
+    let bar = progress_bar("restoring", chain.size_bytes())?;
+    let progress = |size_bytes| advance_progress(&bar, size_bytes);
+    let restored = if dry_run { job.test_restore(decryption.scratch_folder(), &progress) } else { job.run(&progress) };
     bar.finish_and_clear();
     let restored = restored?;
     let region = format!("{}/{}", cluster.name, source.catalog.region);
-    let point = format_time(restored.point_in_time_ms);
+    let point_in_time = format_time(restored.point_in_time_ms);
     let first = chain.links[0].number;
     match dry_run {
-        true => println!("{region} would be as it was at {point}, from backups {first} to {}.", restored.number),
-        false => println!("{}: {region} is as it was at {point}.", config.data.display()),
+        true => {
+            println!("{region} would be as it was at {point_in_time}, from backups {first} to {}.", restored.number)
+        }
+        false => println!("{}: {region} is as it was at {point_in_time}.", config.data.display()),
     }
     if restored.blobs.intact > 0 {
         println!("Files of recordings that match their hashes: {}.", restored.blobs.intact);
         println!("At its start the region repeats the later erasures that the last backup knows, so fewer may remain.");
     }
-    restored.notes.iter().for_each(|note| println!("{}", plain(note)));
+    restored.notes.iter().for_each(|note| println!("{}", sanitise(note)));
     if is_trial {
         println!("Start this node alone. It writes no backups, notifies nobody, and connects to no other node.");
         return Ok(());
     }
-    let (own, this) = cluster.node_by_name(&config.node).context("the configuration was checked")?;
+    let (node_region, own_node) = cluster.node_by_name(&config.node).context("the configuration was checked")?;
     // Operators compare these two counts between regions to find the newest backup of the control group.
     let (restores, entries) = restored.restore.knowledge.progress;
     // With several regions, only the node with the region's lowest id can rejoin a cluster from a restore.
-    if let Some(first) =
-        own.nodes.iter().min_by_key(|node| node.id).filter(|first| first.id != this.id && cluster.regions.len() > 1)
+    if let Some(first) = node_region
+        .nodes
+        .iter()
+        .min_by_key(|node| node.id)
+        .filter(|first| first.id != own_node.id && cluster.regions.len() > 1)
     {
         println!("This node can only start a cluster. To rejoin one, restore the region on {}.", first.name);
     }
@@ -279,38 +284,39 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial:
     Ok(())
 }
 
-fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) -> Result<()> {
+fn hand_over(backups: &LocationArgs, decryption: &DecryptionArgs, recipient: &str, out: &Path) -> Result<()> {
     let recipients = Recipients::parse(&[recipient.to_owned()]).context("--recipient")?;
-    let identities = opening.identities()?;
+    let identities = decryption.load_identities()?;
     anyhow::ensure!(!out.exists(), "{}: the file exists already", out.display());
-    opening.check_place(backups)?;
+    decryption.check_key_location(backups)?;
     let source = RestoreSource {
-        catalog: backups.catalog()?,
+        catalog: backups.open_catalog()?,
         cipher: identities.clone(),
         at_ms: backups.at,
         defect: model::PlantedDefect::NONE,
     };
     backups.check_time(&source)?;
     let chain = source.region_chain()?;
-    let bar = bar("testing", chain.size_bytes())?;
+    let bar = progress_bar("testing", chain.size_bytes())?;
     // The test restore also collects the key of each file that it opens; `identities.hand_over` exports those.
-    let restored =
-        scratch::test_restore(&source, &chain, None, opening.scratch(), &|size_bytes| advance(&bar, size_bytes));
+    let restored = scratch::test_restore(&source, &chain, None, decryption.scratch_folder(), &|size_bytes| {
+        advance_progress(&bar, size_bytes)
+    });
     bar.finish_and_clear();
     let restored = restored?;
-    restored.notes.iter().for_each(|note| println!("{}", plain(note)));
-    let point = format_time(restored.point_in_time_ms);
+    restored.notes.iter().for_each(|note| println!("{}", sanitise(note)));
+    let point_in_time = format_time(restored.point_in_time_ms);
     let catalog = source.catalog;
-    let subject = Handover { cluster: catalog.cluster, region: catalog.region, at_ms: source.at_ms };
-    let handover = identities.export_handover(&serde_json::to_string(&subject)?, &recipients)?;
+    let scope = HandoverScope { cluster: catalog.cluster, region: catalog.region, at_ms: source.at_ms };
+    let handover = identities.export_handover(&serde_json::to_string(&scope)?, &recipients)?;
     std::fs::File::create_new(out)
         .and_then(|mut file| file.write_all(&handover))
         .with_context(|| out.display().to_string())?;
     println!(
-        "{} opens the backups that restore {}/{} as it was at {point}.",
+        "{} opens the backups that restore {}/{} as it was at {point_in_time}.",
         out.display(),
-        subject.cluster,
-        subject.region
+        scope.cluster,
+        scope.region
     );
     Ok(())
 }

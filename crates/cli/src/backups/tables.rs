@@ -6,9 +6,9 @@
 //! Invariant: no value from before a record's erasure is copied, and records go only into a new table or one that an
 //! earlier run restored from the same table and point in time.
 
-use super::options::bar;
+use super::options::progress_bar;
 use crate::connection::Client;
-use crate::connection::kind;
+use crate::connection::error_kind;
 use crate::terminal::show::now_ms;
 use anyhow::{Context as _, Result, bail};
 use backup::restore::RestoreSource;
@@ -28,14 +28,14 @@ const BATCH_RECORDS: usize = 100;
 /// The size in bytes at which a transaction's JSON is full. It leaves room in the request for one more field.
 const BATCH_BYTES: usize = 256 * 1024;
 const CONCURRENCY: usize = 8;
-const BUCKET: &str = "it is a bucket, which `holdfast restore recordings` restores";
+const IS_BUCKET_HINT: &str = "it is a bucket, which `holdfast restore recordings` restores";
 
 /// The time of the last erasure of each record key, in Unix milliseconds.
-type Erased = BTreeMap<String, u64>;
+type ErasureTimes = BTreeMap<String, u64>;
 
 /// Restores a tenant from the backups into a temporary store inside `folder`.
-pub(super) fn read(source: &RestoreSource, tenant: &str, folder: &Path) -> Result<RestoredTenant> {
-    let bar = bar("reading", 0)?;
+pub(super) fn unpack(source: &RestoreSource, tenant: &str, folder: &Path) -> Result<RestoredTenant> {
+    let bar = progress_bar("reading", 0)?;
     let scratch = RestoredTenant::restore(source, tenant, folder, &|size_bytes| {
         bar.inc_length(size_bytes);
         bar.inc(size_bytes);
@@ -47,15 +47,15 @@ pub(super) fn read(source: &RestoreSource, tenant: &str, folder: &Path) -> Resul
 /// Fails unless the user can create tables and write to them. A grant that is limited to tables covers no new one.
 pub(super) async fn require_roles(client: &Client, tenant: &str) -> Result<()> {
     let me = client.me().await?;
-    let may = |action: &str| me.permissions.iter().any(|one| one == action);
-    let is_whole = |role: &iam::types::HeldRole| role.tables.is_none() && role.withheld.is_none();
+    let is_permitted = |action: &str| me.permissions.iter().any(|permission| permission == action);
+    let is_unrestricted = |role: &iam::types::HeldRole| role.tables.is_none() && role.withheld.is_none();
     let mut agents = me.roles.iter().filter(|held| held.role == "agent").peekable();
-    let writes = if agents.peek().is_some() { agents.any(is_whole) } else { may("record.write") };
-    if let Some(reason) = me.roles.iter().find_map(|held| held.withheld.as_ref()).filter(|_| !writes) {
+    let can_write = if agents.peek().is_some() { agents.any(is_unrestricted) } else { is_permitted("record.write") };
+    if let Some(reason) = me.roles.iter().find_map(|held| held.withheld.as_ref()).filter(|_| !can_write) {
         anyhow::bail!("a restore needs the role `agent` for all tables, and a role of yours is withheld: {reason}");
     }
     anyhow::ensure!(
-        me.user.tenant.as_deref() == Some(tenant) && may("table.manage") && writes,
+        me.user.tenant.as_deref() == Some(tenant) && is_permitted("table.manage") && can_write,
         "log in as a user of {tenant} with the roles `tenant-admin` and `agent`, both for all tables"
     );
     Ok(())
@@ -68,25 +68,26 @@ pub(super) async fn restore(
     names: &[String],
     suffix: &str,
     dry_run: bool,
-    (with_expiry, renews): (bool, bool),
+    (with_expiry, renews_retention): (bool, bool),
 ) -> Result<()> {
     let tenant = &scratch.tenant.name;
     let mut jobs = Vec::new();
     // All tables are checked before any is written.
     for table in select_tables(scratch, names)? {
-        let job = Job::new(client, scratch, table, suffix).await?;
+        let job = TableRestore::new(client, scratch, table, suffix).await?;
         // A copy beside the live table also serves to inspect records that have expired.
-        jobs.push(Job { keeps_expired: !with_expiry && job.name != table.name, renews, ..job });
+        jobs.push(TableRestore { keeps_expired: !with_expiry && job.name != table.name, renews_retention, ..job });
     }
     for job in jobs {
-        let count = job.fill(client.filter(|_| !dry_run)).await?;
+        let count = job.copy_records(client.filter(|_| !dry_run)).await?;
         let name = &job.name;
-        let of = &job.table.name;
+        let source_name = &job.table.name;
         match client.filter(|_| !dry_run) {
-            Some(client) => {
-                job.finish(client, true).await.map(|()| println!("{tenant}/{name}: {count} records of {of}"))?
-            }
-            None => println!("{tenant}/{of}: {count} records would be in {tenant}/{name}"),
+            Some(client) => job
+                .apply_settings(client, true)
+                .await
+                .map(|()| println!("{tenant}/{name}: {count} records of {source_name}"))?,
+            None => println!("{tenant}/{source_name}: {count} records would be in {tenant}/{name}"),
         }
         if let Some(field) = scratch.describe(job.table).expires_at.filter(|_| job.keeps_expired) {
             let command = format!("holdfast tables change {tenant}/{name} --expires-at {field}");
@@ -101,29 +102,30 @@ fn select_tables<'a>(scratch: &'a RestoredTenant, names: &[String]) -> Result<Ve
     let tables = || tenant.tables.iter().filter(|table| !table.is_bucket());
     if names.is_empty() {
         for bucket in tenant.tables.iter().filter(|table| table.is_bucket()) {
-            eprintln!("holdfast: {}/{} is left out: {BUCKET}", tenant.name, bucket.name);
+            eprintln!("holdfast: {}/{} is left out: {IS_BUCKET_HINT}", tenant.name, bucket.name);
         }
         return Ok(tables().collect());
     }
     if let Some(bucket) = names.iter().find(|name| tenant.bucket(name).is_some()) {
-        bail!("{}/{bucket}: {BUCKET}", tenant.name);
+        bail!("{}/{bucket}: {IS_BUCKET_HINT}", tenant.name);
     }
-    let known = || tables().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
+    let table_names = || tables().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
     let find = |name: &String| {
-        tenant
-            .table(name)
-            .with_context(|| format!("{} had no table '{name}' at that point in time; it had {}", tenant.name, known()))
+        tenant.table(name).with_context(|| {
+            format!("{} had no table '{name}' at that point in time; it had {}", tenant.name, table_names())
+        })
     };
     names.iter().map(find).collect()
 }
 
 /// Returns the erased keys of this table, of tables that were restored from it, and of any other table of its name.
-async fn erased(client: &Client, table: &Table) -> Result<Erased> {
-    let all: ErasureList = client.read("/v1/erasures").await.context("cannot read the erasures to apply")?;
-    let mut erased = Erased::new();
-    for erasure in &all.erasures {
+async fn load_erasures(client: &Client, table: &Table) -> Result<ErasureTimes> {
+    let list: ErasureList = client.read("/v1/erasures").await.context("cannot read the erasures to apply")?;
+    let mut erased = ErasureTimes::new();
+    for erasure in &list.erasures {
         // `ids` has a table's own id and those of the tables that it was restored from; `keys` is by table name.
-        let related = erasure.tables.iter().filter(|one| one.ids.contains(&table.id.get())).map(|one| &one.name);
+        let related =
+            erasure.tables.iter().filter(|other| other.ids.contains(&table.id.get())).map(|other| &other.name);
         for key in related.chain([&table.name]).filter_map(|name| erasure.keys.get(name)).flatten() {
             let last_ms = erased.entry(key.clone()).or_default();
             *last_ms = erasure.requested_ms.max(*last_ms);
@@ -132,37 +134,45 @@ async fn erased(client: &Client, table: &Table) -> Result<Erased> {
     Ok(erased)
 }
 
-pub(super) struct Job<'a> {
+pub(super) struct TableRestore<'a> {
     scratch: &'a RestoredTenant,
     table: &'a Table,
     /// The name of the new table.
     pub(super) name: String,
-    erased: Erased,
+    erased: ErasureTimes,
     /// Whether an earlier attempt has created it.
     exists: bool,
     /// Whether the new table gets no `expires_at`, so that expired records stay.
     keeps_expired: bool,
     /// Whether the retention of its records begins again.
-    renews: bool,
+    renews_retention: bool,
 }
 
-impl<'a> Job<'a> {
+impl<'a> TableRestore<'a> {
     pub(super) async fn new(
         client: Option<&Client>,
         scratch: &'a RestoredTenant,
         table: &'a Table,
         suffix: &str,
     ) -> Result<Self> {
-        let mut job = Self::named(scratch, table, format!("{}{suffix}", table.name));
+        let mut job = Self::with_name(scratch, table, format!("{}{suffix}", table.name));
         Table { name: job.name.clone(), ..table.clone() }.check().with_context(|| format!("--suffix: {}", job.name))?;
         if let Some(client) = client {
-            (job.erased, job.exists) = (erased(client, table).await?, job.can_resume(client).await?);
+            (job.erased, job.exists) = (load_erasures(client, table).await?, job.can_resume(client).await?);
         }
         Ok(job)
     }
 
-    pub(super) const fn named(scratch: &'a RestoredTenant, table: &'a Table, name: String) -> Self {
-        Self { scratch, table, name, erased: Erased::new(), exists: false, keeps_expired: false, renews: false }
+    pub(super) const fn with_name(scratch: &'a RestoredTenant, table: &'a Table, name: String) -> Self {
+        Self {
+            scratch,
+            table,
+            name,
+            erased: ErasureTimes::new(),
+            exists: false,
+            keeps_expired: false,
+            renews_retention: false,
+        }
     }
 
     pub(super) fn path(&self, rest: &str) -> String {
@@ -175,18 +185,20 @@ impl<'a> Job<'a> {
 
     /// Returns whether an earlier attempt has created the new table. Any other table of that name is an error.
     async fn can_resume(&self, client: &Client) -> Result<bool> {
-        let Some(found) = client.find::<TableView>(&self.path(&format!("tables/{}", self.name))).await? else {
+        let Some(existing) = client.find::<TableView>(&self.path(&format!("tables/{}", self.name))).await? else {
             return Ok(false);
         };
         let name = format!("{}/{}", self.scratch.tenant.name, self.name);
-        let source = found.restored_from;
+        let source = existing.restored_from;
         match source
             .filter(|source| source.table == self.table.id.get())
             .map(|source| backup::format_time(source.moment_ms))
         {
             _ if source == Some(self.source()) => Ok(true),
-            Some(at) => {
-                bail!("{name} is from another time: choose another --suffix, drop it, or complete it with --at {at}")
+            Some(point_in_time) => {
+                bail!(
+                    "{name} is from another time: choose another --suffix, drop it, or complete it with --at {point_in_time}"
+                )
             }
             None => bail!("{name} exists and holds other records: choose another --suffix"),
         }
@@ -204,12 +216,12 @@ impl<'a> Job<'a> {
 
     /// Creates the table without constraints, which stored records need not meet, and writes the records. Returns their
     /// number. Without a client it only counts them.
-    pub(super) async fn fill(&self, client: Option<&Client>) -> Result<usize> {
+    pub(super) async fn copy_records(&self, client: Option<&Client>) -> Result<usize> {
         if let Some(client) = client.filter(|_| !self.exists) {
-            let field = |one: &model::Field| FieldSpec {
-                name: one.name.clone(),
-                kind: one.kind,
-                merge: one.merge,
+            let field = |field: &model::Field| FieldSpec {
+                name: field.name.clone(),
+                kind: field.kind,
+                merge: field.merge,
                 ..Default::default()
             };
             let name = self.name.clone();
@@ -227,9 +239,9 @@ impl<'a> Job<'a> {
                 expires_at,
                 restored_from,
             };
-            client.post(&self.path("tables"), &new).await.map_err(|error| match kind(&error) {
+            client.post(&self.path("tables"), &new).await.map_err(|error| match error_kind(&error) {
                 Some(Kind::ApprovalRequired) => {
-                    self.waiting(error, "needs an approval, and later another for its rules")
+                    self.approval_error(error, "needs an approval, and later another for its rules")
                 }
                 _ => error,
             })?;
@@ -237,9 +249,9 @@ impl<'a> Job<'a> {
         // Copies page by page. `parts` has the operations of each record; none if the table has none of its fields.
         let mut after = None;
         let mut count = 0;
-        let mut left_out = 0;
+        let mut skipped = 0;
         let path = self.path("transactions");
-        let period_ms = self.scratch.latest_retention_ms(self.table).filter(|_| !self.renews);
+        let period_ms = self.scratch.latest_retention_ms(self.table).filter(|_| !self.renews_retention);
         let mut expired = 0;
         let is_expired = |record: &Record| period_ms.is_some_and(|ms| record.written_at().wall_ms() + ms < now_ms());
         loop {
@@ -252,11 +264,11 @@ impl<'a> Job<'a> {
             let parts: Vec<_> = records.iter().map(|(key, record)| self.operations(key, record)).collect();
             let nonempty = parts.iter().filter(|parts| !parts.is_empty()).count();
             count = count + nonempty;
-            left_out = left_out + parts.len() - nonempty;
+            skipped = skipped + parts.len() - nonempty;
             // Round N writes part N of each record, so that the `put` of a large record precedes its `patch`es.
             for part in 0..parts.iter().map(Vec::len).max().unwrap_or(0) {
                 let Some(client) = client else { break };
-                let batches = batches(parts.iter().filter_map(|parts| parts.get(part).cloned()).collect());
+                let batches = into_batches(parts.iter().filter_map(|parts| parts.get(part).cloned()).collect());
                 let written =
                     stream::iter(batches).map(async |batch| client.post(&path, &json!({"operations": batch})).await);
                 let written = written.buffer_unordered(CONCURRENCY).try_for_each(|_| async { Ok(()) });
@@ -272,9 +284,9 @@ impl<'a> Job<'a> {
                 self.table.name
             );
         }
-        if left_out > 0 {
+        if skipped > 0 {
             println!(
-                "{left_out} records of {} had only values of fields that were removed, and are left out",
+                "{skipped} records of {} had only values of fields that were removed, and are left out",
                 self.table.name
             );
         }
@@ -289,8 +301,8 @@ impl<'a> Job<'a> {
             records.extend(client.find::<Value>(&path).await?.map(|_| key));
         }
         if !records.is_empty() {
-            let begun = client.post(&self.path("erasures"), &json!({"records": {&self.name: records}})).await;
-            begun.with_context(|| {
+            let result = client.post(&self.path("erasures"), &json!({"records": {&self.name: records}})).await;
+            result.with_context(|| {
                 format!("{} has records that were erased from {} since", self.name, self.table.name)
             })?;
         }
@@ -319,7 +331,7 @@ impl<'a> Job<'a> {
                 0 => json!({"op": "put", "table": self.name, "key": key, "fields": fields, "overwrite": true}),
                 _ => json!({"op": "patch", "table": self.name, "key": key, "set": fields}),
             };
-            if !self.renews {
+            if !self.renews_retention {
                 operation["written_ms"] = record.written_at().wall_ms().into();
             }
             (size_bytes, operation)
@@ -328,7 +340,7 @@ impl<'a> Job<'a> {
     }
 
     /// Gives the table the constraints, indexes and settings that it had.
-    pub(super) async fn finish(&self, client: &Client, with_references: bool) -> Result<()> {
+    pub(super) async fn apply_settings(&self, client: &Client, with_references: bool) -> Result<()> {
         // Without `..`, so that a new setting cannot be forgotten.
         let TableView {
             mut fields,
@@ -348,12 +360,12 @@ impl<'a> Job<'a> {
         } = self.scratch.describe(self.table);
         // A reference to the table itself moves to the new table. One to a table that is gone is dropped.
         for field in &mut fields {
-            let Some(to) = field.references.take().filter(|_| with_references) else { continue };
-            let to = if to == self.table.name { self.name.clone() } else { to };
-            let kind = if self.scratch.tenant.bucket(&to).is_some() { "buckets" } else { "tables" };
-            match client.find::<serde_json::Value>(&self.path(&format!("{kind}/{to}"))).await? {
-                Some(_) => field.references = Some(to),
-                None => println!("{}.{} refers to no table, because there is no {to} now", self.name, field.name),
+            let Some(target) = field.references.take().filter(|_| with_references) else { continue };
+            let target = if target == self.table.name { self.name.clone() } else { target };
+            let kind = if self.scratch.tenant.bucket(&target).is_some() { "buckets" } else { "tables" };
+            match client.find::<serde_json::Value>(&self.path(&format!("{kind}/{target}"))).await? {
+                Some(_) => field.references = Some(target),
+                None => println!("{}.{} refers to no table, because there is no {target} now", self.name, field.name),
             }
         }
         let indexes = |unique| {
@@ -370,27 +382,27 @@ impl<'a> Job<'a> {
             ..Default::default()
         };
         let changed = client.patch(&self.path(&format!("tables/{}", self.name)), &changes).await;
-        changed.map(drop).map_err(|error| match kind(&error) {
+        changed.map(drop).map_err(|error| match error_kind(&error) {
             Some(Kind::ApprovalRequired) => {
-                self.waiting(error, "has its records; its rules and indexes need an approval")
+                self.approval_error(error, "has its records; its rules and indexes need an approval")
             }
             _ => error.context("the records are there, but not the rules and indexes: run this again"),
         })
     }
 
     /// Explains a missing approval, without the client's remark that nothing was changed: earlier steps may be done.
-    fn waiting(&self, error: anyhow::Error, state: &str) -> anyhow::Error {
+    fn approval_error(&self, error: anyhow::Error, state: &str) -> anyhow::Error {
         let error = error.downcast::<holdfast_client::Error>().map_or_else(|other| other, anyhow::Error::new);
         // Without --at, the repeated command would restore a later backup than the approved one.
         let name = &self.name;
-        let at = backup::format_time(self.scratch.point_in_time_ms);
+        let point_in_time = backup::format_time(self.scratch.point_in_time_ms);
         error.context(format!(
-            "{name} {state}. After the approval, repeat it with --at {at} or a handover for that time"
+            "{name} {state}. After the approval, repeat it with --at {point_in_time} or a handover for that time"
         ))
     }
 }
 
-fn batches(operations: Vec<(usize, Value)>) -> Vec<Vec<Value>> {
+fn into_batches(operations: Vec<(usize, Value)>) -> Vec<Vec<Value>> {
     let mut batches = vec![Vec::new()];
     let mut size_bytes = 0;
     for (operation_bytes, operation) in operations {

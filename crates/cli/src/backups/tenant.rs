@@ -14,7 +14,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use store::types::TableView;
 
-const REPLACED: &str = "-replaced-";
+const REPLACED_INFIX: &str = "-replaced-";
 
 pub(super) async fn restore(
     client: &Client,
@@ -25,82 +25,91 @@ pub(super) async fn restore(
     // The suffix comes from the point in time: a rerun gets the same one, and a restore to another time a different
     // one.
     let suffix = &suffix.unwrap_or_else(|| {
-        REPLACED.to_owned() + &backup::format_time(scratch.point_in_time_ms)[11..19].replace(':', "")
+        REPLACED_INFIX.to_owned() + &backup::format_time(scratch.point_in_time_ms)[11..19].replace(':', "")
     });
     let tenant = &scratch.tenant;
     let mut jobs = Vec::new();
-    let mut kept = Vec::new();
-    let mut is_whole = true;
+    let mut already_swapped = Vec::new();
+    let mut is_complete = true;
     let path = |rest: &str| format!("/v1/tenants/{}/{rest}", tenant.name);
     let lost = client.read::<MissingData>(&path("missing")).await?.lost;
     // After a loss, the tables that are served may have later writes.
     let is_wanted = |table: &&model::Table| {
         !table.is_bucket()
-            && (lost.is_empty() && !table.name.contains(REPLACED)
+            && (lost.is_empty() && !table.name.contains(REPLACED_INFIX)
                 || [table.name.clone(), table.name.clone() + suffix].iter().any(|name| lost.contains(name)))
     };
     for table in tenant.tables.iter().filter(is_wanted) {
         let live = client.find::<TableView>(&path(&format!("tables/{}", table.name))).await?;
-        let placed = tables::Job::named(scratch, table, table.name.clone());
-        let is_swapped = live.as_ref().is_some_and(|live| live.restored_from == Some(placed.source()))
+        let in_place = tables::TableRestore::with_name(scratch, table, table.name.clone());
+        let is_swapped = live.as_ref().is_some_and(|live| live.restored_from == Some(in_place.source()))
             && client.find::<TableView>(&path(&format!("tables/{}{suffix}", table.name))).await?.is_some();
-        kept.extend((is_swapped && lost.is_empty()).then_some(table.name.as_str()));
-        let beside =
-            if is_swapped { None } else { Some(tables::Job::new(Some(client), scratch, table, suffix).await?) };
-        jobs.push((placed, beside, live.is_some()));
+        already_swapped.extend((is_swapped && lost.is_empty()).then_some(table.name.as_str()));
+        let staging = if is_swapped {
+            None
+        } else {
+            Some(tables::TableRestore::new(Some(client), scratch, table, suffix).await?)
+        };
+        jobs.push((in_place, staging, live.is_some()));
     }
     let mut restored = Vec::new();
     for bucket in tenant.tables.iter().filter(|table| table.is_bucket()) {
-        let is_done = recordings::Job { client, source, scratch, bucket, selection: &Default::default() }.run().await?;
+        let is_done = recordings::RecordingRestore { client, source, scratch, bucket, selection: &Default::default() }
+            .run()
+            .await?;
         restored.extend((is_done && lost.contains(&bucket.name)).then(|| bucket.name.clone()));
-        is_whole &= is_done;
+        is_complete &= is_done;
     }
-    for (placed, beside, _) in &jobs {
-        if let Some(beside) = beside {
-            println!("{}/{}: {} records", tenant.name, placed.name, beside.fill(Some(client)).await?);
-            beside.finish(client, false).await?;
+    for (in_place, staging, _) in &jobs {
+        if let Some(staging) = staging {
+            println!("{}/{}: {} records", tenant.name, in_place.name, staging.copy_records(Some(client)).await?);
+            staging.apply_settings(client, false).await?;
         }
     }
-    let mut away = BTreeSet::new();
-    for (placed, beside, exists) in &jobs {
-        let Some(beside) = beside else { continue };
+    let mut pending_regions = BTreeSet::new();
+    for (in_place, staging, exists) in &jobs {
+        let Some(staging) = staging else { continue };
         if !exists {
             // Only a swap renames a table. Fields of other names would stay unclassified, and hide audit values.
-            let fields = tenant.table(&placed.name).into_iter().flat_map(|table| &table.fields);
+            let fields = tenant.table(&in_place.name).into_iter().flat_map(|table| &table.fields);
             let fields: Vec<_> = fields.map(|field| json!({"name": field.name, "kind": "text"})).collect();
-            client.post(&path("tables"), &json!({"name": placed.name, "fields": fields})).await?;
+            client.post(&path("tables"), &json!({"name": in_place.name, "fields": fields})).await?;
         }
         let swapped =
-            client.patch(&path(&format!("tables/{}", placed.name)), &json!({"swap_with": beside.name})).await?;
-        away.extend(swapped.read::<TableView>()?.pending_regions);
+            client.patch(&path(&format!("tables/{}", in_place.name)), &json!({"swap_with": staging.name})).await?;
+        pending_regions.extend(swapped.read::<TableView>()?.pending_regions);
     }
-    for region in &away {
+    for region in &pending_regions {
         eprintln!(
             "holdfast: warning: region {region} is away, and has not confirmed the restore. Until it is back, its \
              clients write to the replaced tables, and the restored ones lack these writes"
         );
     }
-    let advice = match away.is_empty() {
+    let advice = match pending_regions.is_empty() {
         true => "delete it when it is not needed".to_owned(),
         false => {
-            format!("keep it, and copy the writes of {} from it after their return", Vec::from_iter(away).join(", "))
+            format!(
+                "keep it, and copy the writes of {} from it after their return",
+                Vec::from_iter(pending_regions).join(", ")
+            )
         }
     };
-    let report = async |tables: Vec<String>| match tables.is_empty() {
+    let report_recovery = async |tables: Vec<String>| match tables.is_empty() {
         true => client.read::<MissingData>(&path("missing")).await,
         false => {
             let recovery = NewRecovery { tables, files: Vec::new(), restored_ms: Some(scratch.point_in_time_ms) };
             client.post(&path("missing"), &recovery).await?.read()
         }
     };
-    let lost = report(restored).await?.lost;
+    let lost = report_recovery(restored).await?.lost;
     // References are checked against their tables, which are in place now.
-    for (placed, ..) in &jobs {
-        placed.finish(client, true).await?;
+    for (in_place, ..) in &jobs {
+        in_place.apply_settings(client, true).await?;
     }
-    let replaced: Vec<_> = jobs.iter().map(|(placed, _, exists)| (placed.name.clone() + suffix, *exists)).collect();
-    let left =
-        report(replaced.iter().map(|(name, _)| name.clone()).filter(|name| lost.contains(name)).collect()).await?;
+    let replaced: Vec<_> = jobs.iter().map(|(in_place, _, exists)| (in_place.name.clone() + suffix, *exists)).collect();
+    let missing =
+        report_recovery(replaced.iter().map(|(name, _)| name.clone()).filter(|name| lost.contains(name)).collect())
+            .await?;
     for (name, existed) in replaced {
         let table = path(&format!("tables/{name}"));
         let is_empty = lost.contains(&name) || !existed;
@@ -109,16 +118,16 @@ pub(super) async fn restore(
         }
     }
     ensure!(
-        left.lost.is_empty(),
+        missing.lost.is_empty(),
         "that backup does not have all of {}: try another --at or region before `holdfast tenants accept-loss {}`",
-        left.lost.join(", "),
+        missing.lost.join(", "),
         tenant.name
     );
-    ensure!(is_whole, "some recordings were not restored");
+    ensure!(is_complete, "some recordings were not restored");
     ensure!(
-        kept.is_empty(),
+        already_swapped.is_empty(),
         "an earlier run has put {} in place, and later writes to them stay: to go back again, give another --suffix",
-        kept.join(", ")
+        already_swapped.join(", ")
     );
     Ok(())
 }

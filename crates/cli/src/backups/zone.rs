@@ -3,7 +3,7 @@
 //! Invariant: a failed test restore of one region does not skip the other regions of its round, and does not end a zone
 //! that repeats its rounds.
 
-use super::options::{Backups, Opening, age, read_identities, warn_of_absent};
+use super::options::{DecryptionArgs, LocationArgs, format_age, read_identities, warn_of_missing_blobs};
 use crate::terminal::show;
 use anyhow::{Context as _, Result, bail, ensure};
 use backup::restore::RestoreSource;
@@ -21,18 +21,18 @@ use std::time::Duration;
 use tokio::task::block_in_place;
 
 /// The shortest interval: every round leaves a report.
-const EVERY_MS_MIN: u64 = 60_000;
+const INTERVAL_MS_MIN: u64 = 60_000;
 /// The longest pause after a failure.
 const RETRY_AFTER_MS: u64 = 3_600_000;
-const FIRST_BACKUP_SECONDS_MAX: u32 = 600;
+const FIRST_BACKUP_WAIT_SECONDS_MAX: u32 = 600;
 
 /// Opens the backups of all regions. It is called in each round, so that changed credentials take effect.
-type Sources<'a> = &'a dyn Fn() -> Result<Vec<RestoreSource>>;
+type OpenSources<'a> = &'a dyn Fn() -> Result<Vec<RestoreSource>>;
 
 /// The configuration of a node in the backup zone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Zone {
+struct ZoneConfig {
     zone: String,
     /// The site at which it runs, as the regions' settings name it.
     site: Option<String>,
@@ -47,7 +47,7 @@ struct Zone {
     regions: BTreeMap<String, String>,
 }
 
-impl Zone {
+impl ZoneConfig {
     /// Reads the file, and returns it with its interval in milliseconds.
     fn load(path: &Path) -> Result<(Self, u64)> {
         let mut zone: Self =
@@ -63,11 +63,11 @@ impl Zone {
         if !zone.from.contains("://") {
             zone.from = folder.join(&zone.from).display().to_string();
         }
-        let every_ms = interval(zone.every.as_deref().unwrap_or("1d")).context("every")?;
-        Ok((zone, every_ms))
+        let interval_ms = parse_interval(zone.every.as_deref().unwrap_or("1d")).context("every")?;
+        Ok((zone, interval_ms))
     }
 
-    fn identities(&self) -> Result<Arc<Identities>> {
+    fn load_identities(&self) -> Result<Arc<Identities>> {
         match &self.identity {
             RootKeyLocation::File(path) => read_identities(path),
             command => match command.source().read_text() {
@@ -77,7 +77,7 @@ impl Zone {
         }
     }
 
-    fn sources(&self) -> Result<Vec<RestoreSource>> {
+    fn open_sources(&self) -> Result<Vec<RestoreSource>> {
         let access = self.bucket.as_ref().map(BucketConfig::load_access).transpose()?;
         let source = |(name, signer): (&String, &String)| {
             let (cluster, region) =
@@ -87,52 +87,70 @@ impl Zone {
             let cluster = cluster.into();
             let region = region.into();
             let catalog = Catalog { store, cluster, region, signer };
-            Ok(RestoreSource { catalog, cipher: self.identities()?, at_ms: None, defect: model::PlantedDefect::NONE })
+            Ok(RestoreSource {
+                catalog,
+                cipher: self.load_identities()?,
+                at_ms: None,
+                defect: model::PlantedDefect::NONE,
+            })
         };
         self.regions.iter().map(source).collect()
     }
 }
 
 /// Parses the time between two rounds, to milliseconds.
-pub(super) fn interval(text: &str) -> Result<u64> {
-    let every_ms = model::duration::parse(text)?;
-    ensure!(every_ms >= EVERY_MS_MIN, "the interval must be at least a minute");
-    Ok(every_ms)
+pub(super) fn parse_interval(text: &str) -> Result<u64> {
+    let interval_ms = model::duration::parse(text)?;
+    ensure!(interval_ms >= INTERVAL_MS_MIN, "the interval must be at least a minute");
+    Ok(interval_ms)
 }
 
 /// Checks the configuration of a node in the backup zone.
 pub fn check(path: &Path) -> Result<()> {
-    let (zone, _) = Zone::load(path)?;
-    zone.sources()?;
-    announce(&*zone.identities()?);
+    let (zone, _) = ZoneConfig::load(path)?;
+    zone.open_sources()?;
+    announce_signing_key(&*zone.load_identities()?);
     Ok(())
 }
 
 /// Runs a node in the backup zone until a signal ends the process.
 pub async fn serve(path: &Path) -> Result<()> {
-    let (zone, every_ms) = Zone::load(path)?;
+    let (zone, interval_ms) = ZoneConfig::load(path)?;
     let scratch = zone.data.join("rehearsals");
     // Removes the files of an interrupted round.
     let _ = std::fs::remove_dir_all(&scratch);
     std::fs::create_dir_all(&scratch).with_context(|| scratch.display().to_string())?;
     // A zone that starts with its cluster would report the lack of a first backup as a failure.
-    for _ in 0..FIRST_BACKUP_SECONDS_MAX {
+    for _ in 0..FIRST_BACKUP_WAIT_SECONDS_MAX {
         let is_empty = |source: &RestoreSource| matches!(source.catalog.numbers(0), Ok(None));
-        if !block_in_place(|| zone.sources().map(|all| all.iter().any(is_empty)))? {
+        if !block_in_place(|| zone.open_sources().map(|sources| sources.iter().any(is_empty)))? {
             break;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    rounds(&|| zone.sources(), &*zone.identities()?, zone.site.as_deref(), &scratch, Some(every_ms)).await
+    run_rounds(&|| zone.open_sources(), &*zone.load_identities()?, zone.site.as_deref(), &scratch, Some(interval_ms))
+        .await
 }
 
-pub(super) async fn run(backups: &Backups, opening: &Opening, site: Option<&str>, every_ms: Option<u64>) -> Result<()> {
-    block_in_place(|| opening.check_place(backups))?;
-    rounds(&|| Ok(vec![opening.source(backups)?]), &*opening.identities()?, site, opening.scratch(), every_ms).await
+pub(super) async fn run(
+    backups: &LocationArgs,
+    decryption: &DecryptionArgs,
+    site: Option<&str>,
+    interval_ms: Option<u64>,
+) -> Result<()> {
+    block_in_place(|| decryption.check_key_location(backups))?;
+    run_rounds(
+        &|| Ok(vec![decryption.open_source(backups)?]),
+        &*decryption.load_identities()?,
+        site,
+        decryption.scratch_folder(),
+        interval_ms,
+    )
+    .await
 }
 
 /// Returns the key that signs reports, and prints its public part.
-fn announce(identities: &Identities) -> SigningKey {
+fn announce_signing_key(identities: &Identities) -> SigningKey {
     let key = identities.signing_key();
     println!(
         "reports count with this line in [backup] of the settings or node.toml: zone = \"{}\"",
@@ -141,26 +159,26 @@ fn announce(identities: &Identities) -> SigningKey {
     key
 }
 
-/// Tests all regions once, or repeatedly at the interval `every_ms`. Then a failed round is printed and retried.
-async fn rounds(
-    sources: Sources<'_>,
+/// Tests all regions once, or repeatedly at the interval `interval_ms`. Then a failed round is printed and retried.
+async fn run_rounds(
+    sources: OpenSources<'_>,
     identities: &Identities,
     site: Option<&str>,
     scratch: &Path,
-    every_ms: Option<u64>,
+    interval_ms: Option<u64>,
 ) -> Result<()> {
     // Invalid options end the command now; a location that is unreachable later only fails a round.
     block_in_place(sources)?;
-    let key = announce(identities);
+    let key = announce_signing_key(identities);
     loop {
-        let done = block_in_place(|| {
+        let result = block_in_place(|| {
             let failures = sources()?.into_iter().filter_map(|source| test_restore(&source, scratch, &key, site).err());
             let failures: Vec<String> = failures.map(|error| format!("{error:#}")).collect();
             ensure!(failures.is_empty(), failures.join("\n"));
             Ok(())
         });
-        let Some(mut pause_ms) = every_ms else { return done };
-        if let Err(error) = done {
+        let Some(mut pause_ms) = interval_ms else { return result };
+        if let Err(error) = result {
             eprintln!("holdfast: {error:#}");
             pause_ms = pause_ms.min(RETRY_AFTER_MS);
         }
@@ -169,21 +187,21 @@ async fn rounds(
 }
 
 fn test_restore(source: &RestoreSource, scratch: &Path, key: &SigningKey, site: Option<&str>) -> Result<()> {
-    let place = ZoneLocation { site: site.map(str::to_owned), machine: machine_id() };
+    let location = ZoneLocation { site: site.map(str::to_owned), machine: machine_id() };
     let region = &source.catalog.region;
-    match backup::restore::zone::run_test_restore(source, scratch, key, place, &SystemClock::new())?.outcome {
+    match backup::restore::zone::run_test_restore(source, scratch, key, location, &SystemClock::new())?.outcome {
         TestRestoreOutcome::Restored { number, files, restore_ms, .. } => {
             let seconds = restore_ms as f64 / 1_000.0;
             let last = source.catalog.manifest(number)?;
             if last.recipients.is_some() {
-                warn_of_absent(&source.catalog, last.full..=number)?;
+                warn_of_missing_blobs(&source.catalog, last.full..=number)?;
             }
-            let age = age(&last);
+            let age = format_age(&last);
             println!("{region}: {files} files were checked, and backup {number} was restored in {seconds:.1} s; {age}");
             Ok(())
         }
-        TestRestoreOutcome::Failed(why) => {
-            bail!("the test restore failed, which is reported to {region}: {}", show::plain(&why))
+        TestRestoreOutcome::Failed(reason) => {
+            bail!("the test restore failed, which is reported to {region}: {}", show::sanitise(&reason))
         }
     }
 }

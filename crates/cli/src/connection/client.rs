@@ -1,7 +1,7 @@
 //! Requests to the API, and their responses.
 
 use super::discovery::Discovery;
-use super::stored::Stored;
+use super::stored_login::StoredLogin;
 use anyhow::{Context as _, Result, ensure};
 use holdfast_client::{Answer, Cluster, Kind, Method, Request, StatusCode, encode};
 use iam::types::Me;
@@ -40,7 +40,7 @@ pub struct Client {
     ca: Option<PathBuf>,
     discovery: Discovery,
     /// The highest topology epoch for which the node list of the stored login was refreshed.
-    renewed_epoch: Arc<AtomicU64>,
+    refreshed_epoch: Arc<AtomicU64>,
     /// The user of the stored login, if this client uses its session. For error messages.
     pub(super) stored_login: Option<String>,
 }
@@ -48,11 +48,11 @@ pub struct Client {
 impl Client {
     /// Creates a client without a session. It tries each node once and does not retry, so that commands fail fast.
     pub fn new(api: &str, ca: Option<&Path>) -> Result<Self> {
-        Self::knowing(api, ca, Discovery::default())
+        Self::with_discovery(api, ca, Discovery::default())
     }
 
     /// Like [`Self::new`], with nodes that were learnt earlier.
-    pub fn knowing(api: &str, ca: Option<&Path>, discovery: Discovery) -> Result<Self> {
+    pub fn with_discovery(api: &str, ca: Option<&Path>, discovery: Discovery) -> Result<Self> {
         let is_https =
             api.split([' ', ',']).all(|url| url.trim().is_empty() || url.trim().to_lowercase().starts_with("https://"));
         ensure!(is_https, "--api {api}: HTTPS is required, such as https://eu-1.example.com:7401");
@@ -61,32 +61,32 @@ impl Client {
         let cluster = discovery.connect(&discovery.addresses(api), ca)?.within(TIMEOUT).patient(false);
         let api = api.trim_end_matches('/').to_owned();
         let ca = ca.map(Path::to_owned);
-        let renewed_epoch = Arc::new(AtomicU64::new(discovery.epoch()));
-        Ok(Self { cluster, api, ca, discovery, renewed_epoch, stored_login: None })
+        let refreshed_epoch = Arc::new(AtomicU64::new(discovery.epoch()));
+        Ok(Self { cluster, api, ca, discovery, refreshed_epoch, stored_login: None })
     }
 
     /// Returns a client with the default limits that falls back to the current nodes of the cluster, and trusts their
     /// authorities. If the nodes cannot be listed, as with an earlier release, returns a copy of this client.
     pub async fn discover(&self) -> Self {
-        let Some(discovery) = self.learn().await else { return self.clone() };
-        let Ok(client) = Self::knowing(&self.api, self.ca.as_deref(), discovery) else { return self.clone() };
-        Self { stored_login: self.stored_login.clone(), ..client.with(self.token()) }
+        let Some(discovery) = self.refresh_discovery().await else { return self.clone() };
+        let Ok(client) = Self::with_discovery(&self.api, self.ca.as_deref(), discovery) else { return self.clone() };
+        Self { stored_login: self.stored_login.clone(), ..client.with_token(self.token()) }
     }
 
     /// Fetches the node list, and saves it in the stored login if this client uses that session.
-    async fn learn(&self) -> Option<Discovery> {
+    async fn refresh_discovery(&self) -> Option<Discovery> {
         if self.discovery.is_off {
             return None;
         }
-        let asking = self.cluster.within(DISCOVERY_TIMEOUT).patient(false);
-        let list: NodeList = asking.send(Request::get(NODES)).await.ok()?.json().ok()?;
+        let cluster = self.cluster.within(DISCOVERY_TIMEOUT).patient(false);
+        let list: NodeList = cluster.send(Request::get(NODES)).await.ok()?.json().ok()?;
         let mut discovery = self.discovery.clone();
-        discovery.learn(&self.api, list);
-        self.renewed_epoch.fetch_max(discovery.epoch(), Ordering::Relaxed);
-        let is_own = |stored: &Stored| stored.token == self.token() && stored.api == self.api;
-        if let Some(stored) = Stored::load().ok().flatten().filter(is_own) {
+        discovery.update(&self.api, list);
+        self.refreshed_epoch.fetch_max(discovery.epoch(), Ordering::Relaxed);
+        let is_this_session = |stored: &StoredLogin| stored.token == self.token() && stored.api == self.api;
+        if let Some(stored) = StoredLogin::load().ok().flatten().filter(is_this_session) {
             // A later command tries again.
-            let _ = Stored { discovery: discovery.clone(), ..stored }.save();
+            let _ = StoredLogin { discovery: discovery.clone(), ..stored }.save();
         }
         Some(discovery)
     }
@@ -97,28 +97,28 @@ impl Client {
     }
 
     /// Replaces a 404 with advice to upgrade if the node's release cannot change its topology.
-    pub async fn explain_release(&self, result: Result<Response>) -> Result<Response> {
+    pub async fn explain_old_release(&self, result: Result<Response>) -> Result<Response> {
         let is_missing =
-            |result: &Result<Response>| result.as_ref().is_err_and(|error| kind(error) == Some(Kind::NotFound));
-        let is_earlier = is_missing(&result) && is_missing(&self.get(NODES).await);
-        ensure!(!is_earlier, "the node runs a release that cannot change its topology: upgrade all nodes first");
+            |result: &Result<Response>| result.as_ref().is_err_and(|error| error_kind(error) == Some(Kind::NotFound));
+        let is_old_release = is_missing(&result) && is_missing(&self.get(NODES).await);
+        ensure!(!is_old_release, "the node runs a release that cannot change its topology: upgrade all nodes first");
         result
     }
 
     /// Logs in, and returns the client with the new session.
     pub async fn login(&self, login: &str, password: &str, totp: Option<&str>) -> Result<Self> {
         let cluster = self.cluster.login(login, password, totp).await.map_err(|error| {
-            let slip = self.wrong_address(&error);
+            let hint = self.address_hint(&error);
             let error = anyhow::Error::new(error);
             let is_untrusted = format!("{error:#}").contains("UnknownIssuer");
             let advice = if is_untrusted { "name the cluster's ca.pem with --ca" } else { "the login failed" };
-            error.context(slip.unwrap_or_else(|| advice.to_owned()))
+            error.context(hint.unwrap_or_else(|| advice.to_owned()))
         })?;
         Ok(Self { cluster, ..self.clone() })
     }
 
     /// Returns advice if an error shows that the address is not that of the API.
-    fn wrong_address(&self, error: &holdfast_client::Error) -> Option<String> {
+    fn address_hint(&self, error: &holdfast_client::Error) -> Option<String> {
         let api = &self.api;
         let text = error.to_string();
         let has_path = api.split([' ', ',']).any(|url| url.trim_end_matches('/').matches('/').count() > 2);
@@ -137,22 +137,22 @@ impl Client {
     }
 
     /// Returns the client with the session of this token.
-    pub fn with(&self, token: &str) -> Self {
+    pub fn with_token(&self, token: &str) -> Self {
         Self { cluster: self.cluster.with_token(token), ..self.clone() }
     }
 
     /// Returns the client with another time limit of requests.
-    pub fn within(&self, limit: Duration) -> Self {
-        Self { cluster: self.cluster.within(limit), ..self.clone() }
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { cluster: self.cluster.within(timeout), ..self.clone() }
     }
 
     /// Returns the client for long work: it retries while nodes restart or elect a leader.
-    pub fn retrying(&self) -> Self {
+    pub fn with_retries(&self) -> Self {
         Self { cluster: self.cluster.patient(true), ..self.clone() }
     }
 
     /// Returns the client with the same session for other nodes of its cluster, and for those only.
-    pub fn at(&self, api: &str) -> Result<Self> {
+    pub fn with_nodes(&self, api: &str) -> Result<Self> {
         Ok(Self { cluster: self.cluster.at(api)?.discovering(false), api: api.to_owned(), ..self.clone() })
     }
 
@@ -172,22 +172,23 @@ impl Client {
 
     /// Sends a request. If this region lacks the tenant, sends it again to the other nodes: the refusal changed
     /// nothing.
-    async fn deliver(&self, request: Request) -> Result<Answer, holdfast_client::Error> {
+    async fn send_routed(&self, request: Request) -> Result<Answer, holdfast_client::Error> {
         let mut result = self.cluster.send(request.clone()).await;
         // A connection gets only two seconds, which a busy node or a lost packet can take.
-        if matches!(&result, Err(holdfast_client::Error::Unavailable(why)) if why.ends_with("timed out")) {
+        if matches!(&result, Err(holdfast_client::Error::Unavailable(reason)) if reason.ends_with("timed out")) {
             result = self.cluster.send(request.clone()).await;
         }
         match &result {
-            Ok(answer) if self.stored_login.is_some() => {
-                let epoch: u64 = answer.header("holdfast-topology").and_then(|text| text.parse().ok()).unwrap_or(0);
-                if self.renewed_epoch.fetch_max(epoch, Ordering::Relaxed) < epoch {
-                    self.learn().await;
+            Ok(response) if self.stored_login.is_some() => {
+                let epoch: u64 = response.header("holdfast-topology").and_then(|text| text.parse().ok()).unwrap_or(0);
+                if self.refreshed_epoch.fetch_max(epoch, Ordering::Relaxed) < epoch {
+                    self.refresh_discovery().await;
                 }
             }
             Err(error) if error.kind() == Some(Kind::Forbidden) && error.to_string().contains("is not in region") => {
-                let connect = |known: Discovery| known.connect(&known.listed()?, self.ca.as_deref()).ok();
-                if let Some(cluster) = self.learn().await.and_then(connect) {
+                let connect =
+                    |discovery: Discovery| discovery.connect(&discovery.listed_urls()?, self.ca.as_deref()).ok();
+                if let Some(cluster) = self.refresh_discovery().await.and_then(connect) {
                     return cluster.with_token(self.token()).within(TIMEOUT).patient(false).send(request).await;
                 }
             }
@@ -199,8 +200,8 @@ impl Client {
     /// Sends a request. A problem that the API reports becomes an error, with the path.
     pub async fn exchange(&self, path: &str, request: Request) -> Result<Answer> {
         use Kind::{SessionExpired, SessionInvalid, SessionIpMismatch, SessionRevoked};
-        self.deliver(request).await.map_err(|error| {
-            let says = |text| error.to_string().contains(text);
+        self.send_routed(request).await.map_err(|error| {
+            let mentions = |text| error.to_string().contains(text);
             let context = match (error.kind(), &self.stored_login) {
                 (Some(SessionExpired | SessionInvalid | SessionIpMismatch | SessionRevoked), Some(login)) => {
                     format!("the stored login is no longer valid: run `holdfast login {login}`")
@@ -211,26 +212,26 @@ impl Client {
                 (Some(Kind::MfaRequired), _) if !path.starts_with("/v1/me/") && !path.starts_with("/v1/sessions") => {
                     "log in with a one-time code; `holdfast account change-totp` enrols an authenticator".to_owned()
                 }
-                (Some(Kind::NotFound), _) if path.contains("/tables") && says("no such tenant") => {
+                (Some(Kind::NotFound), _) if path.contains("/tables") && mentions("no such tenant") => {
                     "only accounts of a tenant can use its tables: check the name, and `holdfast account show`"
                         .to_owned()
                 }
-                (Some(Kind::NotFound), _) if path.contains("/recording/listens") && says("no such tenant") => {
+                (Some(Kind::NotFound), _) if path.contains("/recording/listens") && mentions("no such tenant") => {
                     "only accounts of a tenant can use its buckets; the platform's auditors run `holdfast audit list \
                      --table TENANT/BUCKET --key NAME --action recording.listen` in each region"
                         .to_owned()
                 }
-                (Some(Kind::NotFound), _) if path.contains("/buckets") && says("no such tenant") => {
+                (Some(Kind::NotFound), _) if path.contains("/buckets") && mentions("no such tenant") => {
                     "only accounts of a tenant can use its buckets: check the name, and `holdfast account show`"
                         .to_owned()
                 }
-                (Some(_), _) if says("no index serves") => {
+                (Some(_), _) if mentions("no index serves") => {
                     "add an index: `holdfast tables change --add-index`".to_owned()
                 }
                 (None, Some(_)) => "the address is that of the stored login; --api names another".to_owned(),
                 _ => path.split('?').next().unwrap_or(path).to_owned(),
             };
-            let context = self.wrong_address(&error).unwrap_or(context);
+            let context = self.address_hint(&error).unwrap_or(context);
             anyhow::Error::new(error).context(context)
         })
     }
@@ -250,7 +251,7 @@ impl Client {
     }
 
     /// Sends a POST request without a body.
-    pub async fn trigger(&self, path: &str) -> Result<Response> {
+    pub async fn post_empty(&self, path: &str) -> Result<Response> {
         self.send(Method::POST, path, |request| request).await
     }
 
@@ -268,19 +269,19 @@ impl Client {
 
     /// Sends a request with the precondition that the resource has this ETag, if there is one. Nodes of earlier
     /// releases give some resources none, which is read as an empty one.
-    pub async fn if_match(
+    pub async fn send_if_match(
         &self,
         method: Method,
         path: &str,
         body: &impl Serialize,
         etag: Option<&str>,
     ) -> Result<Response> {
-        let matching = |request: Request| {
+        let add_precondition = |request: Request| {
             etag.iter()
                 .filter(|etag| !etag.is_empty())
                 .fold(request, |request, etag| request.header("if-match", format!("\"{etag}\"")))
         };
-        self.send(method, path, |request| matching(request.json(body))).await
+        self.send(method, path, |request| add_precondition(request.json(body))).await
     }
 
     pub async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
@@ -290,8 +291,8 @@ impl Client {
     /// Like [`Self::read`], but returns `None` if the resource does not exist.
     pub async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
         match self.read(path).await {
-            Err(error) if kind(&error) == Some(Kind::NotFound) => Ok(None),
-            found => found.map(Some),
+            Err(error) if error_kind(&error) == Some(Kind::NotFound) => Ok(None),
+            result => result.map(Some),
         }
     }
 
@@ -301,7 +302,7 @@ impl Client {
 
     /// Fetches a list up to `limit` items. Returns the last page, with the items of all pages in its first array
     /// member. `next` extracts the token of the following page. The API allows 500 items per page.
-    pub async fn pages<T: DeserializeOwned>(
+    pub async fn get_pages<T: DeserializeOwned>(
         &self,
         path: &str,
         limit: usize,
@@ -311,7 +312,7 @@ impl Client {
         let mut token = None;
         for _ in 0..PAGES_MAX {
             let size = (limit - items.len()).min(500).to_string();
-            let mut page = self.get(&query(path, [("limit", Some(size)), ("page_token", token)])).await?;
+            let mut page = self.get(&with_query(path, [("limit", Some(size)), ("page_token", token)])).await?;
             token = next(page.read()?);
             let members = page.0.as_object_mut().into_iter().flat_map(|members| members.values_mut());
             let list = members.filter_map(Value::as_array_mut).next().context("the response has no list")?;
@@ -324,30 +325,30 @@ impl Client {
         anyhow::bail!("the list has more than {PAGES_MAX} pages: narrow it with filters")
     }
 
-    /// Gets a resource with its ETag. Returns `None` if it still has the ETag `known`.
-    pub async fn if_changed<T: DeserializeOwned>(
+    /// Gets a resource with its ETag. Returns `None` if it still has the ETag `known_etag`.
+    pub async fn get_if_changed<T: DeserializeOwned>(
         &self,
         path: &str,
-        known: Option<&str>,
+        known_etag: Option<&str>,
     ) -> Result<Option<(T, Option<String>)>> {
-        let request = known.iter().fold(Request::get(path), |request, etag| request.header("if-none-match", etag));
+        let request = known_etag.iter().fold(Request::get(path), |request, etag| request.header("if-none-match", etag));
         let response = self.exchange(path, request).await?;
         let etag = response.header("etag").map(str::to_owned);
         Ok(if response.status == StatusCode::NOT_MODIFIED { None } else { Some((response.json()?, etag)) })
     }
 
-    pub async fn bytes(&self, path: &str) -> Result<Vec<u8>> {
+    pub async fn get_bytes(&self, path: &str) -> Result<Vec<u8>> {
         Ok(self.exchange(path, Request::get(path)).await?.body.into())
     }
 }
 
 /// Returns the kind of problem that the API reported.
-pub fn kind(error: &anyhow::Error) -> Option<Kind> {
+pub fn error_kind(error: &anyhow::Error) -> Option<Kind> {
     error.downcast_ref::<holdfast_client::Error>()?.kind()
 }
 
 /// Adds the parameters that have a value to a path.
-pub fn query<const N: usize>(path: &str, parameters: [(&str, Option<String>); N]) -> String {
+pub fn with_query<const N: usize>(path: &str, parameters: [(&str, Option<String>); N]) -> String {
     let given = parameters.into_iter().filter_map(|(name, value)| Some((name, encode(&value?))));
     given.fold(path.to_owned(), |path, (name, value)| {
         format!("{path}{}{name}={value}", if path.contains('?') { '&' } else { '?' })
@@ -359,7 +360,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_that_times_out_is_tried_again() {
+    async fn connection_timeout_is_retried_once() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let client = Client::new(&format!("https://{}", silent.local_addr().unwrap()), None).unwrap();
         let error = client.get("/v1/me").await.err().unwrap();
@@ -368,19 +369,19 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_the_console_is_no_address() {
+    fn console_url_is_rejected_as_api_address() {
         let error = Client::new("https://localhost:7401/console#/data", None).err().unwrap();
         assert!(error.to_string().contains("give only https://HOST:PORT"), "{error}");
     }
 
     #[test]
     fn parameters_are_escaped() {
-        let path = query("/x", [("a", None), ("b", Some("a b&c=ü".into())), ("c", Some(String::new()))]);
+        let path = with_query("/x", [("a", None), ("b", Some("a b&c=ü".into())), ("c", Some(String::new()))]);
         assert_eq!(path, "/x?b=a%20b%26c%3D%C3%BC&c=");
     }
 
     #[test]
-    fn backups_of_the_second_release_are_read() {
+    fn backup_status_of_older_release_parses() {
         let released = serde_json::json!({"region": "eu", "signer": "k", "every_seconds": 4, "full_every_days": 7,
             "keep_days": 35, "classes": []});
         assert!(Response(released).read::<backup::types::Backups>().unwrap().concerns.is_empty());

@@ -23,7 +23,7 @@ impl Discovery {
     }
 
     /// Replaces the list, unless the new one is from an earlier epoch.
-    pub fn learn(&mut self, api: &str, list: NodeList) {
+    pub fn update(&mut self, api: &str, list: NodeList) {
         if list.epoch >= self.epoch() {
             self.was_listed |= is_listed(api, &list);
             self.list = Some(list);
@@ -31,21 +31,21 @@ impl Discovery {
     }
 
     /// Returns the list, if it is to be used. The nodes of a cluster that is not adopted never change.
-    fn usable(&self) -> Option<&NodeList> {
+    fn usable_list(&self) -> Option<&NodeList> {
         self.list.as_ref().filter(|list| !self.is_off && list.epoch > 0)
     }
 
     /// Returns the learnt nodes in the syntax of `--api`.
-    pub fn listed(&self) -> Option<String> {
-        let regions = self.usable()?.nodes.chunk_by(|one, next| one.region == next.region);
+    pub fn listed_urls(&self) -> Option<String> {
+        let regions = self.usable_list()?.nodes.chunk_by(|a, b| a.region == b.region);
         let urls = regions.map(|nodes| nodes.iter().map(|node| node.url.as_str()).collect::<Vec<_>>().join(","));
         Some(urls.collect::<Vec<_>>().join(" ")).filter(|urls| !urls.is_empty())
     }
 
     /// Returns the given addresses and the learnt ones, in the order in which to try them.
     pub fn addresses(&self, api: &str) -> String {
-        let has_left = self.was_listed && self.usable().is_some_and(|list| !is_listed(api, list));
-        match self.listed() {
+        let has_left = self.was_listed && self.usable_list().is_some_and(|list| !is_listed(api, list));
+        match self.listed_urls() {
             None => api.to_owned(),
             Some(listed) if has_left => format!("{listed} {api}"),
             Some(listed) => format!("{api} {listed}"),
@@ -54,14 +54,14 @@ impl Discovery {
 
     /// Connects to `nodes`, trusting the authority `ca` and those that the cluster has listed.
     pub fn connect(&self, nodes: &str, ca: Option<&Path>) -> Result<Cluster> {
-        let Some((list, ca)) = self.usable().zip(ca) else {
+        let Some((list, ca)) = self.usable_list().zip(ca) else {
             return Ok(Cluster::new(nodes, ca)?.discovering(!self.is_off));
         };
-        let given = std::fs::read_to_string(ca).with_context(|| ca.display().to_string())?;
-        let mut all = tempfile::NamedTempFile::new()?;
-        writeln!(all, "{given}\n{}", list.authorities.join("\n"))?;
+        let ca_pem = std::fs::read_to_string(ca).with_context(|| ca.display().to_string())?;
+        let mut bundle = tempfile::NamedTempFile::new()?;
+        writeln!(bundle, "{ca_pem}\n{}", list.authorities.join("\n"))?;
         // The client's own discovery would read the temporary file again, after it is deleted.
-        Ok(Cluster::new(nodes, Some(all.path()))?.discovering(false))
+        Ok(Cluster::new(nodes, Some(bundle.path()))?.discovering(false))
     }
 }
 
@@ -81,20 +81,20 @@ mod tests {
     }
 
     #[test]
-    fn the_given_address_comes_first_until_its_node_has_left() {
-        let mut known = Discovery::default();
-        known.learn("e1", list(0, &["e1", "e2"]));
-        assert_eq!(known.addresses("e1"), "e1");
-        known.learn("e1", list(3, &["e1", "e2", "u1"]));
-        assert_eq!(known.addresses("e1"), "e1 e1,e2 u1");
-        known.learn("e1", list(5, &["e2", "u1"]));
-        known.learn("e1", list(4, &["e1"]));
-        assert_eq!(known.addresses("e1"), "e2 u1 e1");
-        known.is_off = true;
-        assert_eq!(known.addresses("e1"), "e1");
+    fn given_address_is_preferred_until_node_leaves() {
+        let mut discovery = Discovery::default();
+        discovery.update("e1", list(0, &["e1", "e2"]));
+        assert_eq!(discovery.addresses("e1"), "e1");
+        discovery.update("e1", list(3, &["e1", "e2", "u1"]));
+        assert_eq!(discovery.addresses("e1"), "e1 e1,e2 u1");
+        discovery.update("e1", list(5, &["e2", "u1"]));
+        discovery.update("e1", list(4, &["e1"]));
+        assert_eq!(discovery.addresses("e1"), "e2 u1 e1");
+        discovery.is_off = true;
+        assert_eq!(discovery.addresses("e1"), "e1");
 
         let mut behind_balancer = Discovery::default();
-        behind_balancer.learn("lb", list(5, &["e2"]));
+        behind_balancer.update("lb", list(5, &["e2"]));
         assert_eq!(behind_balancer.addresses("lb"), "lb e2");
     }
 }

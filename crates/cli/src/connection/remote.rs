@@ -1,7 +1,7 @@
 //! The options that choose a cluster and an account. Precedence: flag, environment variable, stored login.
 
 use super::client::{Client, Response};
-use super::stored::Stored;
+use super::stored_login::StoredLogin;
 use crate::terminal::show::now_ms;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
@@ -14,7 +14,7 @@ const HEADING: &str = "Connection";
 
 /// A noun whose commands all use the API.
 #[derive(Args)]
-pub struct Connected<C: Subcommand> {
+pub struct RemoteCommand<C: Subcommand> {
     #[command(flatten)]
     pub remote: Remote,
     #[command(subcommand)]
@@ -56,33 +56,35 @@ pub struct Remote {
 
 impl Remote {
     /// Returns the stored login, unless it is for another address or the options replace all of it.
-    fn stored(&self) -> Result<Option<Stored>> {
+    fn stored_login(&self) -> Result<Option<StoredLogin>> {
         if self.api.is_some() && self.ca.is_some() && (self.token.is_some() || self.login.is_some()) {
             return Ok(None);
         }
-        let is_for = |stored: &Stored| self.api.as_ref().is_none_or(|api| api.trim_end_matches('/') == stored.api);
-        Ok(Stored::load()?.filter(is_for))
+        let matches_api =
+            |stored: &StoredLogin| self.api.as_ref().is_none_or(|api| api.trim_end_matches('/') == stored.api);
+        Ok(StoredLogin::load()?.filter(matches_api))
     }
 
     /// Returns a client without a session, the path of its CA, and the stored login for its address.
-    pub fn resolve(&self) -> Result<(Client, Option<PathBuf>, Option<Stored>)> {
-        let stored = self.stored()?;
+    pub fn resolve(&self) -> Result<(Client, Option<PathBuf>, Option<StoredLogin>)> {
+        let stored = self.stored_login()?;
         let api = self.api.as_ref().or(stored.as_ref().map(|stored| &stored.api));
         let api =
             api.context("no cluster is named: run `holdfast login USER --api URL --ca FILE`, or set HOLDFAST_API")?;
         let ca = self.ca.clone().or_else(|| stored.as_ref()?.ca.clone());
         // Authorities that were learnt through one CA do not count with another.
-        let has_same_ca = |stored: &&Stored| stored.ca == ca.as_ref().and_then(|ca| std::path::absolute(ca).ok());
-        let mut discovery = stored.as_ref().filter(has_same_ca).map(|one| one.discovery.clone()).unwrap_or_default();
+        let has_same_ca = |stored: &&StoredLogin| stored.ca == ca.as_ref().and_then(|ca| std::path::absolute(ca).ok());
+        let mut discovery =
+            stored.as_ref().filter(has_same_ca).map(|stored| stored.discovery.clone()).unwrap_or_default();
         discovery.is_off |= self.discover.as_deref() == Some("no");
-        Ok((Client::knowing(api, ca.as_deref(), discovery)?, ca, stored))
+        Ok((Client::with_discovery(api, ca.as_deref(), discovery)?, ca, stored))
     }
 
     /// Returns a client with a session. After a login, it prints the account's reminders.
     pub async fn connect(&self) -> Result<Client> {
         let client = self.session().await?;
         if self.token.is_none() && self.login.is_some() {
-            remind(&client).await;
+            print_reminders(&client).await;
         }
         Ok(client)
     }
@@ -92,13 +94,13 @@ impl Remote {
         let (client, _, stored) = self.resolve()?;
         match (&self.token, &self.login, stored) {
             (Some(token), _, _) if token.is_empty() => bail!("HOLDFAST_TOKEN or --token is empty: set it, or unset it"),
-            (Some(token), _, _) => Ok(client.with(token)),
+            (Some(token), _, _) => Ok(client.with_token(token)),
             (None, Some(login), _) => {
                 let password = self.password.as_ref().context("--login needs a password: set HOLDFAST_PASSWORD")?;
                 client.login(login, password, self.totp.as_deref()).await
             }
             (None, None, Some(stored)) => {
-                let mut client = client.with(&stored.token);
+                let mut client = client.with_token(&stored.token);
                 client.stored_login = Some(stored.login);
                 Ok(client)
             }
@@ -112,7 +114,7 @@ impl Remote {
     /// of a list goes to standard error.
     pub fn print<T: DeserializeOwned>(&self, response: &Response, format: impl FnOnce(T) -> String) -> Result<()> {
         if let Some(note) = response.0["note"].as_str().filter(|_| response.0.get("next_page_token").is_some()) {
-            eprintln!("holdfast: {}", crate::terminal::show::plain(note));
+            eprintln!("holdfast: {}", crate::terminal::show::sanitise(note));
         }
         let text = if self.json { format!("{:#}", response.0) } else { format(response.read()?) };
         writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
@@ -120,14 +122,17 @@ impl Remote {
 }
 
 /// Prints the account's pending tasks on standard error: credentials to change, access requests and proposals.
-pub async fn remind(client: &Client) {
+pub async fn print_reminders(client: &Client) {
     use model::duration::DAY_MS;
     let Ok(me) = client.me().await else { return };
-    let left_ms = me.user.password_expires_ms.map(|expires_ms| expires_ms.saturating_sub(now_ms()));
+    let remaining_ms = me.user.password_expires_ms.map(|expires_ms| expires_ms.saturating_sub(now_ms()));
     if me.must_change_password {
         eprintln!("holdfast: the password must be changed first: holdfast account change-password");
-    } else if let Some(left_ms) = left_ms.filter(|left_ms| *left_ms < PASSWORD_WARNING_MS) {
-        eprintln!("holdfast: your password expires in {} days: holdfast account change-password", left_ms / DAY_MS);
+    } else if let Some(remaining_ms) = remaining_ms.filter(|remaining_ms| *remaining_ms < PASSWORD_WARNING_MS) {
+        eprintln!(
+            "holdfast: your password expires in {} days: holdfast account change-password",
+            remaining_ms / DAY_MS
+        );
     }
     if me.needs_second_factor && !me.user.mfa {
         eprintln!("holdfast: you need a second factor first: holdfast account change-totp");

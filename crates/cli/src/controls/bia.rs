@@ -1,7 +1,7 @@
 //! `holdfast bia`: the business impact analysis, its comparison with the cluster, its drills and its firewall rules.
 
-use crate::connection::{Client, Remote, Response, kind};
-use crate::terminal::show::{self, cells, list, plain, span, time, when};
+use crate::connection::{Client, Remote, Response, error_kind};
+use crate::terminal::show::{self, cells, comma_list, format_time, sanitise, span, text_if};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bia::{Asset, Bia, DerivedMeasure, Flow, Threat};
 use clap::Subcommand;
@@ -13,8 +13,9 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 
 /// The analysis that is built into the binary.
-const SHIPPED: &str = backup::schedule::destination::BUILT_IN_BIA;
-const LIMITS: &str = "A tenant that enforces its recovery point now has the strictest of its class and its assets.";
+const TEMPLATE: &str = backup::schedule::destination::BUILT_IN_BIA;
+const RECOVERY_POINT_NOTE: &str =
+    "A tenant that enforces its recovery point now has the strictest of its class and its assets.";
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:\n  \
@@ -46,7 +47,7 @@ pub enum Command {
     /// List the latest drills beside their targets, or import reports.
     Drills {
         #[command(subcommand)]
-        command: Option<Drills>,
+        command: Option<DrillsCommand>,
     },
     /// Print a node's nftables rule set, which passes the existing flows and drops everything else.
     Firewall {
@@ -63,7 +64,7 @@ pub enum Command {
 }
 
 #[derive(Subcommand)]
-pub enum Drills {
+pub enum DrillsCommand {
     /// Import reports of drills: all or none. The latest of each scenario is kept.
     Import {
         /// The files SCENARIO.json that the drills wrote.
@@ -74,45 +75,52 @@ pub enum Drills {
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     match command {
-        Command::Template => print!("{SHIPPED}"),
+        Command::Template => print!("{TEMPLATE}"),
         Command::Lint { file } => lint(remote, file.as_deref())?,
         Command::Apply { file } => {
-            let text = read(&file)?;
-            complete(&file, &text)?;
+            let text = read_text(&file)?;
+            parse_checked(&file, &text)?;
             let applied = remote.connect().await?.put("/v1/bia", &NewBia { text }).await?;
-            remote.print(&applied, |view: BiaView| format!("{}\n{LIMITS}", state(&view)))?;
+            remote.print(&applied, |view: BiaView| format!("{}\n{RECOVERY_POINT_NOTE}", format_state(&view)))?;
         }
         Command::Show { toml } => {
-            let response = get(&remote.connect().await?, "/v1/bia").await?;
+            let response = get_analysis_resource(&remote.connect().await?, "/v1/bia").await?;
             let view: BiaView = response.read()?;
             if toml {
                 print!("{}", view.text);
             } else {
                 let bia = Bia::parse(&view.text)?;
-                remote.print(&response, |view: BiaView| format!("{}\n\n{}", state(&view), contents(&bia)))?;
+                remote.print(&response, |view: BiaView| {
+                    format!("{}\n\n{}", format_state(&view), format_contents(&bia))
+                })?;
             }
         }
         Command::Diff => {
-            let response = get(&remote.connect().await?, "/v1/bia/diff").await?;
-            remote.print(&response, differences)?;
+            let response = get_analysis_resource(&remote.connect().await?, "/v1/bia/diff").await?;
+            remote.print(&response, format_differences)?;
             let total = response.read::<BiaDiff>()?.total;
             ensure!(total == 0, "differences: {total}; correct the analysis and apply it, or correct the cluster");
         }
         Command::Drills { command: None } => {
-            remote.print(&remote.connect().await?.get("/v1/bia/drills").await?, drills)?;
+            remote.print(&remote.connect().await?.get("/v1/bia/drills").await?, format_drills)?;
         }
-        Command::Drills { command: Some(Drills::Import { reports }) } => {
-            let reports = reports.iter().map(|path| report(path)).collect::<Result<Vec<_>>>()?;
-            remote.print(&remote.connect().await?.post("/v1/bia/drills", &NewDrills { reports }).await?, drills)?;
+        Command::Drills { command: Some(DrillsCommand::Import { reports }) } => {
+            let reports = reports.iter().map(|path| read_drill_report(path)).collect::<Result<Vec<_>>>()?;
+            remote
+                .print(&remote.connect().await?.post("/v1/bia/drills", &NewDrills { reports }).await?, format_drills)?;
         }
         Command::Firewall { node, cluster, bia } => {
-            let all = match cluster.zip(bia) {
-                Some((cluster, bia)) => firewalls(&cluster, &bia)?,
-                None => get(&remote.connect().await?, "/v1/bia/firewalls").await?.read::<BiaFirewalls>()?,
+            let firewalls = match cluster.zip(bia) {
+                Some((cluster, bia)) => build_firewalls(&cluster, &bia)?,
+                None => get_analysis_resource(&remote.connect().await?, "/v1/bia/firewalls")
+                    .await?
+                    .read::<BiaFirewalls>()?,
             };
-            let unknown = || anyhow!("there is no node '{}': the nodes are {}", plain(&node), list(all.nodes.keys()));
-            let rules = all.nodes.get(&node).ok_or_else(unknown)?;
-            if let Some(warning) = example_networks(rules) {
+            let unknown = || {
+                anyhow!("there is no node '{}': the nodes are {}", sanitise(&node), comma_list(firewalls.nodes.keys()))
+            };
+            let rules = firewalls.nodes.get(&node).ok_or_else(unknown)?;
+            if let Some(warning) = example_network_warning(rules) {
                 eprintln!("holdfast: warning: {warning}");
             }
             remote.print(&Response(json!({"rules": rules})), |_: serde_json::Value| rules.trim_end().to_owned())?;
@@ -122,48 +130,49 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 }
 
 /// Returns the applied analysis.
-pub async fn applied(client: &Client) -> Result<Bia> {
-    Ok(Bia::parse(&get(client, "/v1/bia").await?.read::<BiaView>()?.text)?)
+pub async fn fetch_applied(client: &Client) -> Result<Bia> {
+    Ok(Bia::parse(&get_analysis_resource(client, "/v1/bia").await?.read::<BiaView>()?.text)?)
 }
 
 /// Gets a resource that exists only once an analysis is applied.
-async fn get(client: &Client, path: &str) -> Result<Response> {
+async fn get_analysis_resource(client: &Client, path: &str) -> Result<Response> {
     match client.get(path).await {
-        Err(error) if kind(&error) == Some(Kind::NotFound) => {
+        Err(error) if error_kind(&error) == Some(Kind::NotFound) => {
             bail!("no analysis is applied: edit the output of `holdfast bia template`, then `holdfast bia apply FILE`")
         }
         other => other,
     }
 }
 
-fn read(path: &Path) -> Result<String> {
+fn read_text(path: &Path) -> Result<String> {
     let bytes = std::fs::read(path).with_context(|| path.display().to_string())?;
     String::from_utf8(bytes).map_err(|_| anyhow!("{}: this is not UTF-8: save it in that encoding", path.display()))
 }
 
-fn report(path: &Path) -> Result<String> {
-    let text = read(path)?;
-    continuity::parse_drill_report(text.as_bytes()).map_err(|why| anyhow!("{}: {}", path.display(), plain(&why)))?;
+fn read_drill_report(path: &Path) -> Result<String> {
+    let text = read_text(path)?;
+    continuity::parse_drill_report(text.as_bytes())
+        .map_err(|reason| anyhow!("{}: {}", path.display(), sanitise(&reason)))?;
     Ok(text)
 }
 
 /// Parses an analysis that must be complete. The error has one line for each violation.
-fn complete(path: &Path, text: &str) -> Result<Bia> {
-    continuity::lint(text).map_err(|faults| {
-        let lines = faults.iter().map(|fault| format!("{}:{}: {}", path.display(), fault.line, fault.violation));
-        anyhow!("the analysis has faults:\n{}", show::lines(lines))
+fn parse_checked(path: &Path, text: &str) -> Result<Bia> {
+    continuity::lint(text).map_err(|errors| {
+        let lines = errors.iter().map(|error| format!("{}:{}: {}", path.display(), error.line, error.violation));
+        anyhow!("the analysis has faults:\n{}", show::join_lines(lines))
     })
 }
 
 fn lint(remote: &Remote, file: Option<&Path>) -> Result<()> {
-    let text = file.map_or_else(|| Ok(SHIPPED.to_owned()), read)?;
+    let text = file.map_or_else(|| Ok(TEMPLATE.to_owned()), read_text)?;
     let path = file.unwrap_or(Path::new("the built-in analysis"));
     if remote.json {
-        let faults = continuity::lint(&text).err().unwrap_or_default();
-        let faults = faults.iter().map(|fault| json!({"line": fault.line, "reason": fault.violation.to_string()}));
-        println!("{:#}", json!({"faults": faults.collect::<Vec<_>>()}));
+        let errors = continuity::lint(&text).err().unwrap_or_default();
+        let errors = errors.iter().map(|error| json!({"line": error.line, "reason": error.violation.to_string()}));
+        println!("{:#}", json!({"faults": errors.collect::<Vec<_>>()}));
     }
-    let bia = complete(path, &text)?;
+    let bia = parse_checked(path, &text)?;
     if !remote.json {
         let assets = bia.assets().len();
         let flows = bia.flows().len();
@@ -174,59 +183,63 @@ fn lint(remote: &Remote, file: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-fn firewalls(cluster: &Path, bia: &Path) -> Result<BiaFirewalls> {
-    let bia = complete(bia, &read(bia)?)?;
-    let cluster = Cluster::parse(&read(cluster)?).with_context(|| cluster.display().to_string())?;
+fn build_firewalls(cluster: &Path, bia: &Path) -> Result<BiaFirewalls> {
+    let bia = parse_checked(bia, &read_text(bia)?)?;
+    let cluster = Cluster::parse(&read_text(cluster)?).with_context(|| cluster.display().to_string())?;
     let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), bia::firewall_rules(&bia, &cluster, node)));
     Ok(BiaFirewalls { nodes: nodes.collect() })
 }
 
 /// Returns a warning if rules have networks of the template. It is no error, because they may be the operator's too.
-fn example_networks(rules: &str) -> Option<String> {
-    let template = Bia::parse(SHIPPED).expect("the built-in analysis is valid");
-    let all = template.zones().iter().flat_map(|zone| &zone.networks).map(|network| network.0.to_string());
-    let kept: Vec<String> = all.filter(|network| rules.contains(&format!(" {network} "))).collect();
+fn example_network_warning(rules: &str) -> Option<String> {
+    let template = Bia::parse(TEMPLATE).expect("the built-in analysis is valid");
+    let networks = template.zones().iter().flat_map(|zone| &zone.networks).map(|network| network.0.to_string());
+    let in_use: Vec<String> = networks.filter(|network| rules.contains(&format!(" {network} "))).collect();
     let advice = "unless they are yours, these rules LOCK YOU OUT; correct the zones of the analysis";
-    (!kept.is_empty()).then(|| format!("the rules have the template's example networks {}: {advice}", list(&kept)))
+    (!in_use.is_empty())
+        .then(|| format!("the rules have the template's example networks {}: {advice}", comma_list(&in_use)))
 }
 
-fn state(view: &BiaView) -> String {
+fn format_state(view: &BiaView) -> String {
     let plan = match view.plans.as_slice() {
         [] => "No approved plan names it: `holdfast registers put plan ID bia=SHA256 …`.".to_owned(),
-        plans => format!("Plans that name it: {}.", list(plans)),
+        plans => format!("Plans that name it: {}.", comma_list(plans)),
     };
-    let row = |one: &BiaInUse| {
-        let points = match (&one.sha256, one.agrees) {
+    let row = |usage: &BiaInUse| {
+        let recovery_points = match (&usage.sha256, usage.agrees) {
             (None, _) => "not reported yet",
             (_, true) => "as applied",
             (_, false) => "DIFFER: remove backup.continuity, and apply the analysis again",
         };
-        cells![one.node, one.sha256, points]
+        cells![usage.node, usage.sha256, recovery_points]
     };
-    let head = show::lines([
-        format!("SHA-256 {}, applied at {} by {}.", view.sha256, time(view.applied_ms), view.applied_by),
+    let head = show::join_lines([
+        format!("SHA-256 {}, applied at {} by {}.", view.sha256, format_time(view.applied_ms), view.applied_by),
         plan,
         "Backups and the target of replication follow these analyses:".to_owned(),
     ]);
     format!("{head}\n{}", show::table(["node", "analysis", "recovery points"], view.nodes.iter().map(row)))
 }
 
-fn contents(bia: &Bia) -> String {
-    let asset = |one: &Asset| {
-        let lost = one.impacts;
-        let impacts = list([lost.confidentiality, lost.integrity, lost.authenticity, lost.availability]);
-        let covers = list(one.covers.nodes.iter().chain(&one.covers.tables).chain(&one.covers.listeners));
-        cells![one.name, one.status, one.owner, one.class, impacts, covers]
+fn format_contents(bia: &Bia) -> String {
+    let asset = |item: &Asset| {
+        let impact = item.impacts;
+        let impacts = comma_list([impact.confidentiality, impact.integrity, impact.authenticity, impact.availability]);
+        let covers = comma_list(item.covers.nodes.iter().chain(&item.covers.tables).chain(&item.covers.listeners));
+        cells![item.name, item.status, item.owner, item.class, impacts, covers]
     };
-    let flow = |one: &Flow| cells![one.name, one.kind, one.status, one.from, one.to, one.service, one.port];
-    let threat = |one: &Threat| cells![one.name, one.kind, one.source, list(&one.assets)];
-    let measure = |one: &DerivedMeasure| cells![one.impact, list(&one.assets), list(&one.controls)];
+    let flow = |item: &Flow| cells![item.name, item.kind, item.status, item.from, item.to, item.service, item.port];
+    let threat = |item: &Threat| cells![item.name, item.kind, item.source, comma_list(&item.assets)];
+    let measure = |item: &DerivedMeasure| cells![item.impact, comma_list(&item.assets), comma_list(&item.controls)];
     let scope = bia.scope();
     let impacts = "confidentiality, integrity, authenticity, availability";
     let assets = ["asset", "status", "owner", "class", impacts, "covers"];
     let flows = ["flow", "kind", "status", "from", "to", "service", "port"];
     [
-        show::lines([format!("Scope: {}", scope.description), format!("Excluded: {}", list(&scope.excluded))]),
+        show::join_lines([
+            format!("Scope: {}", scope.description),
+            format!("Excluded: {}", comma_list(&scope.excluded)),
+        ]),
         show::section("Assets", assets, bia.assets().iter().map(asset)),
         show::section("Flows", flows, bia.flows().iter().map(flow)),
         show::section("Threats", ["threat", "type", "source", "assets"], bia.threats().iter().map(threat)),
@@ -235,12 +248,12 @@ fn contents(bia: &Bia) -> String {
     .concat()
 }
 
-fn differences(diff: BiaDiff) -> String {
-    let rows = diff.differences.into_iter().map(|one| [one.subject, one.name, one.detail]);
+fn format_differences(diff: BiaDiff) -> String {
+    let rows = diff.differences.into_iter().map(|difference| [difference.subject, difference.name, difference.detail]);
     show::table_or("The analysis and the cluster agree.", ["subject", "name", "difference"], rows)
 }
 
-pub fn drills(all: DrillList) -> String {
+pub fn format_drills(drills: DrillList) -> String {
     let row = |DrillView { report, rto_target_ms, rpo_target_ms, is_met }: DrillView| {
         let result = match (is_met, rto_target_ms) {
             (true, _) => "met",
@@ -248,16 +261,16 @@ pub fn drills(all: DrillList) -> String {
             (_, None) => "no target: apply an analysis with this asset",
             _ => "MISSED",
         };
-        let runs = format!("{}{}", report.runs, when(report.is_short, " short"));
+        let runs = format!("{}{}", report.runs, text_if(report.is_short, " short"));
         let rto = format!("{} ms", report.rto_ms);
         let rpo = format!("{} ms, {} writes", report.rpo_ms, report.lost_writes);
         let rto_target = rto_target_ms.map(span);
         let rpo_target = rpo_target_ms.map(span);
-        cells![report.scenario, time(report.at_ms), report.asset, runs, rto, rto_target, rpo, rpo_target, result]
+        cells![report.scenario, format_time(report.at_ms), report.asset, runs, rto, rto_target, rpo, rpo_target, result]
     };
     let header = ["drill", "time", "asset", "runs", "RTO", "target", "RPO", "target", "result"];
-    let table = show::table_or("No drill is imported.", header, all.drills.into_iter().map(row));
-    if all.untried.is_empty() { table } else { format!("{table}\nNot tried: {}", list(&all.untried)) }
+    let table = show::table_or("No drill is imported.", header, drills.drills.into_iter().map(row));
+    if drills.untried.is_empty() { table } else { format!("{table}\nNot tried: {}", comma_list(&drills.untried)) }
 }
 
 #[cfg(test)]
@@ -265,8 +278,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_with_the_template_s_networks_get_a_warning() {
-        let warning = |network: &str| example_networks(&format!("    ip saddr {network} tcp dport 22 accept\n"));
+    fn template_networks_in_rules_cause_warning() {
+        let warning = |network: &str| example_network_warning(&format!("    ip saddr {network} tcp dport 22 accept\n"));
         assert!(warning("10.30.0.0/16").unwrap().contains("networks 10.30.0.0/16:"));
         assert_eq!(warning("110.30.0.0/16"), None);
     }

@@ -1,7 +1,7 @@
 //! `holdfast deliveries`: the data that went to recipients, by tenant and day.
 
-use crate::connection::{Remote, query};
-use crate::terminal::show::{self, cells, list};
+use crate::connection::{Remote, with_query};
+use crate::terminal::show::{self, cells, comma_list};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use controls::types::{DeliveryList, DeliveryView};
@@ -16,7 +16,7 @@ const HEADER: [&str; 10] =
 #[command(after_help = "It lists exports, sinks and backups. Days are in UTC.\n\nExamples:\n  \
     holdfast deliveries\n  \
     holdfast deliveries --recipient printer --from 2027-01-01 --to 2027-03-31")]
-pub struct Deliveries {
+pub struct DeliveriesArgs {
     #[command(flatten)]
     remote: Remote,
     /// Only this tenant. Default: your own; all for the platform's accounts.
@@ -36,23 +36,24 @@ pub struct Deliveries {
     limit: u32,
 }
 
-pub async fn run(command: Deliveries) -> Result<()> {
+pub async fn run(command: DeliveriesArgs) -> Result<()> {
     let remote = &command.remote;
-    let Deliveries { tenant, recipient, from, to, limit, .. } = command;
+    let DeliveriesArgs { tenant, recipient, from, to, limit, .. } = command;
     let from = from.map(|ms| ms.to_string());
     let to = to.map(|ms| (ms + DAY_MS).to_string());
     let path =
-        query("/v1/deliveries", [("tenant", tenant), ("recipient", recipient), ("from_ms", from), ("to_ms", to)]);
-    let found = remote.connect().await?.pages(&path, limit as usize, |page: DeliveryList| page.next_page_token).await?;
-    remote.print(&found, |found: DeliveryList| {
-        let more = show::when(found.next_page_token.is_some(), "\nThere may be more: raise --limit.");
-        show::table_or("No deliveries on these days.", HEADER, found.deliveries.iter().map(row)) + more
+        with_query("/v1/deliveries", [("tenant", tenant), ("recipient", recipient), ("from_ms", from), ("to_ms", to)]);
+    let response =
+        remote.connect().await?.get_pages(&path, limit as usize, |page: DeliveryList| page.next_page_token).await?;
+    remote.print(&response, |response: DeliveryList| {
+        let more = show::text_if(response.next_page_token.is_some(), "\nThere may be more: raise --limit.");
+        show::table_or("No deliveries on these days.", HEADER, response.deliveries.iter().map(row)) + more
     })
 }
 
-fn row(one: &DeliveryView) -> [String; 10] {
-    let DeliveryView { tenant, day, way, recipient, purpose, categories, records, bytes, masked, refused } = one;
-    cells![tenant, day, way, recipient, purpose, list(categories), records, bytes, masked, refused]
+fn row(delivery: &DeliveryView) -> [String; 10] {
+    let DeliveryView { tenant, day, way, recipient, purpose, categories, records, bytes, masked, refused } = delivery;
+    cells![tenant, day, way, recipient, purpose, comma_list(categories), records, bytes, masked, refused]
 }
 
 /// Parses a date such as `2027-01-31` into its beginning in UTC, in Unix milliseconds.

@@ -24,9 +24,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let names = match command {
         Command::Setup => {
-            let ProbeTenant { tenant, created } = client.trigger("/v1/controls/setup").await?.read()?;
+            let ProbeTenant { tenant, created } = client.post_empty("/v1/controls/setup").await?.read()?;
             let state = if created { "was created" } else { "exists already" };
-            eprintln!("The tenant {} {state}. Each region runs the probes in it every hour.", show::plain(&tenant));
+            eprintln!("The tenant {} {state}. Each region runs the probes in it every hour.", show::sanitise(&tenant));
             Vec::new()
         }
         Command::Probe { names } => names,
@@ -55,18 +55,18 @@ fn count(run: &ProbeRun, state: CheckState) -> usize {
 }
 
 fn describe(run: &ProbeRun) -> String {
-    let word = |result: &ProbeResult| match result.state {
+    let label = |result: &ProbeResult| match result.state {
         CheckState::Passed => "passed",
         CheckState::Missing => "no result",
         CheckState::Failed => "FAILED",
     };
-    let rows = run.results.iter().map(|result| cells![result.name, word(result), result.tries]);
+    let rows = run.results.iter().map(|result| cells![result.name, label(result), result.tries]);
     let unpassed = run.results.iter().filter(|result| result.state != CheckState::Passed);
     let mut lines: Vec<String> = unpassed.map(|result| format!("{}: {}", result.name, result.detail)).collect();
     let states = [CheckState::Passed, CheckState::Failed, CheckState::Missing];
     let [passed, failed, missing] = states.map(|state| count(run, state));
     lines.push(format!("Region {}: {passed} passed, {failed} failed, {missing} without a result.", run.region));
-    format!("{}\n{}", show::table(["probe", "result", "tries"], rows), show::lines(lines))
+    format!("{}\n{}", show::table(["probe", "result", "tries"], rows), show::join_lines(lines))
 }
 
 #[cfg(test)]
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probes_that_did_not_pass_are_explained_and_counted() {
+    fn unpassed_probes_are_explained_and_counted() {
         let result = |name: &str, state| ProbeResult {
             name: name.into(),
             tries: "It.".into(),

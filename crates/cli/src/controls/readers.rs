@@ -1,31 +1,31 @@
 //! `holdfast subjects readers`: the accounts that have read a person's records and recordings.
 
 use crate::connection::{Client, Remote, Response};
-use crate::terminal::show::{self, cells, time};
+use crate::terminal::show::{self, cells, format_time};
 use anyhow::{Result, ensure};
 use controls::types::{ReaderDoubt, SubjectReader, SubjectReaders, UnsearchedLog};
 use holdfast_client::encode;
 
 /// Prints the readers of all pages, and then fails if a part of the logs was not searched.
 pub(super) async fn run(remote: &Remote, client: &Client, id: &str) -> Result<()> {
-    let mut all = SubjectReaders::default();
+    let mut merged = SubjectReaders::default();
     let mut query = String::new();
     loop {
         let page: SubjectReaders =
             client.get(&format!("/v1/subject-requests/{}/readers{query}", encode(id))).await?.read()?;
-        all.readers.extend(page.readers);
-        all.unsearched.extend(page.unsearched);
-        SubjectReader::merge(&mut all.readers);
+        merged.readers.extend(page.readers);
+        merged.unsearched.extend(page.unsearched);
+        SubjectReader::merge(&mut merged.readers);
         let Some(token) = page.next_page_token else { break };
         query = format!("?page_token={token}");
     }
-    remote.print(&Response(serde_json::json!(all)), |all: SubjectReaders| table(&all.readers))?;
-    ensure_complete(&all.unsearched)
+    remote.print(&Response(serde_json::json!(merged)), |merged: SubjectReaders| format_readers(&merged.readers))?;
+    ensure_complete(&merged.unsearched)
 }
 
-fn table(readers: &[SubjectReader]) -> String {
-    let row = |one: &SubjectReader| {
-        let certainty = match one.doubt {
+fn format_readers(readers: &[SubjectReader]) -> String {
+    let row = |reader: &SubjectReader| {
+        let certainty = match reader.doubt {
             None => "yes",
             Some(ReaderDoubt::NoKeys) => "perhaps: the log has no keys for SQL",
             Some(ReaderDoubt::KeysErased) => "perhaps: the list of keys was erased",
@@ -33,13 +33,13 @@ fn table(readers: &[SubjectReader]) -> String {
             Some(ReaderDoubt::NameReused) => "perhaps: another table has had this name",
         };
         cells![
-            one.account,
-            one.table,
-            one.route,
-            one.region,
-            one.reads,
-            time(one.first_ms),
-            time(one.last_ms),
+            reader.account,
+            reader.table,
+            reader.route,
+            reader.region,
+            reader.reads,
+            format_time(reader.first_ms),
+            format_time(reader.last_ms),
             certainty
         ]
     };
@@ -49,10 +49,14 @@ fn table(readers: &[SubjectReader]) -> String {
 
 fn ensure_complete(unsearched: &[UnsearchedLog]) -> Result<()> {
     let line = |UnsearchedLog { region, reason, until_ms }: &UnsearchedLog| {
-        let period = until_ms.map(|ms| format!(" until {}", time(ms))).unwrap_or_default();
+        let period = until_ms.map(|ms| format!(" until {}", format_time(ms))).unwrap_or_default();
         format!("  region {region}{period}: {reason}")
     };
-    ensure!(unsearched.is_empty(), "there may be further readers in:\n{}", show::lines(unsearched.iter().map(line)));
+    ensure!(
+        unsearched.is_empty(),
+        "there may be further readers in:\n{}",
+        show::join_lines(unsearched.iter().map(line))
+    );
     Ok(())
 }
 
@@ -61,9 +65,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_region_that_was_not_searched_is_named_and_fails_the_command() {
-        let away = UnsearchedLog { region: "us".into(), reason: "it does not respond".into(), until_ms: None };
-        assert!(ensure_complete(&[away]).unwrap_err().to_string().contains("region us: it does not respond"));
+    fn unsearched_region_fails_command() {
+        let unreachable = UnsearchedLog { region: "us".into(), reason: "it does not respond".into(), until_ms: None };
+        assert!(ensure_complete(&[unreachable]).unwrap_err().to_string().contains("region us: it does not respond"));
         assert!(ensure_complete(&[]).is_ok());
     }
 }

@@ -1,8 +1,8 @@
 //! `holdfast registers`: sites, policies, devices, suppliers, vulnerabilities and the like, with their evidence.
 
-use crate::connection::{Client, Remote, Response, query};
+use crate::connection::{Client, Remote, Response, with_query};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, left, now_ms, pair, span, time, when, word};
+use crate::terminal::show::{self, cells, format_time, now_ms, parse_enum, parse_pair, span, text_if, time_left};
 use anyhow::{Context as _, Result, ensure};
 use api::limit::BODY_BYTES_MAX;
 use clap::{Args, Subcommand};
@@ -30,31 +30,31 @@ pub enum Command {
         #[arg(long)]
         closed: bool,
         #[command(flatten)]
-        of: Of,
+        filter: TenantFilter,
     },
     /// Show an entry with its evidence and acknowledgements.
     Show {
         #[command(flatten)]
-        at: At,
+        entry: EntryArgs,
         #[command(flatten)]
-        of: Of,
+        filter: TenantFilter,
     },
     /// Create or change an entry. An open entry keeps everything that you do not name.
-    Put(Put),
+    Put(PutArgs),
     /// Close an entry: it is returned, mended or ended. It is kept, and no longer counts.
-    Close(At),
+    Close(EntryArgs),
     /// Add evidence to an entry, or answer an enquiry.
-    Attest(Attest),
+    Attest(AttestEntryArgs),
     /// State that you have read the present version of an entry, such as a policy.
-    Acknowledge(At),
+    Acknowledge(EntryArgs),
     /// Import CSV, or for vulnerabilities also SARIF or OSV. A faulty row changes nothing.
-    Import(Import),
+    Import(ImportEntriesArgs),
     /// List the entries and evidence that expire soon or have expired.
     Due,
 }
 
 #[derive(Args)]
-pub struct At {
+pub struct EntryArgs {
     /// The kind of register.
     kind: String,
     /// The entry's id.
@@ -62,18 +62,18 @@ pub struct At {
 }
 
 #[derive(Args)]
-pub struct Of {
+pub struct TenantFilter {
     /// `platform` for its sub-processors and certificates; for the platform's administrators, the tenant of an enquiry.
     #[arg(long)]
     tenant: Option<String>,
 }
 
 #[derive(Args)]
-pub struct Put {
+pub struct PutArgs {
     #[command(flatten)]
-    at: At,
+    entry: EntryArgs,
     /// The fields. An empty value removes one, and `sha256=file:PATH` gives the hash of a file.
-    #[arg(value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(value_name = "NAME=VALUE", value_parser = parse_pair)]
     fields: Vec<(String, String)>,
     /// The title. Default: the id.
     #[arg(long)]
@@ -90,9 +90,9 @@ pub struct Put {
 }
 
 #[derive(Args)]
-pub struct Attest {
+pub struct AttestEntryArgs {
     #[command(flatten)]
-    at: At,
+    entry: EntryArgs,
     /// The topic, as `holdfast registers kinds` lists them.
     topic: String,
     /// The statement. Default: the name of the file.
@@ -108,11 +108,11 @@ pub struct Attest {
     #[arg(long)]
     failed: bool,
     #[command(flatten)]
-    of: Of,
+    filter: TenantFilter,
 }
 
 #[derive(Args)]
-pub struct Import {
+pub struct ImportEntriesArgs {
     /// The kind of register.
     kind: String,
     /// The file.
@@ -121,7 +121,7 @@ pub struct Import {
     #[arg(long, value_name = "ID")]
     server: Option<String>,
     /// The order in dates such as 01/02/2027: day-first or month-first.
-    #[arg(long, value_name = "ORDER", value_parser = word::<DateOrder>)]
+    #[arg(long, value_name = "ORDER", value_parser = parse_enum::<DateOrder>)]
     dates: Option<DateOrder>,
     /// The day that the evidence speaks for, unless the file says it. The measures count none without a date.
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
@@ -134,37 +134,41 @@ pub struct Import {
     dry_run: bool,
 }
 
-impl At {
+impl EntryArgs {
     fn path(&self) -> String {
-        format!("{}/{}", register(&self.kind), encode(&self.id))
+        format!("{}/{}", register_path(&self.kind), encode(&self.id))
     }
 }
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let entry = match command {
-        Command::Kinds => return remote.print(&client.get("/v1/registers").await?, kinds),
-        Command::List { kind, closed, of } => {
-            let path = query(&register(&kind), [("tenant", of.tenant), ("closed", closed.then(|| "true".to_owned()))]);
-            let list = client.pages(&path, usize::MAX, |page: RegisterEntryList| page.next_page_token).await?;
-            return remote.print(&list, entries);
+        Command::Kinds => return remote.print(&client.get("/v1/registers").await?, format_kinds),
+        Command::List { kind, closed, filter: of } => {
+            let path = with_query(
+                &register_path(&kind),
+                [("tenant", of.tenant), ("closed", closed.then(|| "true".to_owned()))],
+            );
+            let list = client.get_pages(&path, usize::MAX, |page: RegisterEntryList| page.next_page_token).await?;
+            return remote.print(&list, format_entries);
         }
         Command::Due => {
-            let list = client.pages("/v1/registers/due", usize::MAX, |page: RegisterDueList| page.next_page_token);
-            return remote.print(&list.await?, due);
+            let list = client.get_pages("/v1/registers/due", usize::MAX, |page: RegisterDueList| page.next_page_token);
+            return remote.print(&list.await?, format_due);
         }
         Command::Import(file) => return import(remote, client, file).await,
-        Command::Show { at, of } => client.get(&query(&at.path(), [("tenant", of.tenant)])).await?,
+        Command::Show { entry: at, filter: of } => client.get(&with_query(&at.path(), [("tenant", of.tenant)])).await?,
         Command::Put(put) => {
-            let path = put.at.path();
+            let path = put.entry.path();
             let stored = client.find::<RegisterEntryView>(&path).await?;
             let etag = stored.as_ref().map(|entry| entry.etag.clone());
-            client.if_match(Method::PUT, &path, &input(put, stored)?, etag.as_deref()).await?
+            client.send_if_match(Method::PUT, &path, &merge_input(put, stored)?, etag.as_deref()).await?
         }
         Command::Close(at) => client.delete(&at.path()).await?,
         Command::Attest(attest) => {
-            let path = query(&format!("{}/evidence", attest.at.path()), [("tenant", attest.of.tenant.clone())]);
-            client.post(&path, &evidence(attest)?).await?
+            let path =
+                with_query(&format!("{}/evidence", attest.entry.path()), [("tenant", attest.filter.tenant.clone())]);
+            client.post(&path, &evidence_input(attest)?).await?
         }
         Command::Acknowledge(at) => {
             let version = client.read::<RegisterEntryView>(&at.path()).await?.version;
@@ -176,7 +180,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
 /// Shows a policy, and acknowledges exactly that version.
 pub async fn acknowledge_policy(client: &Client, id: &str, confirmation: &Confirmation) -> Result<Response> {
-    let path = At { kind: "policy".into(), id: id.into() }.path();
+    let path = EntryArgs { kind: "policy".into(), id: id.into() }.path();
     let policy: RegisterEntryView = client.read(&path).await?;
     let version = policy.version;
     eprintln!("{}", describe(RegisterEntryView { acknowledged: Default::default(), evidence: Vec::new(), ..policy }));
@@ -185,7 +189,7 @@ pub async fn acknowledge_policy(client: &Client, id: &str, confirmation: &Confir
 }
 
 /// Returns the SHA-256 of a file in hexadecimal.
-pub fn sha256(path: &Path) -> Result<String> {
+pub fn file_sha256(path: &Path) -> Result<String> {
     std::fs::File::open(path)
         .and_then(audit::sha256_stream)
         .map(hex::encode)
@@ -193,14 +197,14 @@ pub fn sha256(path: &Path) -> Result<String> {
 }
 
 /// Returns the hash that a value such as `file:nda.pdf` stands for, if its field takes a SHA-256.
-pub fn named_hash(kind: &str, (field, value): (&str, &str), folder: &Path) -> Result<Option<String>> {
+pub fn resolve_file_hash(kind: &str, (field, value): (&str, &str), folder: &Path) -> Result<Option<String>> {
     let is_hash = kinds::find_kind(kind)
         .and_then(|kind| kind.field(field))
-        .is_some_and(|one| one.field_type == FieldType::Sha256);
-    value.strip_prefix("file:").filter(|_| is_hash).map(|file| sha256(&folder.join(file))).transpose()
+        .is_some_and(|spec| spec.field_type == FieldType::Sha256);
+    value.strip_prefix("file:").filter(|_| is_hash).map(|file| file_sha256(&folder.join(file))).transpose()
 }
 
-fn register(kind: &str) -> String {
+fn register_path(kind: &str) -> String {
     format!("/v1/registers/{}", encode(kind))
 }
 
@@ -213,11 +217,11 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Merges the command line into the stored entry, so that omitting a field cannot turn a safeguard off.
-fn input(put: Put, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInput> {
+fn merge_input(put: PutArgs, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInput> {
     let mut stored = stored.filter(|entry| entry.closed_ms.is_none()).unwrap_or_default();
     show::warn_of_repeated(put.fields.iter().map(|(name, _)| name.as_str()));
     for (name, value) in put.fields {
-        let hash = named_hash(&put.at.kind, (&name, &value), Path::new(""))?;
+        let hash = resolve_file_hash(&put.entry.kind, (&name, &value), Path::new(""))?;
         stored.fields.insert(name, hash.unwrap_or(value));
     }
     let expires_ms = match put.expires.as_deref() {
@@ -230,22 +234,22 @@ fn input(put: Put, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInp
     Ok(RegisterEntryInput { title, owner: put.owner, fields: stored.fields, expires_ms, sample })
 }
 
-fn evidence(attest: Attest) -> Result<RegisterEvidenceInput> {
+fn evidence_input(attest: AttestEntryArgs) -> Result<RegisterEvidenceInput> {
     let name = attest.file.as_deref().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
     Ok(RegisterEvidenceInput {
         topic: attest.topic,
         text: attest.text.or(name).unwrap_or_default(),
         passed: Some(!attest.failed),
         dated_ms: attest.dated,
-        sha256: attest.file.as_deref().map(sha256).transpose()?,
+        sha256: attest.file.as_deref().map(file_sha256).transpose()?,
     })
 }
 
-async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> {
+async fn import(remote: &Remote, client: &Client, import: ImportEntriesArgs) -> Result<()> {
     let bytes = read(&import.file)?;
     let name = import.file.display().to_string();
     ensure!(bytes.len() <= BODY_BYTES_MAX, "{name} is larger than {} MiB: split it", BODY_BYTES_MAX >> 20);
-    let dates = import.dates.map(|order| show::text(&order));
+    let dates = import.dates.map(|order| show::to_text(&order));
     let sample = import.sample.then(|| "true".to_owned());
     let dry_run = import.dry_run.then(|| "true".to_owned());
     let parameters = [
@@ -255,9 +259,9 @@ async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> 
         ("dry_run", dry_run),
         ("dated_ms", import.dated.map(|ms| ms.to_string())),
     ];
-    let path = query(&register(&import.kind), parameters);
-    let sent = client.send(Method::POST, &path, |request| request.body("application/octet-stream", bytes)).await;
-    remote.print(&sent.with_context(|| format!("importing {name}"))?, |done: RegisterImportResult| {
+    let path = with_query(&register_path(&import.kind), parameters);
+    let result = client.send(Method::POST, &path, |request| request.body("application/octet-stream", bytes)).await;
+    remote.print(&result.with_context(|| format!("importing {name}"))?, |imported: RegisterImportResult| {
         let RegisterImportResult {
             created,
             changed,
@@ -268,7 +272,7 @@ async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> 
             undated,
             reopened,
             removed,
-        } = done;
+        } = imported;
         if encoding_guessed {
             eprintln!("warning: the file is taken for Windows-1252; if accents are wrong, import it again as UTF-8");
         }
@@ -276,71 +280,85 @@ async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> 
             eprintln!("warning: the measures count no evidence without a date: import it again with --dated");
         }
         if !reopened.is_empty() {
-            eprintln!("warning: the file reopens closed entries: {}", show::plain(&reopened.join(", ")));
+            eprintln!("warning: the file reopens closed entries: {}", show::sanitise(&reopened.join(", ")));
         }
         if !removed.is_empty() {
             let values: Vec<String> = removed.iter().map(|(field, count)| format!("{count} of {field}")).collect();
-            eprintln!("warning: empty cells remove these values: {}", show::plain(&values.join(", ")));
+            eprintln!("warning: empty cells remove these values: {}", show::sanitise(&values.join(", ")));
         }
-        let dry = when(import.dry_run, "; this dry run changed nothing");
+        let dry = text_if(import.dry_run, "; this dry run changed nothing");
         format!(
             "{created} created, {changed} changed, {unchanged} unchanged, {closed} closed; evidence: {evidence}{dry}"
         )
     })
 }
 
-fn kinds(list: RegisterKindList) -> String {
+fn format_kinds(list: RegisterKindList) -> String {
     let field = |field: &RegisterFieldView| {
         let form = if field.choices.is_empty() { field.form.clone() } else { field.choices.join("|") };
-        format!("  {}={form}{}{}", field.name, when(field.list, ",..."), when(field.required, " (required)"))
+        format!("  {}={form}{}{}", field.name, text_if(field.list, ",..."), text_if(field.required, " (required)"))
     };
     let kind = |kind: &RegisterKindView| {
-        let mut lines = vec![format!("{}{}: {}", kind.name, when(kind.platform_only, " (platform)"), kind.about)];
+        let mut lines = vec![format!("{}{}: {}", kind.name, text_if(kind.platform_only, " (platform)"), kind.about)];
         lines.extend(kind.fields.iter().map(field));
         lines.extend((kind.expiry == "required").then(|| "  --expires (required)".to_owned()));
         lines.extend(kind.topics.iter().map(|(topic, ms)| format!("  evidence {topic}, counts for {}", span(*ms))));
-        show::lines(lines)
+        show::join_lines(lines)
     };
     list.kinds.iter().map(kind).collect::<Vec<_>>().join("\n\n")
 }
 
-fn entries(list: RegisterEntryList) -> String {
+fn format_entries(list: RegisterEntryList) -> String {
     let Some(first) = list.entries.first() else { return "No entries.".to_owned() };
     let has_tenants = first.kind == "enquiry";
     let rows = list.entries.iter().map(|entry| {
         let fields: Vec<String> = entry.fields.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let fields: String = fields.join(" ").chars().take(80).collect();
-        let tenant = when(has_tenants, &entry.tenant);
-        let state = state(entry);
-        cells![tenant, entry.id, entry.title, entry.owner, state, time(entry.expires_ms), fields]
+        let tenant = text_if(has_tenants, &entry.tenant);
+        let state = format_state(entry);
+        cells![tenant, entry.id, entry.title, entry.owner, state, format_time(entry.expires_ms), fields]
     });
     show::sparse_table(["tenant", "id", "title", "owner", "state", "expires", "fields"], rows)
 }
 
-fn due(list: RegisterDueList) -> String {
+fn format_due(list: RegisterDueList) -> String {
     let now_ms = now_ms();
-    let rows = list.due.iter().map(|one| cells![one.kind, one.id, one.topic, one.owner, left(one.due_ms, now_ms)]);
+    let rows =
+        list.due.iter().map(|item| cells![item.kind, item.id, item.topic, item.owner, time_left(item.due_ms, now_ms)]);
     show::table_or("Nothing is due.", ["kind", "id", "evidence", "owner", "due"], rows)
 }
 
-fn state(entry: &RegisterEntryView) -> String {
-    format!("{}{}", entry.state, when(entry.sample, " (sample)"))
+fn format_state(entry: &RegisterEntryView) -> String {
+    format!("{}{}", entry.state, text_if(entry.sample, " (sample)"))
 }
 
 fn describe(entry: RegisterEntryView) -> String {
     let mut lines = vec![format!("{} {}: {}", entry.kind, entry.id, entry.title)];
-    lines.push(format!("State: {}, version {} of {}", state(&entry), entry.version, time(entry.changed_ms)));
+    lines.push(format!(
+        "State: {}, version {} of {}",
+        format_state(&entry),
+        entry.version,
+        format_time(entry.changed_ms)
+    ));
     lines.extend(entry.owner.iter().map(|owner| format!("Owner: {owner}")));
     lines.extend(entry.approved_by.iter().map(|login| format!("Approved by: {login}")));
-    lines.extend(entry.expires_ms.map(|ms| format!("Expires: {}", time(ms))));
+    lines.extend(entry.expires_ms.map(|ms| format!("Expires: {}", format_time(ms))));
     lines.extend(entry.fields.iter().map(|(name, value)| format!("  {name} = {value}")));
-    let evidence = entry.evidence.iter().map(|one| {
-        let result = if one.passed { "passed" } else { "FAILED" };
-        cells![one.topic, result, time(one.dated_ms), time(one.expires_ms), one.by, one.text, one.sha256]
+    let evidence = entry.evidence.iter().map(|item| {
+        let result = if item.passed { "passed" } else { "FAILED" };
+        cells![
+            item.topic,
+            result,
+            format_time(item.dated_ms),
+            format_time(item.expires_ms),
+            item.by,
+            item.text,
+            item.sha256
+        ]
     });
-    let acknowledged = entry.acknowledged.iter().map(|(login, at_ms)| cells![login, time(*at_ms)]);
+    let acknowledged = entry.acknowledged.iter().map(|(login, at_ms)| cells![login, format_time(*at_ms)]);
     [
-        show::lines(lines),
+        show::join_lines(lines),
         show::section("Evidence", ["topic", "result", "dated", "expires", "by", "text", "sha256"], evidence),
         show::section("Acknowledged", ["by", "at"], acknowledged),
     ]
@@ -352,22 +370,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_entry_keeps_everything_that_the_command_does_not_name() {
-        let texts = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let put = || Put {
-            at: At { kind: "policy".into(), id: "p".into() },
-            fields: vec![texts("subject", "security")],
+    fn put_keeps_omitted_values_of_open_entry() {
+        let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let put = || PutArgs {
+            entry: EntryArgs { kind: "policy".into(), id: "p".into() },
+            fields: vec![field("subject", "security")],
             title: None,
             owner: None,
             expires: None,
             sample: None,
         };
-        let fields = [texts("subject", "other"), texts("required", "yes")].into();
+        let fields = [field("subject", "other"), field("required", "yes")].into();
         let stored = RegisterEntryView { fields, expires_ms: Some(7), sample: true, ..Default::default() };
-        let kept = input(put(), Some(stored.clone())).unwrap();
-        assert_eq!(Vec::from_iter(kept.fields), [texts("required", "yes"), texts("subject", "security")]);
-        assert_eq!((kept.expires_ms, kept.sample), (Some(7), true));
-        let fresh = input(put(), Some(RegisterEntryView { closed_ms: Some(1), ..stored })).unwrap();
+        let merged = merge_input(put(), Some(stored.clone())).unwrap();
+        assert_eq!(Vec::from_iter(merged.fields), [field("required", "yes"), field("subject", "security")]);
+        assert_eq!((merged.expires_ms, merged.sample), (Some(7), true));
+        let fresh = merge_input(put(), Some(RegisterEntryView { closed_ms: Some(1), ..stored })).unwrap();
         assert_eq!((fresh.fields.len(), fresh.expires_ms, fresh.sample), (1, None, false));
     }
 }

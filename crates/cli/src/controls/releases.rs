@@ -1,8 +1,8 @@
 //! `holdfast releases`: proposes a binary with its reports for sign-off, and lists those that were signed off.
 
-use super::registers::sha256;
+use super::registers::file_sha256;
 use crate::connection::Remote;
-use crate::terminal::show::{self, cells, time};
+use crate::terminal::show::{self, cells, format_time};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use controls::types::{NewRelease, ReleaseList, ReleaseView};
@@ -18,15 +18,15 @@ const PATH: &str = "/v1/releases";
 )]
 pub enum Command {
     /// Propose a program for sign-off. Its tests and drills must have passed.
-    Propose(Propose),
+    Propose(ProposeArgs),
     /// List the releases with their reports and signers.
     List,
     /// Print a report with a signature that binds it to the tested program. It contacts no node.
-    Sign(Sign),
+    Sign(SignArgs),
 }
 
 #[derive(Args)]
-pub struct Sign {
+pub struct SignArgs {
     /// The report of tests or of a drill.
     report: PathBuf,
     /// The stage that the report is of.
@@ -41,7 +41,7 @@ pub struct Sign {
 }
 
 #[derive(Args)]
-pub struct Propose {
+pub struct ProposeArgs {
     /// The version, such as 1.4.0.
     #[arg(value_name = "VERSION")]
     name: String,
@@ -67,16 +67,17 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         return sign(options);
     }
     let client = remote.connect().await?;
-    let Command::Propose(Propose { name, program, qa, staging, drill, sample }) = command else {
-        return remote.print(&client.get(PATH).await?, |found: ReleaseList| list(&found.releases));
+    let Command::Propose(ProposeArgs { name, program, qa, staging, drill, sample }) = command else {
+        return remote.print(&client.get(PATH).await?, |response: ReleaseList| format_list(&response.releases));
     };
 
-    let drills = drill.iter().map(|path| report(path)).collect::<Result<_>>()?;
-    let qa = report(&qa)?;
-    let staging = report(&staging)?;
+    let drills = drill.iter().map(|path| read_report(path)).collect::<Result<_>>()?;
+    let qa = read_report(&qa)?;
+    let staging = read_report(&staging)?;
     let search = Some(program.with_file_name("holdfast-search")).filter(|path| path.exists());
-    let search_sha256 = search.as_deref().map(sha256).transpose()?;
-    let release = NewRelease { version: name, sha256: sha256(&program)?, search_sha256, qa, staging, drills, sample };
+    let search_sha256 = search.as_deref().map(file_sha256).transpose()?;
+    let release =
+        NewRelease { version: name, sha256: file_sha256(&program)?, search_sha256, qa, staging, drills, sample };
     let signed = match client.post(PATH, &release).await {
         // The nodes still run the previous release, which may not know `search_sha256`.
         Err(error) if format!("{error:#}").contains("search_sha256") => {
@@ -85,20 +86,25 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         signed => signed,
     };
-    remote.print(&signed?, |signed| list(&[signed]))
+    remote.print(&signed?, |signed| format_list(&[signed]))
 }
 
-fn sign(options: &Sign) -> Result<()> {
-    let key = keyring::SigningKey::from_base64(report(&options.key)?.trim()).context("--key")?;
+fn sign(options: &SignArgs) -> Result<()> {
+    let key = keyring::SigningKey::from_base64(read_report(&options.key)?.trim()).context("--key")?;
     print!(
         "{}",
-        controls::signed_report::sign(&report(&options.report)?, &options.stage, &sha256(&options.program)?, &key)
+        controls::signed_report::sign(
+            &read_report(&options.report)?,
+            &options.stage,
+            &file_sha256(&options.program)?,
+            &key
+        )
     );
     eprintln!("It counts with: holdfast registers put tester NAME key={}", key.verifying_key().to_base64());
     Ok(())
 }
 
-fn report(path: &Path) -> Result<String> {
+fn read_report(path: &Path) -> Result<String> {
     let name = || path.display().to_string();
     let bytes_max = api::limit::BODY_BYTES_MAX as u64;
     ensure!(
@@ -109,12 +115,12 @@ fn report(path: &Path) -> Result<String> {
     std::fs::read_to_string(path).with_context(name)
 }
 
-fn list(releases: &[ReleaseView]) -> String {
-    let describe = |one: &ReleaseView| {
-        let state = if one.valid { "valid" } else { "VOID" };
-        let row = cells![one.version, one.author, one.signer, time(one.signed_ms), state];
+fn format_list(releases: &[ReleaseView]) -> String {
+    let describe = |release: &ReleaseView| {
+        let state = if release.valid { "valid" } else { "VOID" };
+        let row = cells![release.version, release.author, release.signer, format_time(release.signed_ms), state];
         let table = show::table(["version", "author", "signer", "signed", "sign-off"], [row]);
-        format!("{table}\nprogram sha256:{}\n{}", one.sha256, show::lines(&one.reports))
+        format!("{table}\nprogram sha256:{}\n{}", release.sha256, show::join_lines(&release.reports))
     };
     if releases.is_empty() {
         "No releases.".into()

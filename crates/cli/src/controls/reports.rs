@@ -1,7 +1,7 @@
 //! `holdfast controls export` and `verify`: documents for auditors, and the check of evidence without a cluster.
 
-use crate::connection::{Remote, query};
-use crate::terminal::show::{self, parse_time, plain, time};
+use crate::connection::{Remote, with_query};
+use crate::terminal::show::{self, format_time, parse_time, sanitise};
 use anyhow::{Context as _, Result, ensure};
 use audit::checkpoint::CosignerKey;
 use audit::evidence::BundleVerdict;
@@ -15,9 +15,9 @@ use std::path::PathBuf;
 #[command(after_help = "Examples:\n  \
     holdfast controls export report --tenant acme --from 2026-10-01 --until 2026-12-31 -o report.html\n  \
     holdfast controls export evidence -o evidence.json")]
-pub struct Export {
+pub struct ExportArgs {
     /// The document.
-    format: Format,
+    format: ExportFormat,
     /// The tenant that it is about. Default: your own, which for the platform's accounts is the whole cluster.
     #[arg(long)]
     tenant: Option<String>,
@@ -33,7 +33,7 @@ pub struct Export {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Format {
+enum ExportFormat {
     /// A preview of the report for the period (HTML); `controls verify --report` makes the one with proof.
     Report,
     /// The statement of applicability for ISO/IEC 27001:2022 (CSV).
@@ -55,7 +55,7 @@ enum Format {
 
 #[derive(Args)]
 #[command(after_help = "Example:\n  holdfast controls verify evidence.json --keys eu.key --keys us.key")]
-pub struct Verify {
+pub struct VerifyArgs {
     /// The bundle, from `holdfast controls export evidence`.
     file: PathBuf,
     /// A file with public keys of regions, one on each line, from `holdfast controls export key`. Can be repeated.
@@ -66,12 +66,12 @@ pub struct Verify {
     report: Option<PathBuf>,
 }
 
-pub async fn export(remote: &Remote, arguments: Export) -> Result<()> {
-    let Export { format, tenant, from, until, output } = arguments;
+pub async fn export(remote: &Remote, arguments: ExportArgs) -> Result<()> {
+    let ExportArgs { format, tenant, from, until, output } = arguments;
     let path = format!("/v1/controls/exports/{}", format.to_possible_value().context("unnamed format")?.get_name());
     let [from, until] = [from, until].map(|ms| ms.map(|ms| ms.to_string()));
-    let path = query(&path, [("tenant", tenant), ("from_ms", from), ("until_ms", until)]);
-    let file = remote.connect().await?.bytes(&path).await?;
+    let path = with_query(&path, [("tenant", tenant), ("from_ms", from), ("until_ms", until)]);
+    let file = remote.connect().await?.get_bytes(&path).await?;
     let Some(output) = output else {
         return std::io::stdout().write_all(&file).context("cannot write to standard output");
     };
@@ -81,7 +81,7 @@ pub async fn export(remote: &Remote, arguments: Export) -> Result<()> {
 }
 
 /// Verifies a bundle. It contacts no node.
-pub fn verify(remote: &Remote, arguments: &Verify) -> Result<()> {
+pub fn verify(remote: &Remote, arguments: &VerifyArgs) -> Result<()> {
     let mut keys = Vec::new();
     for path in &arguments.keys {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
@@ -89,25 +89,28 @@ pub fn verify(remote: &Remote, arguments: &Verify) -> Result<()> {
     }
     let file = std::fs::read(&arguments.file).with_context(|| arguments.file.display().to_string())?;
     let verdict = audit::evidence::verify(&file, &keys);
-    let faults: Vec<String> = verdict.errors.iter().map(ToString::to_string).collect();
-    let rendered = faults.is_empty().then(|| controls::reports::render_bundle(&file, &verdict));
-    let counts =
-        rendered.iter().flatten().map(|(_, all)| format!("\n{}", super::status::counts(all))).collect::<String>();
+    let errors: Vec<String> = verdict.errors.iter().map(ToString::to_string).collect();
+    let rendered = errors.is_empty().then(|| controls::reports::render_bundle(&file, &verdict));
+    let counts = rendered
+        .iter()
+        .flatten()
+        .map(|(_, assessment)| format!("\n{}", super::status::format_counts(assessment)))
+        .collect::<String>();
     if let Some((path, rendered)) = arguments.report.as_ref().zip(rendered) {
         std::fs::write(path, rendered.context("this version cannot render the bundle")?.0)
             .with_context(|| path.display().to_string())?;
     }
     let text = if remote.json {
-        let found = json!({"verified": faults.is_empty(), "faults": faults, "subject": verdict.subject,
+        let output = json!({"verified": errors.is_empty(), "faults": errors, "subject": verdict.subject,
             "log": verdict.origin, "entry": verdict.entry, "countersigned_seconds": verdict.countersignatures});
-        format!("{found:#}")
-    } else if faults.is_empty() {
+        format!("{output:#}")
+    } else if errors.is_empty() {
         describe(&verdict) + &counts
     } else {
-        show::lines(&faults)
+        show::join_lines(&errors)
     };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-    ensure!(faults.is_empty(), "{} failed verification", arguments.file.display());
+    ensure!(errors.is_empty(), "{} failed verification", arguments.file.display());
     Ok(())
 }
 
@@ -117,8 +120,8 @@ fn add_keys(keys: &mut Vec<CosignerKey>, text: &str) -> Result<()> {
     for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
         let key = line.parse::<CosignerKey>().ok();
         let key = key.with_context(|| format!("line {number}: not a key from `holdfast controls export key`"))?;
-        match keys.iter().position(|known| known.name() == key.name()) {
-            Some(at) => ensure!(keys[at] == key, "line {number}: a second key for {}", plain(key.name())),
+        match keys.iter().position(|other| other.name() == key.name()) {
+            Some(index) => ensure!(keys[index] == key, "line {number}: a second key for {}", sanitise(key.name())),
             None => keys.push(key),
         }
     }
@@ -129,8 +132,8 @@ fn describe(verdict: &BundleVerdict) -> String {
     let mut lines = vec!["Verified: the evidence is as it was exported.".to_owned()];
     if let Some(subject) = &verdict.subject {
         let tenant = subject.tenant.as_ref().map(|tenant| format!("tenant {tenant} of ")).unwrap_or_default();
-        let from = time(subject.from_ms);
-        let until = time(subject.until_ms);
+        let from = format_time(subject.from_ms);
+        let until = format_time(subject.until_ms);
         lines.push(format!("It is about {tenant}cluster {}, from {from} until {until}.", subject.cluster));
         lines.extend(
             subject.sample.then(|| "It rests on a SAMPLE company, and proves nothing of a real one.".to_owned()),
@@ -138,15 +141,15 @@ fn describe(verdict: &BundleVerdict) -> String {
     }
     if let Some(entry) = &verdict.entry {
         let user = entry.user.as_deref().unwrap_or_default();
-        lines.push(format!("Exported by {user} at {}, as signed in {}.", time(entry.time_ms), verdict.origin));
+        lines.push(format!("Exported by {user} at {}, as signed in {}.", format_time(entry.time_ms), verdict.origin));
     }
     for (name, seconds) in &verdict.countersignatures {
-        lines.push(format!("Countersigned by {name} at {}.", time(seconds.saturating_mul(SECOND_MS))));
+        lines.push(format!("Countersigned by {name} at {}.", format_time(seconds.saturating_mul(SECOND_MS))));
     }
     if verdict.countersignatures.is_empty() {
         lines.push("The cluster has one region, so nobody has countersigned it.".to_owned());
     }
-    show::lines(lines)
+    show::join_lines(lines)
 }
 
 pub fn parse_start(text: &str) -> Result<u64> {
@@ -159,8 +162,8 @@ pub fn parse_end(text: &str) -> Result<u64> {
 
 /// Parses a time, or a date to whose midnight `offset_ms` is added.
 fn parse_date(text: &str, offset_ms: u64) -> Result<u64> {
-    let found = parse_time(&format!("{text}T00:00:00Z")).map(|ms| ms + offset_ms).or_else(|_| parse_time(text));
-    found.ok().context("give a date such as 2026-03-02, or a time such as 2026-03-02T09:00:00Z")
+    let parsed = parse_time(&format!("{text}T00:00:00Z")).map(|ms| ms + offset_ms).or_else(|_| parse_time(text));
+    parsed.ok().context("give a date such as 2026-03-02, or a time such as 2026-03-02T09:00:00Z")
 }
 
 #[cfg(test)]
@@ -168,21 +171,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_period_includes_its_last_day() {
+    fn period_includes_last_day() {
         assert_eq!((parse_start("1970-01-02").unwrap(), parse_end("1970-01-02").unwrap()), (DAY_MS, 2 * DAY_MS));
         assert_eq!(parse_end("1970-01-01T00:00:01Z").unwrap(), 1_000);
         assert!(parse_start("2026-02-30").is_err());
     }
 
     #[test]
-    fn each_format_is_one_of_the_api() {
-        for format in Format::value_variants() {
-            show::word::<controls::types::ControlsExport>(format.to_possible_value().unwrap().get_name()).unwrap();
+    fn every_format_is_known_to_api() {
+        for format in ExportFormat::value_variants() {
+            show::parse_enum::<controls::types::ControlsExport>(format.to_possible_value().unwrap().get_name())
+                .unwrap();
         }
     }
 
     #[test]
-    fn a_faulty_line_of_keys_is_named() {
+    fn invalid_key_error_names_its_line() {
         let key = |byte| CosignerKey::new("c", "eu", keyring::VerifyingKey::from_bytes([byte; 32])).unwrap();
         let mut keys = Vec::new();
         add_keys(&mut keys, &format!("\u{feff}# eu\r\n\r\n{}\r\n{}", key(1), key(1))).unwrap();

@@ -1,7 +1,7 @@
 //! `holdfast controls status`, `next` and `explain`: the state of the measures, the steps, and the checks behind one.
 
-use crate::connection::{Remote, Response, query};
-use crate::terminal::show::{self, list, span, text, time, when};
+use crate::connection::{Remote, Response, with_query};
+use crate::terminal::show::{self, comma_list, format_time, span, text_if, to_text};
 use anyhow::{Result, ensure};
 use clap::Args;
 use controls::types::{Assessment, CheckKind, CheckView, MeasureClass, MeasureDetail, MeasureState, MeasureView};
@@ -17,15 +17,15 @@ const STATES: [MeasureState; 6] = [
     MeasureState::NotApplicable,
     MeasureState::RiskAccepted,
 ];
-const SAMPLE: &str = "SAMPLE: the registers have made-up entries, so this proves nothing about a real company.";
+const SAMPLE_WARNING: &str = "SAMPLE: the registers have made-up entries, so this proves nothing about a real company.";
 
 #[derive(Args)]
-pub struct Status {
+pub struct MeasureStatusArgs {
     /// The tenant. Default: your own, which for the platform's accounts is the whole cluster.
     #[arg(long)]
     tenant: Option<String>,
     /// List only the measures in this state: satisfied, no-evidence, failed, waiting, not-applicable or risk-accepted.
-    #[arg(long, value_parser = show::word::<MeasureState>)]
+    #[arg(long, value_parser = show::parse_enum::<MeasureState>)]
     state: Option<MeasureState>,
     /// Exit with status 1 if any measure has failed or lacks evidence.
     #[arg(long)]
@@ -36,14 +36,14 @@ pub struct Status {
 }
 
 #[derive(Args)]
-pub struct Next {
+pub struct NextArgs {
     /// The tenant. Default: your own, which for the platform's accounts is the whole cluster.
     #[arg(long)]
     tenant: Option<String>,
 }
 
 #[derive(Args)]
-pub struct Explain {
+pub struct ExplainArgs {
     /// The id of the measure, such as tom-4.7.2.
     id: String,
     /// The tenant. Default: your own, which for the platform's accounts is the whole cluster.
@@ -51,23 +51,29 @@ pub struct Explain {
     tenant: Option<String>,
 }
 
-pub async fn status(remote: &Remote, Status { tenant, state, check, whole }: Status) -> Result<()> {
-    let mut response = remote.connect().await?.get(&query("/v1/controls", [("tenant", tenant)])).await?;
-    let all: Assessment = response.read()?;
+pub async fn status(
+    remote: &Remote,
+    MeasureStatusArgs { tenant, state, check, whole }: MeasureStatusArgs,
+) -> Result<()> {
+    let mut response = remote.connect().await?.get(&with_query("/v1/controls", [("tenant", tenant)])).await?;
+    let assessment: Assessment = response.read()?;
     if let Some((state, measures)) = state.zip(response.0["measures"].as_array_mut()) {
-        measures.retain(|measure| measure["state"] == text(&state));
+        measures.retain(|measure| measure["state"] == to_text(&state));
     }
-    remote.print(&response, |shown: Assessment| format!("{}\n\n{}", listing(&shown), counts(&all)))?;
-    let open = count(&all, MeasureState::Failed) + count(&all, MeasureState::NoEvidence);
+    remote.print(&response, |filtered: Assessment| {
+        format!("{}\n\n{}", format_measures(&filtered), format_counts(&assessment))
+    })?;
+    let open = count(&assessment, MeasureState::Failed) + count(&assessment, MeasureState::NoEvidence);
     ensure!(!check || open == 0, "{open} measures have failed or lack evidence");
-    let in_part = all.measures.iter().filter(|measure| measure.in_part).count();
+    let in_part = assessment.measures.iter().filter(|measure| measure.in_part).count();
     ensure!(!whole || in_part == 0, "{in_part} measures hold only in part");
     Ok(())
 }
 
-pub async fn next(remote: &Remote, Next { tenant }: Next) -> Result<()> {
-    let all: Assessment = remote.connect().await?.read(&query("/v1/controls", [("tenant", tenant)])).await?;
-    let steps = controls::steps::next_steps(&all);
+pub async fn next(remote: &Remote, NextArgs { tenant }: NextArgs) -> Result<()> {
+    let assessment: Assessment =
+        remote.connect().await?.read(&with_query("/v1/controls", [("tenant", tenant)])).await?;
+    let steps = controls::steps::next_steps(&assessment);
     let mut lines = Vec::new();
     for (number, step) in (1..).zip(&steps) {
         lines.push(format!("{number:>2}. {} Measures that wait for it: {}", step.does, step.measures.len()));
@@ -82,59 +88,63 @@ pub async fn next(remote: &Remote, Next { tenant }: Next) -> Result<()> {
     let has_files = steps.iter().any(|step| step.by.is_some());
     lines.extend(has_files.then(|| "`holdfast controls template FOLDER` writes the files of these steps.".to_owned()));
     lines.extend(steps.is_empty().then(|| "Nothing is left to do.".to_owned()));
-    lines.push(counts(&all));
-    remote.print(&Response(json!({"steps": steps})), |_: Value| show::lines(lines))
+    lines.push(format_counts(&assessment));
+    remote.print(&Response(json!({"steps": steps})), |_: Value| show::join_lines(lines))
 }
 
-pub async fn explain(remote: &Remote, Explain { id, tenant }: Explain) -> Result<()> {
-    let path = query(&format!("/v1/controls/{}", encode(&id)), [("tenant", tenant)]);
-    remote.print(&remote.connect().await?.get(&path).await?, |detail: MeasureDetail| explanation(&detail))
+pub async fn explain(remote: &Remote, ExplainArgs { id, tenant }: ExplainArgs) -> Result<()> {
+    let path = with_query(&format!("/v1/controls/{}", encode(&id)), [("tenant", tenant)]);
+    remote.print(&remote.connect().await?.get(&path).await?, |detail: MeasureDetail| format_detail(&detail))
 }
 
 /// Returns the line with the number of measures in each state.
-pub fn counts(all: &Assessment) -> String {
-    let in_part = all.measures.iter().filter(|measure| measure.in_part).count();
+pub fn format_counts(assessment: &Assessment) -> String {
+    let in_part = assessment.measures.iter().filter(|measure| measure.in_part).count();
     let counts = STATES.map(|state| match state {
-        MeasureState::Satisfied => format!("{} satisfied, {in_part} in part", count(all, state) - in_part),
-        _ => format!("{} {}", count(all, state), text(&state)),
+        MeasureState::Satisfied => format!("{} satisfied, {in_part} in part", count(assessment, state) - in_part),
+        _ => format!("{} {}", count(assessment, state), to_text(&state)),
     });
-    format!("{} measures: {}{}", all.measures.len(), counts.join(", "), when(all.sample, " (SAMPLE)"))
+    format!("{} measures: {}{}", assessment.measures.len(), counts.join(", "), text_if(assessment.sample, " (SAMPLE)"))
 }
 
-fn count(all: &Assessment, state: MeasureState) -> usize {
-    all.measures.iter().filter(|measure| measure.state == state).count()
+fn count(assessment: &Assessment, state: MeasureState) -> usize {
+    assessment.measures.iter().filter(|measure| measure.state == state).count()
 }
 
-fn listing(shown: &Assessment) -> String {
-    let of = shown.tenant.as_ref().map(|tenant| format!("the tenant {tenant} in ")).unwrap_or_default();
-    let mut lines = vec![format!("The measures of {of}the cluster {}, at {}", shown.cluster, time(shown.at_ms))];
-    lines.extend(shown.sample.then(|| SAMPLE.to_owned()));
-    let is_open = count(shown, MeasureState::Failed) + count(shown, MeasureState::NoEvidence) > 0;
+fn format_measures(assessment: &Assessment) -> String {
+    let scope = assessment.tenant.as_ref().map(|tenant| format!("the tenant {tenant} in ")).unwrap_or_default();
+    let mut lines = vec![format!(
+        "The measures of {scope}the cluster {}, at {}",
+        assessment.cluster,
+        format_time(assessment.at_ms)
+    )];
+    lines.extend(assessment.sample.then(|| SAMPLE_WARNING.to_owned()));
+    let is_open = count(assessment, MeasureState::Failed) + count(assessment, MeasureState::NoEvidence) > 0;
     lines.extend(is_open.then(|| "`holdfast controls next` lists the steps in an order that works.".to_owned()));
-    for section in shown.measures.chunk_by(|one, other| one.section == other.section) {
+    for section in assessment.measures.chunk_by(|a, b| a.section == b.section) {
         lines.extend([String::new(), section[0].section.clone()]);
         for measure in section {
             let id = &measure.id;
-            let class = class(measure);
-            let state = if measure.in_part { "in part".to_owned() } else { text(&measure.state) };
-            let sample = when(measure.checks.iter().any(|check| check.sample), " [SAMPLE]");
+            let class = format_class(measure);
+            let state = if measure.in_part { "in part".to_owned() } else { to_text(&measure.state) };
+            let sample = text_if(measure.checks.iter().any(|check| check.sample), " [SAMPLE]");
             lines.push(format!("  {id:<10} {state:<14} {class:<25} {}{sample}", measure.title));
             lines.extend(reason(measure).map(|reason| format!("{:13}why:  {reason}", "")));
             lines.extend(measure.next.as_ref().map(|next| format!("{:13}next: {next}", "")));
         }
     }
-    show::lines(lines)
+    show::join_lines(lines)
 }
 
 /// Returns the class, and whether the measure rests on statements alone, or is enforced only in part.
-fn class(measure: &MeasureView) -> String {
+fn format_class(measure: &MeasureView) -> String {
     let is_attested = |check: &CheckView| check.kind == CheckKind::Attestation;
     let note = if !measure.checks.is_empty() && measure.checks.iter().all(is_attested) {
         " (attested)"
     } else {
-        when(measure.class == MeasureClass::Enforced && measure.lowered.is_some(), " (in part)")
+        text_if(measure.class == MeasureClass::Enforced && measure.lowered.is_some(), " (in part)")
     };
-    format!("{}{note}", text(&measure.class))
+    format!("{}{note}", to_text(&measure.class))
 }
 
 /// Returns the reason of the exception, or the finding of the first of the worst checks.
@@ -150,22 +160,22 @@ fn reason(measure: &MeasureView) -> Option<String> {
     is_open.then(|| format!("{}: {}", worst.name, worst.detail))
 }
 
-fn explanation(MeasureDetail { tenant, sample, measure, probes }: &MeasureDetail) -> String {
+fn format_detail(MeasureDetail { tenant, sample, measure, probes }: &MeasureDetail) -> String {
     let mut lines = vec![format!("{} {}", measure.id, measure.title), measure.text.clone(), String::new()];
-    lines.extend(sample.then(|| SAMPLE.to_owned()));
+    lines.extend(sample.then(|| SAMPLE_WARNING.to_owned()));
     let facts = [
         ("tenant", tenant.clone()),
-        ("state", Some(text(&measure.state))),
+        ("state", Some(to_text(&measure.state))),
         ("why", reason(measure)),
         ("next", measure.next.clone()),
-        ("class", Some(class(measure))),
+        ("class", Some(format_class(measure))),
         ("carried by", Some(measure.carried_by.clone())),
         ("not enforced", measure.lowered.clone()),
         ("waits for", measure.waits_for.clone()),
         ("owner", Some(measure.owner.clone())),
         ("freshness", Some(span(measure.freshness_ms))),
-        ("ISO 27001", Some(list(&measure.iso))),
-        ("GDPR", Some(list(&measure.gdpr)).filter(|articles| !articles.is_empty())),
+        ("ISO 27001", Some(comma_list(&measure.iso))),
+        ("GDPR", Some(comma_list(&measure.gdpr)).filter(|articles| !articles.is_empty())),
     ];
     lines.extend(facts.into_iter().filter_map(|(name, value)| Some(format!("{name:<13}{}", value?))));
     for check in &measure.checks {
@@ -174,15 +184,15 @@ fn explanation(MeasureDetail { tenant, sample, measure, probes }: &MeasureDetail
             CheckKind::Observation => ("observation", "holds"),
             CheckKind::Attestation => ("attestation, not enforcement:", "holds"),
         };
-        let head = format!("{}: {kind} {}{}", text(&check.state), check.name, when(check.sample, " [SAMPLE]"));
+        let head = format!("{}: {kind} {}{}", to_text(&check.state), check.name, text_if(check.sample, " [SAMPLE]"));
         lines.extend([String::new(), head, format!("  {verb}  {}", check.holds)]);
         let steps = probes.iter().filter(|probe| check.kind == CheckKind::Probe && probe.name == check.name);
         lines.extend(steps.flat_map(|probe| &probe.steps).map(|step| format!("         - {step}")));
         lines.push(format!("  found  {}", check.detail));
-        lines.extend(check.at_ms.map(|at_ms| format!("  as of  {}", time(at_ms))));
+        lines.extend(check.at_ms.map(|at_ms| format!("  as of  {}", format_time(at_ms))));
         lines.extend(check.next.as_ref().map(|next| format!("  next   {next}")));
     }
-    show::lines(lines)
+    show::join_lines(lines)
 }
 
 #[cfg(test)]
@@ -200,12 +210,12 @@ mod tests {
     }
 
     #[test]
-    fn a_measure_is_listed_with_its_class_its_reason_and_the_next_step() {
-        let listed = listing(&assessment());
+    fn list_shows_class_reason_and_next_step() {
+        let listed = format_measures(&assessment());
         assert_eq!(
             listed.lines().skip(1).collect::<Vec<_>>(),
             [
-                SAMPLE,
+                SAMPLE_WARNING,
                 "`holdfast controls next` lists the steps in an order that works.",
                 "",
                 "Availability",
@@ -215,15 +225,15 @@ mod tests {
             ]
         );
         assert_eq!(
-            counts(&assessment()),
+            format_counts(&assessment()),
             "1 measures: 0 satisfied, 0 in part, 1 no-evidence, 0 failed, 0 waiting, 0 not-applicable, 0 risk-accepted (SAMPLE)"
         );
     }
 
     #[test]
-    fn an_attestation_is_not_explained_as_enforcement() {
+    fn attestation_is_distinguished_from_enforcement() {
         let measure = assessment().measures.remove(0);
-        let explained = explanation(&MeasureDetail { tenant: None, sample: false, measure, probes: Vec::new() });
+        let explained = format_detail(&MeasureDetail { tenant: None, sample: false, measure, probes: Vec::new() });
         assert!(explained.contains("missing: attestation, not enforcement: site/fire [SAMPLE]"), "{explained}");
     }
 }

@@ -1,8 +1,8 @@
 //! `holdfast subjects`: the requests of data subjects, from opening to closing.
 
-use crate::connection::{Client, Remote, Response, kind};
+use crate::connection::{Client, Remote, Response, error_kind};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, left, time};
+use crate::terminal::show::{self, cells, format_time, time_left};
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use controls::types::{MatchState, SubjectMatch, SubjectSearch};
@@ -16,7 +16,7 @@ use store::types::{MatchPlace, MatchReason};
 
 const PATH: &str = "/v1/subject-requests";
 
-type Keys = BTreeMap<String, BTreeSet<String>>;
+type KeysByTable = BTreeMap<String, BTreeSet<String>>;
 
 #[derive(Subcommand)]
 #[command(after_help = "Example:\n  \
@@ -30,7 +30,7 @@ pub enum Command {
         /// A reference that does not name the person, such as ticket-4711.
         id: String,
         /// The right: access, rectification, erasure, restriction or portability.
-        #[arg(long, value_parser = show::word::<SubjectRight>)]
+        #[arg(long, value_parser = show::parse_enum::<SubjectRight>)]
         right: SubjectRight,
         /// The day of its arrival, such as 2027-01-31. Default: today.
         #[arg(long, value_name = "DATE")]
@@ -111,55 +111,58 @@ pub enum Command {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let (id, act) = match command {
-        Command::List => return remote.print(&client.get(PATH).await?, |all: SubjectRequestList| list(&all.requests)),
+        Command::List => {
+            return remote.print(&client.get(PATH).await?, |listing: SubjectRequestList| format_list(&listing.requests));
+        }
         Command::Open { id, right, received, owner } => {
             let received_ms = received.map(|day| show::parse_time(&format!("{day}T00:00:00Z"))).transpose()?;
             let opened = client.post(PATH, &NewSubjectRequest { id, right, received_ms, owner }).await?;
-            return remote.print(&opened, |request| list(&[request]));
+            return remote.print(&opened, |request| format_list(&[request]));
         }
         Command::Find { id, values, dry_run } => {
-            (id, SubjectStepInput { values: values.into_iter().collect(), dry_run, ..plain(SubjectStep::Find) })
+            (id, SubjectStepInput { values: values.into_iter().collect(), dry_run, ..new_act(SubjectStep::Find) })
         }
-        Command::Add { id, records } => (id, about(SubjectStep::Add, records)),
-        Command::Remove { id, records } => (id, about(SubjectStep::Remove, records)),
-        Command::Export { id } => (id, plain(SubjectStep::Export)),
-        Command::Restrict { id } => (id, plain(SubjectStep::Restrict)),
+        Command::Add { id, records } => (id, act_on_records(SubjectStep::Add, records)),
+        Command::Remove { id, records } => (id, act_on_records(SubjectStep::Remove, records)),
+        Command::Export { id } => (id, new_act(SubjectStep::Export)),
+        Command::Restrict { id } => (id, new_act(SubjectStep::Restrict)),
         Command::Readers { id } => return super::readers::run(remote, client, &id).await,
-        Command::Lift { id } => (id, plain(SubjectStep::Lift)),
+        Command::Lift { id } => (id, new_act(SubjectStep::Lift)),
         Command::Erase { id, confirmation } => {
-            confirmation.ask(&format!("Erase the records of the request {id} in all regions"))?;
-            (id, plain(SubjectStep::Erase))
+            confirmation.confirm_irreversible(&format!("Erase the records of the request {id} in all regions"))?;
+            (id, new_act(SubjectStep::Erase))
         }
         Command::Close { id, answer, unerased } => {
-            (id, SubjectStepInput { text: Some(answer), unerased, ..plain(SubjectStep::Close) })
+            (id, SubjectStepInput { text: Some(answer), unerased, ..new_act(SubjectStep::Close) })
         }
     };
-    let (response, request) = match send(client, &id, &act).await {
+    let (response, request) = match send_until_searched(client, &id, &act).await {
         Err(error)
             if act.dry_run
                 && !act.values.is_empty()
-                && matches!(kind(&error), Some(Kind::Forbidden | Kind::NotFound | Kind::Conflict)) =>
+                && matches!(error_kind(&error), Some(Kind::Forbidden | Kind::NotFound | Kind::Conflict)) =>
         {
             eprintln!("holdfast: {error:#}; so this reads only the present records that you may read");
             return super::scan::run(remote, client, &act.values).await;
         }
-        sent => sent?,
+        result => result?,
     };
     if act.step == SubjectStep::Export {
         println!("{:#}", response.0["exported"]);
-        eprintln!("{}", show::lines(request.steps.last()));
+        eprintln!("{}", show::join_lines(request.steps.last()));
         return Ok(());
     }
     let search = request.search.clone().unwrap_or_default();
     if act.dry_run {
-        let mut keys = Keys::new();
-        for one in search.matches.iter().filter(|one| one.state != MatchState::Removed) {
-            keys.entry(one.table.clone()).or_default().extend(one.key.clone());
+        let mut keys = KeysByTable::new();
+        for hit in search.matches.iter().filter(|hit| hit.state != MatchState::Removed) {
+            keys.entry(hit.table.clone()).or_default().extend(hit.key.clone());
         }
-        remote.print(&Response(serde_json::json!(keys)), |_: Value| matches(&id, &search))?;
+        remote.print(&Response(serde_json::json!(keys)), |_: Value| format_matches(&id, &search))?;
     } else {
-        let found = request.search.as_ref().map(|search| matches(&id, search) + "\n\n").unwrap_or_default();
-        remote.print(&response, |request| found + &list(&[request]))?;
+        let matches_text =
+            request.search.as_ref().map(|search| format_matches(&id, search) + "\n\n").unwrap_or_default();
+        remote.print(&response, |request| matches_text + &format_list(&[request]))?;
     }
     if act.step == SubjectStep::Erase {
         eprintln!("`holdfast erasures list` shows its progress, and is the certificate.");
@@ -173,13 +176,13 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     Ok(())
 }
 
-fn plain(step: SubjectStep) -> SubjectStepInput {
+fn new_act(step: SubjectStep) -> SubjectStepInput {
     let (records, subjects, values, matches) = Default::default();
     SubjectStepInput { step, records, subjects, values, matches, dry_run: false, unerased: false, text: None }
 }
 
-fn about(step: SubjectStep, names: Vec<String>) -> SubjectStepInput {
-    let mut act = plain(step);
+fn act_on_records(step: SubjectStep, names: Vec<String>) -> SubjectStepInput {
+    let mut act = new_act(step);
     for name in names {
         match name.split_once('/') {
             Some((table, key)) => act.records.entry(table.into()).or_default().insert(key.into()),
@@ -190,7 +193,7 @@ fn about(step: SubjectStep, names: Vec<String>) -> SubjectStepInput {
 }
 
 /// Sends a step until its search has ended.
-async fn send(client: &Client, id: &str, act: &SubjectStepInput) -> Result<(Response, SubjectRequest)> {
+async fn send_until_searched(client: &Client, id: &str, act: &SubjectStepInput) -> Result<(Response, SubjectRequest)> {
     let mut is_first = true;
     loop {
         let response = client.post(&format!("{PATH}/{}", encode(id)), act).await?;
@@ -204,9 +207,9 @@ async fn send(client: &Client, id: &str, act: &SubjectStepInput) -> Result<(Resp
     }
 }
 
-fn matches(id: &str, search: &SubjectSearch) -> String {
-    let row = |one: &SubjectMatch| {
-        let reason = match one.reason {
+fn format_matches(id: &str, search: &SubjectSearch) -> String {
+    let row = |item: &SubjectMatch| {
+        let reason = match item.reason {
             MatchReason::Value => "has the value",
             MatchReason::Referenced => "a match refers to it",
             MatchReason::Reference => "refers to a match",
@@ -214,7 +217,7 @@ fn matches(id: &str, search: &SubjectSearch) -> String {
             MatchReason::Copy => "copy of a match",
             MatchReason::Named => "added",
         };
-        let place = match one.place {
+        let location = match item.place {
             MatchPlace::Record => "present value",
             MatchPlace::Version => "earlier version",
             MatchPlace::Conflict => "conflict",
@@ -222,16 +225,18 @@ fn matches(id: &str, search: &SubjectSearch) -> String {
         };
         let record = format!(
             "{}/{}{}",
-            one.table,
-            one.key.as_deref().unwrap_or("(hidden)"),
-            show::when(one.dropped, " (dropped)")
+            item.table,
+            item.key.as_deref().unwrap_or("(hidden)"),
+            show::text_if(item.dropped, " (dropped)")
         );
-        cells![one.id, record, one.field, reason, place, one.state]
+        cells![item.id, record, item.field, reason, location, item.state]
     };
     let header = ["match", "record", "field", "why", "in", "state"];
     let mut lines = vec![show::table_or("No record or recording matches.", header, search.matches.iter().map(row))];
-    lines.extend(search.remains.iter().map(|one| format!("Also found, and not erased: {}", show::remains(one))));
-    if search.matches.iter().any(|one| one.state == MatchState::Undecided) {
+    lines.extend(
+        search.remains.iter().map(|item| format!("Also found, and not erased: {}", show::format_remains(item))),
+    );
+    if search.matches.iter().any(|item| item.state == MatchState::Undecided) {
         lines.push(format!(
             "Undecided matches may be somebody else's: run `holdfast subjects add {id} MATCH…`, or `remove`."
         ));
@@ -239,10 +244,20 @@ fn matches(id: &str, search: &SubjectSearch) -> String {
     lines.join("\n")
 }
 
-fn list(requests: &[SubjectRequest]) -> String {
-    let row = |one: &SubjectRequest| {
-        let state = one.closed_ms.map_or_else(|| left(one.due_ms, show::now_ms()), |ms| format!("closed {}", time(ms)));
-        cells![one.id, one.right, one.owner, time(one.due_ms), state, one.restricted, one.steps.join("; ")]
+fn format_list(requests: &[SubjectRequest]) -> String {
+    let row = |request: &SubjectRequest| {
+        let state = request
+            .closed_ms
+            .map_or_else(|| time_left(request.due_ms, show::now_ms()), |ms| format!("closed {}", format_time(ms)));
+        cells![
+            request.id,
+            request.right,
+            request.owner,
+            format_time(request.due_ms),
+            state,
+            request.restricted,
+            request.steps.join("; ")
+        ]
     };
     let header = ["request", "right", "owner", "deadline", "", "restricted", "steps"];
     show::table_or("No requests.", header, requests.iter().map(row))

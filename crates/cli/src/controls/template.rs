@@ -31,25 +31,25 @@ const FILES: [(&str, &str); 12] = files![
 const DATES: [(&str, u64); 3] = [("2000-01-01", 0), ("2000-01-31", 30), ("2000-12-31", 1_000)];
 
 #[derive(Args)]
-pub struct Template {
+pub struct TemplateArgs {
     /// The folder. No file in it is replaced.
     folder: PathBuf,
 }
 
-pub fn run(Template { folder }: &Template) -> Result<()> {
+pub fn run(TemplateArgs { folder }: &TemplateArgs) -> Result<()> {
     let existing = Vec::from_iter(FILES.into_iter().map(|(name, _)| name).filter(|name| folder.join(name).exists()));
     ensure!(existing.is_empty(), "{} already has {}: name another folder", folder.display(), existing.join(", "));
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     for (name, _) in FILES {
-        std::fs::write(folder.join(name), text(name)).with_context(|| folder.join(name).display().to_string())?;
+        std::fs::write(folder.join(name), file_text(name)).with_context(|| folder.join(name).display().to_string())?;
     }
     println!("{} has the files of a sample company. Edit them, and follow `holdfast controls next`.", folder.display());
     Ok(())
 }
 
 /// Returns the text of one of the files.
-pub fn text(name: &str) -> String {
-    let text = FILES.into_iter().find(|(known, _)| *known == name).map_or("", |(_, text)| text);
+pub fn file_text(name: &str) -> String {
+    let text = FILES.into_iter().find(|(file_name, _)| *file_name == name).map_or("", |(_, text)| text);
     DATES
         .iter()
         .fold(text.to_owned(), |text, (date, days)| text.replace(date, &dates::format_day(now_ms() + days * DAY_MS)))

@@ -1,7 +1,7 @@
 //! `holdfast buckets`: the buckets of recordings, and their settings.
 
 use crate::connection::Remote;
-use crate::terminal::show::{self, cells, text, time, word};
+use crate::terminal::show::{self, cells, format_time, parse_enum, to_text};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
@@ -23,12 +23,12 @@ pub enum Command {
     /// Create a bucket.
     Create {
         #[command(flatten)]
-        settings: Settings,
+        settings: BucketArgs,
     },
     /// Change the settings of a bucket. Either all changes are made, or none.
     Change {
         #[command(flatten)]
-        settings: Settings,
+        settings: BucketArgs,
         /// Give new versions no retention any more.
         #[arg(long, conflicts_with = "to_default_retention")]
         no_default_retention: bool,
@@ -45,18 +45,18 @@ pub enum Command {
 }
 
 #[derive(Args)]
-pub struct Settings {
+pub struct BucketArgs {
     /// The bucket.
     #[arg(value_name = "TENANT/BUCKET")]
     bucket: BucketName,
     /// Whether earlier versions are kept: off, enabled or suspended. It cannot return to off.
-    #[arg(long, value_name = "STATE", value_parser = word::<BucketVersioning>)]
+    #[arg(long, value_name = "STATE", value_parser = parse_enum::<BucketVersioning>)]
     versioning: Option<BucketVersioning>,
     /// Allow retentions and legal holds of versions. It enables versioning, and cannot be turned off.
     #[arg(long)]
     object_lock: bool,
     /// The lock of new versions, such as governance:90d. Nobody can shorten one of the mode compliance.
-    #[arg(long, value_name = "MODE:DAYS", value_parser = retention)]
+    #[arg(long, value_name = "MODE:DAYS", value_parser = parse_retention)]
     default_retention: Option<BucketRetention>,
     /// The number of other regions that must have an upload before it is acknowledged.
     #[arg(long, value_name = "NUMBER")]
@@ -88,10 +88,10 @@ impl FromStr for BucketName {
 
     fn from_str(text: &str) -> Result<Self> {
         let parts = text.split_once('/').filter(|(tenant, bucket)| {
-            model::schema::check_name(tenant).is_ok() && !bucket.contains(|one: char| one == '/' || one.is_uppercase())
+            model::schema::check_name(tenant).is_ok() && !bucket.contains(|c: char| c == '/' || c.is_uppercase())
         });
         let Some((tenant, bucket)) = parts else {
-            bail!("'{text}' is not TENANT/BUCKET, such as acme/recordings: {}", super::name::slip(text))
+            bail!("'{text}' is not TENANT/BUCKET, such as acme/recordings: {}", super::name::diagnose_name(text))
         };
         model::bucket::check_name(bucket).map_err(anyhow::Error::msg)?;
         Ok(Self { tenant: tenant.into(), bucket: bucket.into() })
@@ -105,11 +105,11 @@ impl fmt::Display for BucketName {
 }
 
 /// Parses `governance:90d`. It takes no other unit: `6m`, meant as months, must not end a retention early.
-fn retention(text: &str) -> Result<BucketRetention> {
+fn parse_retention(text: &str) -> Result<BucketRetention> {
     let parts =
         text.split_once(':').and_then(|(mode, days)| Some((mode, days.strip_suffix('d')?.parse::<u32>().ok()?)));
     let (mode, days) = parts.context("expected a mode and days, such as governance:90d")?;
-    Ok(BucketRetention { mode: word(mode)?, days })
+    Ok(BucketRetention { mode: parse_enum(mode)?, days })
 }
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
@@ -118,12 +118,12 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::List { tenant } => {
             let tenant = if tenant.is_some() { tenant } else { client.me().await?.user.tenant };
             let tenant = tenant.context("your account belongs to no tenant: name one")?;
-            let found = client.get(&format!("/v1/tenants/{}/buckets", encode(&tenant))).await?;
-            return remote.print(&found, |found: BucketList| {
+            let listing = client.get(&format!("/v1/tenants/{}/buckets", encode(&tenant))).await?;
+            return remote.print(&listing, |listing: BucketList| {
                 let note = "\nThe periods after which recordings expire are in `holdfast retention show`.";
-                describe(&tenant, &found.buckets)
-                    + show::when(!found.buckets.is_empty(), note)
-                    + &found
+                describe(&tenant, &listing.buckets)
+                    + show::text_if(!listing.buckets.is_empty(), note)
+                    + &listing
                         .stored_bytes
                         .map(|bytes| format!("\n{bytes} bytes count towards the quota."))
                         .unwrap_or_default()
@@ -131,7 +131,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Create {
             settings:
-                Settings { bucket, versioning, object_lock, default_retention, remote_copies, longest_lock, move_out },
+                BucketArgs { bucket, versioning, object_lock, default_retention, remote_copies, longest_lock, move_out },
         } => {
             let name = bucket.bucket.clone();
             let remote_copies = remote_copies.unwrap_or(0);
@@ -168,29 +168,30 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             return remote.print(&deleted, |()| format!("{bucket} is deleted."));
         }
     };
-    remote.print(&response, |one: BucketView| describe(&bucket.tenant, &[one]))
+    remote.print(&response, |view: BucketView| describe(&bucket.tenant, &[view]))
 }
 
 fn describe(tenant: &str, buckets: &[BucketView]) -> String {
-    let row = |one: &BucketView| {
-        let retention = one.default_retention.map(|retention| format!("{}:{}d", text(&retention.mode), retention.days));
-        let name = format!("{tenant}/{}", one.name);
+    let row = |bucket: &BucketView| {
+        let retention =
+            bucket.default_retention.map(|retention| format!("{}:{}d", to_text(&retention.mode), retention.days));
+        let name = format!("{tenant}/{}", bucket.name);
         cells![
             name,
-            one.versioning,
-            one.object_lock,
+            bucket.versioning,
+            bucket.object_lock,
             retention,
-            one.remote_copies,
-            time(one.created_ms),
-            one.longest_lock_days.map(|days| format!("{days}d"))
+            bucket.remote_copies,
+            format_time(bucket.created_ms),
+            bucket.longest_lock_days.map(|days| format!("{days}d"))
         ]
     };
     let header = ["bucket", "versioning", "object lock", "default lock", "remote copies", "created", "longest lock"];
-    let rules = buckets.iter().flat_map(|one| one.lifecycle.iter().map(move |rule| (&one.name, rule)));
+    let rules = buckets.iter().flat_map(|bucket| bucket.lifecycle.iter().map(move |rule| (&bucket.name, rule)));
     let rules = rules
         .filter(|(_, rule)| !rule.disabled)
         .map(|(name, rule)| cells![name, rule.prefix, rule.expire_days, rule.noncurrent_days, rule.abort_days]);
-    let moved = buckets.iter().filter_map(|one| Some(cells![one.name, format!("{}d", one.move_out_days?)]));
+    let moved = buckets.iter().filter_map(|bucket| Some(cells![bucket.name, format!("{}d", bucket.move_out_days?)]));
     show::table_or("No buckets.", header, buckets.iter().map(row))
         + &show::section("Lifecycle rules, in days", ["bucket", "prefix", "expire", "noncurrent", "abort"], rules)
         + &show::section("Object storage", ["bucket", "moves out after"], moved)
@@ -202,10 +203,13 @@ mod tests {
     use recordings::types::RetentionMode;
 
     #[test]
-    fn a_default_retention_has_a_mode_and_whole_days() {
-        assert_eq!(retention("compliance:90d").unwrap(), BucketRetention { mode: RetentionMode::Compliance, days: 90 });
-        for wrong in ["90d", "compliance:90", "compliance:6m", "strict:90d", "governance:d"] {
-            assert!(retention(wrong).is_err(), "{wrong}");
+    fn default_retention_needs_mode_and_days() {
+        assert_eq!(
+            parse_retention("compliance:90d").unwrap(),
+            BucketRetention { mode: RetentionMode::Compliance, days: 90 }
+        );
+        for invalid in ["90d", "compliance:90", "compliance:6m", "strict:90d", "governance:d"] {
+            assert!(parse_retention(invalid).is_err(), "{invalid}");
         }
     }
 }

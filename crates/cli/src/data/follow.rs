@@ -1,7 +1,7 @@
 //! `holdfast records follow`: prints the changes of a table as they happen.
 
 use super::name::TableName;
-use crate::connection::{Client, query};
+use crate::connection::{Client, with_query};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use holdfast_client::Request;
@@ -9,10 +9,10 @@ use serde_json::Value;
 use std::io::Write as _;
 
 /// The time for which a node waits for changes, in seconds. It is shorter than the client's limit for one attempt.
-const WAIT_S: u64 = 5;
+const WAIT_SECONDS: u64 = 5;
 
 #[derive(Args)]
-pub struct Follow {
+pub struct FollowArgs {
     /// The table.
     #[arg(value_name = "TENANT/TABLE")]
     table: TableName,
@@ -29,24 +29,24 @@ pub struct Follow {
     live: Option<bool>,
 }
 
-impl Follow {
+impl FollowArgs {
     /// Prints one line of JSON for each change, until the process is interrupted or its output is closed.
     pub async fn run(self, client: &Client) -> Result<()> {
         let parameters = [
-            ("wait", Some(WAIT_S.to_string())),
+            ("wait", Some(WAIT_SECONDS.to_string())),
             ("filter", self.filter),
             ("images", self.images.then(|| "true".into())),
             ("restrictions", self.restrictions.then(|| "true".into())),
             ("live", self.live.map(|live| live.to_string())),
         ];
-        let path = query(&format!("{}/changes", self.table.path()), parameters);
+        let path = with_query(&format!("{}/changes", self.table.path()), parameters);
         let mut position = None::<String>;
         let mut was_stale = false;
         loop {
             let request =
-                position.iter().fold(Request::get(&path), |request, at| request.header("holdfast-session", at));
-            let answer = client.exchange(&path, request).await?;
-            let page = answer.json::<Value>()?;
+                position.iter().fold(Request::get(&path), |request, token| request.header("holdfast-session", token));
+            let response = client.exchange(&path, request).await?;
+            let page = response.json::<Value>()?;
             if page["stale"] == true && !was_stale {
                 eprintln!("warning: a copy of these records may be wrong from here on: list them again");
             }
@@ -57,7 +57,7 @@ impl Follow {
                     written => written?,
                 }
             }
-            position = Some(answer.header("holdfast-session").context("the response has no position")?.to_owned());
+            position = Some(response.header("holdfast-session").context("the response has no position")?.to_owned());
         }
     }
 }

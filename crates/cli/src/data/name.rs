@@ -28,13 +28,13 @@ impl FromStr for TableName {
             {
                 Ok(Self { tenant: tenant.into(), table: table.into() })
             }
-            _ => anyhow::bail!("'{text}' is not TENANT/TABLE, such as acme/contacts: {}", slip(text)),
+            _ => anyhow::bail!("'{text}' is not TENANT/TABLE, such as acme/contacts: {}", diagnose_name(text)),
         }
     }
 }
 
 /// Explains why a text is not a valid `TENANT/TABLE` or `TENANT/BUCKET`.
-pub(super) fn slip(text: &str) -> String {
+pub(super) fn diagnose_name(text: &str) -> String {
     match text.matches('/').count() {
         _ if text.contains("://") => "write the tenant in place of the scheme".into(),
         0 => "the tenant and its slash are missing".into(),

@@ -3,11 +3,11 @@
 mod listens;
 pub(super) mod search;
 
-use self::search::Search;
+use self::search::RecordingSearch;
 use super::buckets::BucketName;
-use crate::connection::{Client, Remote, Response, query};
+use crate::connection::{Client, Remote, Response, with_query};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, list, parse_time, text, time, when, word};
+use crate::terminal::show::{self, cells, comma_list, format_time, parse_enum, parse_time, text_if, to_text};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use recordings::types::{
@@ -44,7 +44,7 @@ pub enum Command {
         limit: usize,
     },
     /// Show the metadata and the lock of a recording.
-    Show(One),
+    Show(RecordingArgs),
     /// List who has listened to any version of a recording, in all regions.
     Listens {
         /// The bucket.
@@ -59,17 +59,17 @@ pub enum Command {
     /// Add people to the metadata `subject` of a recording, by which erasures find it. Its age stays.
     AddSubject {
         #[command(flatten)]
-        one: One,
+        target: RecordingArgs,
         /// The people, such as the key of a customer.
         #[arg(value_name = "PERSON", required = true)]
         subjects: Vec<String>,
     },
     /// Place a recording under a legal hold: it cannot be purged.
-    Hold(One),
+    Hold(RecordingArgs),
     /// Release the legal hold of a recording. It needs the role custodian.
-    Release(One),
+    Release(RecordingArgs),
     /// Set the time until which a recording cannot be purged.
-    Retain(Retain),
+    Retain(RetainArgs),
     /// Give a tenant's recordings a new key. It rewrites no file, and needs all regions.
     RotateKey {
         /// The tenant.
@@ -78,7 +78,7 @@ pub enum Command {
 }
 
 #[derive(Args)]
-pub struct One {
+pub struct RecordingArgs {
     /// The bucket.
     #[arg(value_name = "TENANT/BUCKET")]
     bucket: BucketName,
@@ -90,14 +90,14 @@ pub struct One {
 }
 
 #[derive(Args)]
-pub struct Retain {
+pub struct RetainArgs {
     #[command(flatten)]
-    one: One,
+    target: RecordingArgs,
     /// The end of the retention, such as 2031-12-31T00:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "mode", required_unless_present = "remove")]
     until: Option<u64>,
     /// The mode: governance, which a custodian can shorten, or compliance, which nobody can.
-    #[arg(long, value_parser = word::<RetentionMode>, requires = "until")]
+    #[arg(long, value_parser = parse_enum::<RetentionMode>, requires = "until")]
     mode: Option<RetentionMode>,
     /// Remove the retention.
     #[arg(long, conflicts_with_all = ["until", "mode"])]
@@ -109,16 +109,22 @@ pub struct Retain {
     confirmation: Confirmation,
 }
 
-impl One {
+impl RecordingArgs {
     /// Returns the path of the recording in the API, with `suffix` for a sub-resource.
-    fn path(&self, below: &str) -> String {
+    fn path(&self, suffix: &str) -> String {
         let parameters = [("name", Some(self.name.clone())), ("version", self.version_id.clone())];
-        query(&format!("{}/recording{below}", self.bucket.path()), parameters)
+        with_query(&format!("{}/recording{suffix}", self.bucket.path()), parameters)
     }
 
-    async fn lock(&self, remote: &Remote, client: &Client, change: RecordingLockChange, state: &str) -> Result<()> {
+    async fn change_lock(
+        &self,
+        remote: &Remote,
+        client: &Client,
+        change: RecordingLockChange,
+        state: &str,
+    ) -> Result<()> {
         let changed = client.put(&self.path("/lock"), &change).await?;
-        remote.print(&changed, |()| show::plain(&format!("{} {state}.", self.name)))
+        remote.print(&changed, |()| show::sanitise(&format!("{} {state}.", self.name)))
     }
 }
 
@@ -127,24 +133,31 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let hold = |is_held: bool| RecordingLockChange { hold: Some(is_held), ..RecordingLockChange::default() };
     if let Command::List { prefix, id, .. } = &command {
         super::name::warn_of_pattern(prefix.as_deref());
-        let is_id = id.as_deref().is_none_or(|id| recordings::Id::parse(id).is_some());
-        anyhow::ensure!(is_id, "--id is the whole id of a version, of 32 hexadecimal digits; --prefix finds a name");
+        let is_valid_id = id.as_deref().is_none_or(|id| recordings::Id::parse(id).is_some());
+        anyhow::ensure!(
+            is_valid_id,
+            "--id is the whole id of a version, of 32 hexadecimal digits; --prefix finds a name"
+        );
     }
     match command {
         Command::List { bucket, prefix, versions, subject: None, id: None, limit } => {
             let parameters = [("prefix", prefix), ("versions", Some(versions.to_string()))];
-            let path = query(&format!("{}/recordings", bucket.path()), parameters);
-            remote.print(&client.pages(&path, limit, |page: RecordingList| page.next).await?, recordings)
+            let path = with_query(&format!("{}/recordings", bucket.path()), parameters);
+            remote.print(&client.get_pages(&path, limit, |page: RecordingList| page.next).await?, format_list)
         }
         Command::List { bucket, prefix, versions, subject, id, limit } => {
             let versions = versions || id.is_some();
-            let subjects = subject.iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_owned()).collect();
-            let search = Search { prefix, versions, subjects, id, limit };
-            let mut found = RecordingList { recordings: Vec::new(), prefixes: Vec::new(), next: None };
-            if search.run(&client, &bucket, &mut found.recordings).await? {
+            let subjects = subject
+                .iter()
+                .flat_map(|names| names.split(','))
+                .map(|recording| recording.trim().to_owned())
+                .collect();
+            let search = RecordingSearch { prefix, versions, subjects, id, limit };
+            let mut listing = RecordingList { recordings: Vec::new(), prefixes: Vec::new(), next: None };
+            if search.run(&client, &bucket, &mut listing.recordings).await? {
                 eprintln!("More than {limit} match: raise --limit.");
             }
-            remote.print(&Response(json!(found)), recordings)
+            remote.print(&Response(json!(listing)), format_list)
         }
         Command::RotateKey { tenant } => {
             let path = format!("/v1/tenants/{}/recording-key", holdfast_client::encode(&tenant));
@@ -156,35 +169,44 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 format!("The recordings of {tenant} have a new key.")
             })
         }
-        Command::Show(one) => remote.print(&client.get(&one.path("")).await?, describe),
+        Command::Show(recording) => remote.print(&client.get(&recording.path("")).await?, describe),
         Command::Listens { bucket, name, version_id } => {
             listens::run(remote, &client, &bucket, &name, version_id).await
         }
-        Command::AddSubject { one, subjects } => {
-            let added = client.post(&one.path("/subjects"), &json!({"subjects": subjects})).await?;
-            remote.print(&added, |()| show::plain(&format!("{} is of {}.", one.name, subjects.join(", "))))
+        Command::AddSubject { target: recording, subjects } => {
+            let added = client.post(&recording.path("/subjects"), &json!({"subjects": subjects})).await?;
+            remote.print(&added, |()| show::sanitise(&format!("{} is of {}.", recording.name, subjects.join(", "))))
         }
-        Command::Hold(one) => one.lock(remote, &client, hold(true), "is under a legal hold").await,
-        Command::Release(one) => one.lock(remote, &client, hold(false), "has no legal hold of its own").await,
-        Command::Retain(Retain { one, until, mode, remove, bypass, confirmation }) => {
+        Command::Hold(recording) => recording.change_lock(remote, &client, hold(true), "is under a legal hold").await,
+        Command::Release(recording) => {
+            recording.change_lock(remote, &client, hold(false), "has no legal hold of its own").await
+        }
+        Command::Retain(RetainArgs { target: recording, until, mode, remove, bypass, confirmation }) => {
             if mode == Some(RetentionMode::Compliance) {
-                confirmation.ask(&format!("Let nobody purge {} until {}", one.name, time(until)))?;
+                confirmation.confirm_irreversible(&format!(
+                    "Let nobody purge {} until {}",
+                    recording.name,
+                    format_time(until)
+                ))?;
             }
             let retention = mode.zip(until).map(|(mode, until_ms)| RecordingRetention { mode, until_ms });
             let change = RecordingLockChange { hold: None, retention, remove_retention: remove, bypass };
-            let state = if remove { "has no retention".to_owned() } else { format!("is kept until {}", time(until)) };
-            one.lock(remote, &client, change, &state).await
+            let state =
+                if remove { "has no retention".to_owned() } else { format!("is kept until {}", format_time(until)) };
+            recording.change_lock(remote, &client, change, &state).await
         }
     }
 }
 
-pub(super) fn lock(lock: RecordingLock) -> String {
-    let retention = lock.retention.map(|one| format!("{} until {}", text(&one.mode), time(one.until_ms)));
-    list(lock.hold.then(|| "legal hold".to_owned()).into_iter().chain(retention))
+pub(super) fn format_lock(lock: RecordingLock) -> String {
+    let retention = lock
+        .retention
+        .map(|retention| format!("{} until {}", to_text(&retention.mode), format_time(retention.until_ms)));
+    comma_list(lock.hold.then(|| "legal hold".to_owned()).into_iter().chain(retention))
 }
 
-pub(super) fn state(one: &RecordingView) -> &'static str {
-    match one {
+pub(super) fn version_state(recording: &RecordingView) -> &'static str {
+    match recording {
         RecordingView { marker: true, .. } => "delete marker",
         RecordingView { replaced: true, .. } => "replaced",
         RecordingView { latest: true, .. } => "current",
@@ -192,25 +214,37 @@ pub(super) fn state(one: &RecordingView) -> &'static str {
     }
 }
 
-fn recordings(found: RecordingList) -> String {
-    let row =
-        |one: &RecordingView| cells![one.name, one.size, time(one.created_ms), one.id, state(one), lock(one.lock)];
+fn format_list(listing: RecordingList) -> String {
+    let row = |recording: &RecordingView| {
+        cells![
+            recording.name,
+            recording.size,
+            format_time(recording.created_ms),
+            recording.id,
+            version_state(recording),
+            format_lock(recording.lock)
+        ]
+    };
     let header = ["name", "bytes", "uploaded", "version", "state", "lock"];
-    let more = when(found.next.is_some(), "\nThere are more: raise --limit, or narrow the list with --prefix.");
-    show::table_or("No recordings.", header, found.recordings.iter().map(row)) + more
+    let more = text_if(listing.next.is_some(), "\nThere are more: raise --limit, or narrow the list with --prefix.");
+    show::table_or("No recordings.", header, listing.recordings.iter().map(row)) + more
 }
 
-fn describe(one: RecordingView) -> String {
+fn describe(recording: RecordingView) -> String {
     let facts = [
-        cells!["version", one.id],
-        cells!["state", state(&one)],
-        cells!["bytes", one.size],
-        cells!["type", one.content_type],
-        cells!["ETag", one.etag],
-        cells!["uploaded", format!("{} in {}", time(one.created_ms), one.region)],
-        cells!["lock", lock(one.lock)],
+        cells!["version", recording.id],
+        cells!["state", version_state(&recording)],
+        cells!["bytes", recording.size],
+        cells!["type", recording.content_type],
+        cells!["ETag", recording.etag],
+        cells!["uploaded", format!("{} in {}", format_time(recording.created_ms), recording.region)],
+        cells!["lock", format_lock(recording.lock)],
     ];
-    show::table(["name", &show::plain(&one.name)], facts)
-        + &show::section("Metadata", ["name", "value"], one.metadata.iter().map(|(name, value)| cells![name, value]))
-        + &show::section("Tags", ["key", "value"], one.tags.iter().map(|(key, value)| cells![key, value]))
+    show::table(["name", &show::sanitise(&recording.name)], facts)
+        + &show::section(
+            "Metadata",
+            ["name", "value"],
+            recording.metadata.iter().map(|(name, value)| cells![name, value]),
+        )
+        + &show::section("Tags", ["key", "value"], recording.tags.iter().map(|(key, value)| cells![key, value]))
 }

@@ -3,7 +3,7 @@
 use super::name::TableName;
 use crate::connection::Remote;
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, pair, parse_span, span};
+use crate::terminal::show::{self, cells, parse_pair, parse_span, span};
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use model::duration::DAY_MS;
@@ -47,8 +47,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let changes = match command {
         Command::Show => return remote.print(&remote.connect().await?.get(PATH).await?, describe),
         Command::Change { periods, confirmation } => {
-            let changes = changes(&periods)?;
-            confirmation.ask(&format!("Set {}, and purge the data that expires", periods.join(" ")))?;
+            let changes = parse_changes(&periods)?;
+            confirmation
+                .confirm_irreversible(&format!("Set {}, and purge the data that expires", periods.join(" ")))?;
             changes
         }
         Command::Hold { tenant, reason } => hold(tenant, Some(reason)),
@@ -58,11 +59,11 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 }
 
 /// Parses periods such as `changes=2d` and `acme/calls=365d`.
-fn changes(periods: &[String]) -> Result<RetentionChanges> {
+fn parse_changes(periods: &[String]) -> Result<RetentionChanges> {
     let mut changes = RetentionChanges::default();
     show::warn_of_repeated(periods.iter().filter_map(|period| period.split('=').next()));
     for period in periods {
-        let (name, period) = pair(period).with_context(|| period.clone())?;
+        let (name, period) = parse_pair(period).with_context(|| period.clone())?;
         if !name.contains('/') {
             changes.logs.insert(name, parse_span(&period)? / 1_000);
             continue;
@@ -81,23 +82,23 @@ fn changes(periods: &[String]) -> Result<RetentionChanges> {
     Ok(changes)
 }
 
-fn describe(found: RetentionView) -> String {
+fn describe(view: RetentionView) -> String {
     let period = |seconds: u64| span(seconds.saturating_mul(1_000));
-    let log = |one: &LogRetention| {
-        cells![one.name, period(one.seconds), period(one.default_seconds), period(one.least_seconds)]
+    let log = |item: &LogRetention| {
+        cells![item.name, period(item.seconds), period(item.default_seconds), period(item.least_seconds)]
     };
-    let table = |one: &TableRetention| {
+    let table = |item: &TableRetention| {
         [
-            format!("{}/{}", one.tenant, one.table),
-            one.seconds.map_or_else(|| format!("{}d", one.days.unwrap_or(0)), period),
+            format!("{}/{}", item.tenant, item.table),
+            item.seconds.map_or_else(|| format!("{}d", item.days.unwrap_or(0)), period),
         ]
     };
-    show::table(["data", "kept for", "default", "minimum"], found.logs.iter().map(log))
-        + &show::section("Tables", ["table", "records expire after"], found.tables.iter().map(table))
+    show::table(["data", "kept for", "default", "minimum"], view.logs.iter().map(log))
+        + &show::section("Tables", ["table", "records expire after"], view.tables.iter().map(table))
         + &show::section(
             "Legal holds",
             ["tenant", "reason"],
-            found.holds.iter().map(|one| cells![one.tenant, one.reason]),
+            view.holds.iter().map(|item| cells![item.tenant, item.reason]),
         )
 }
 
@@ -107,9 +108,9 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn tables_keep_records_for_whole_days_or_seconds() {
-        let read = |periods: &str| changes(&periods.split(' ').map(str::to_owned).collect::<Vec<_>>());
-        let expect = json!({
+    fn table_periods_take_whole_days_or_seconds() {
+        let parse = |periods: &str| parse_changes(&periods.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        let expected = json!({
             "logs": {"changes": 129_600, "events": 864_000},
             "tables": [
                 {"tenant": "acme", "table": "calls", "days": 365},
@@ -117,12 +118,12 @@ mod tests {
             ],
             "holds": [],
         });
-        assert_eq!(json!(read("changes=36h events=10d acme/calls=365d acme/notes=ever").unwrap()), expect);
-        assert_eq!(read("acme/calls=5s").unwrap().tables[0].seconds, Some(5));
-        for wrong in
+        assert_eq!(json!(parse("changes=36h events=10d acme/calls=365d acme/notes=ever").unwrap()), expected);
+        assert_eq!(parse("acme/calls=5s").unwrap().tables[0].seconds, Some(5));
+        for invalid in
             ["changes", "changes=", "changes=x", "acme/calls=36h", "acme/calls=12m", "acme/=1d", "changes=ever"]
         {
-            assert!(read(wrong).is_err(), "{wrong}");
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `holdfast sql`: runs a query over the tables of a tenant.
 
 use crate::connection::Remote;
-use crate::terminal::show::{frame, plain, text};
+use crate::terminal::show::{empty_table, sanitise, to_text};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use holdfast_client::{Method, Request, encode};
@@ -15,7 +15,7 @@ use store::types::{SqlQuery, SqlResult};
     holdfast sql acme 'SELECT city, count(*) FROM contacts GROUP BY city'\n  \
     holdfast sql acme 'SELECT name FROM contacts WHERE city = $1' --parameter Basel\n  \
     holdfast sql acme --zone Europe/Berlin - < yesterday.sql")]
-pub struct Sql {
+pub struct SqlArgs {
     /// The tenant.
     tenant: String,
     /// One SELECT. - is standard input.
@@ -36,9 +36,9 @@ pub struct Sql {
     remote: Remote,
 }
 
-pub async fn run(Sql { tenant, query, parameters, zone, dialect, recipient, remote }: Sql) -> Result<()> {
+pub async fn run(SqlArgs { tenant, query, parameters, zone, dialect, recipient, remote }: SqlArgs) -> Result<()> {
     let sql = if query == "-" { std::io::read_to_string(std::io::stdin()).context("standard input")? } else { query };
-    let shown_zone = zone.as_deref().and_then(|name| TimeZone::get(name).ok());
+    let display_zone = zone.as_deref().and_then(|name| TimeZone::get(name).ok());
     let parameters = parameters.into_iter().map(Into::into).collect();
     let body = SqlQuery { sql, parameters, time_zone: zone, dialect, timeout_ms: None };
     let path = format!("/v1/tenants/{}/sql?values={}", encode(&tenant), if remote.json { "number" } else { "text" });
@@ -47,13 +47,13 @@ pub async fn run(Sql { tenant, query, parameters, zone, dialect, recipient, remo
     };
     let response = remote.connect().await?.send(Method::POST, &path, prepare).await?;
     remote.print(&response, |result: SqlResult| {
-        let names: Vec<String> = result.columns.iter().map(|column| plain(&column.name)).collect();
-        let mut table = frame(names.iter().map(String::as_str));
+        let names: Vec<String> = result.columns.iter().map(|column| sanitise(&column.name)).collect();
+        let mut table = empty_table(names.iter().map(String::as_str));
         for row in &result.rows {
             table.add_row(row.iter().zip(&result.columns).map(|(value, column)| {
-                let cell = plain(&text(value));
-                let zone = shown_zone.as_ref().filter(|_| column.kind == "time");
-                zone.and_then(|zone| in_zone(&cell, zone)).unwrap_or(cell)
+                let cell = sanitise(&to_text(value));
+                let zone = display_zone.as_ref().filter(|_| column.kind == "time");
+                zone.and_then(|zone| format_in_zone(&cell, zone)).unwrap_or(cell)
             }));
         }
         if result.truncated {
@@ -64,7 +64,7 @@ pub async fn run(Sql { tenant, query, parameters, zone, dialect, recipient, remo
 }
 
 /// Writes a time of RFC 3339 with the offset that a zone has then.
-fn in_zone(time: &str, zone: &TimeZone) -> Option<String> {
+fn format_in_zone(time: &str, zone: &TimeZone) -> Option<String> {
     let time: Timestamp = time.parse().ok()?;
     Some(format!("{:.3}", time.display_with_offset(zone.to_offset(time))))
 }

@@ -1,9 +1,9 @@
 //! `holdfast tables`: tables, their fields and their indexes.
 
 use super::name::TableName;
-use crate::connection::{Client, Remote, Response, query};
+use crate::connection::{Client, Remote, Response, with_query};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, list, pair, text, time, when, word};
+use crate::terminal::show::{self, cells, comma_list, format_time, parse_enum, parse_pair, text_if, to_text};
 use anyhow::{Context as _, Result, bail, ensure};
 use api::types::Duplicate;
 use clap::{Args, Subcommand};
@@ -35,18 +35,18 @@ pub enum Command {
         tenant: Option<String>,
     },
     /// Show the fields, indexes and settings of a table.
-    Show(One),
+    Show(TableArg),
     /// Create a table.
-    Create(Create),
+    Create(CreateTableArgs),
     /// Change the fields, indexes and settings of a table. Either all changes are made, or none. Records that are in
     /// the way of new constraints are listed, and prevent the change.
-    Change(Change),
+    Change(ChangeTableArgs),
     /// Drop a table. It can be restored until the retention of dropped tables ends.
-    Delete(One),
+    Delete(TableArg),
     /// Restore the table or bucket of this name that was dropped last.
     Restore {
         #[command(flatten)]
-        one: One,
+        target: TableArg,
         /// Restore an earlier one, by its `dropped_ms` in `holdfast tables list --json`.
         #[arg(long, value_name = "MILLISECONDS")]
         dropped_ms: Option<u64>,
@@ -54,7 +54,7 @@ pub enum Command {
     /// Copy a table as it is now, with its fields, indexes and records. Writes can continue meanwhile.
     Copy {
         #[command(flatten)]
-        one: One,
+        target: TableArg,
         /// The new table, in the same tenant.
         #[arg(value_name = "[TENANT/]COPY")]
         name: String,
@@ -63,7 +63,7 @@ pub enum Command {
     /// the name. Running it again undoes it.
     Swap {
         #[command(flatten)]
-        one: One,
+        target: TableArg,
         /// The table that replaces it, in the same tenant.
         #[arg(value_name = "[TENANT/]OTHER")]
         other: String,
@@ -71,7 +71,7 @@ pub enum Command {
     /// List records with equal values, which a unique index would reject. The fields need an index.
     Duplicates {
         #[command(flatten)]
-        one: One,
+        target: TableArg,
         /// The fields to compare; fold(NAME) ignores case and accents.
         #[arg(required = true)]
         fields: Vec<String>,
@@ -79,18 +79,18 @@ pub enum Command {
 }
 
 #[derive(Args)]
-pub struct One {
+pub struct TableArg {
     /// The table.
     #[arg(value_name = "TENANT/TABLE")]
     table: TableName,
 }
 
 #[derive(Args)]
-pub struct Create {
+pub struct CreateTableArgs {
     #[command(flatten)]
-    one: One,
+    target: TableArg,
     /// A field, such as city:text; `holdfast tables --help` has the syntax. Can be repeated.
-    #[arg(long, required = true, value_parser = field)]
+    #[arg(long, required = true, value_parser = parse_field)]
     field: Vec<FieldSpec>,
     /// An index on these fields. Can be repeated.
     #[arg(long, value_name = "NAME,…")]
@@ -113,17 +113,17 @@ pub struct Create {
 }
 
 #[derive(Args)]
-pub struct Change {
+pub struct ChangeTableArgs {
     #[command(flatten)]
-    one: One,
+    target: TableArg,
     /// Add a field, such as city:text; `holdfast tables --help` has the syntax.
-    #[arg(long, value_name = "FIELD", value_parser = field)]
+    #[arg(long, value_name = "FIELD", value_parser = parse_field)]
     add_field: Vec<FieldSpec>,
     /// Replace the definition of a field. Constraints that it does not name are removed.
-    #[arg(long, value_name = "FIELD", value_parser = field)]
+    #[arg(long, value_name = "FIELD", value_parser = parse_field)]
     change_field: Vec<FieldSpec>,
     /// Rename a field.
-    #[arg(long, value_name = "OLD=NEW", value_parser = pair)]
+    #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
     rename_field: Vec<(String, String)>,
     /// Delete a field. Its values can never be read again.
     #[arg(long, value_name = "NAME")]
@@ -153,35 +153,35 @@ pub struct Change {
     #[arg(long)]
     dry_run: bool,
     /// Make the change although records may be in its way.
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long, conflicts_with = "format_dry_run")]
     no_check: bool,
     #[command(flatten)]
     confirmation: Confirmation,
 }
 
 /// Parses `visits:int:counter`, or a field in JSON.
-fn field(text: &str) -> Result<FieldSpec> {
+fn parse_field(text: &str) -> Result<FieldSpec> {
     if text.starts_with('{') {
         return Ok(serde_json::from_str(text)?);
     }
     let mut parts = text.split(':');
     let (name, kind) = parts.next().zip(parts.next()).context("expected NAME:KIND, such as city:text")?;
-    let mut field = FieldSpec { name: name.to_owned(), kind: word(kind)?, ..FieldSpec::default() };
+    let mut field = FieldSpec { name: name.to_owned(), kind: parse_enum(kind)?, ..FieldSpec::default() };
     for part in parts {
         match part {
             "required" => field.required = true,
-            merge => field.merge = word(merge)?,
+            merge => field.merge = parse_enum(merge)?,
         }
     }
     Ok(field)
 }
 
-fn indexes(all: &[String]) -> Vec<Vec<String>> {
-    all.iter().map(|fields| fields.split(',').map(str::to_owned).collect()).collect()
+fn parse_indexes(specs: &[String]) -> Vec<Vec<String>> {
+    specs.iter().map(|fields| fields.split(',').map(str::to_owned).collect()).collect()
 }
 
 /// Returns the name of another table of the same tenant, which may be given without the tenant.
-fn sibling(table: &TableName, name: &str) -> Result<TableName> {
+fn sibling_table(table: &TableName, name: &str) -> Result<TableName> {
     let other: TableName = if name.contains('/') { name.parse() } else { format!("{}/{name}", table.tenant).parse() }?;
     ensure!(other.tenant == table.tenant, "{other} and {table} must belong to the same tenant");
     Ok(other)
@@ -193,12 +193,12 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::List { tenant } => {
             let tenant = if tenant.is_some() { tenant } else { client.me().await?.user.tenant };
             let tenant = tenant.context("your account belongs to no tenant: name one")?;
-            let found = client.get(&format!("/v1/tenants/{}/tables", encode(&tenant))).await?;
-            return remote.print(&found, |found| tables(&tenant, &found));
+            let listing = client.get(&format!("/v1/tenants/{}/tables", encode(&tenant))).await?;
+            return remote.print(&listing, |listing| format_list(&tenant, &listing));
         }
-        Command::Show(One { table }) => client.get(&table.path()).await?,
-        Command::Create(Create {
-            one: One { table },
+        Command::Show(TableArg { table }) => client.get(&table.path()).await?,
+        Command::Create(CreateTableArgs {
+            target: TableArg { table },
             field,
             index,
             unique_index,
@@ -207,8 +207,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             combine_reads,
             expires_at,
         }) => {
-            let unique_indexes = indexes(&unique_index);
-            let indexes = indexes(&index);
+            let unique_indexes = parse_indexes(&unique_index);
+            let indexes = parse_indexes(&index);
             let fields = field;
             let name = table.table;
             let new = NewTable {
@@ -225,23 +225,23 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             client.post(&format!("/v1/tenants/{}/tables", table.tenant), &new).await?
         }
         Command::Change(change) if change.dry_run => {
-            let found = change.send(&client).await?;
-            return remote.print(&found, |table: TableView| dry_run(&table.check.unwrap_or_default()));
+            let listing = change.send(&client).await?;
+            return remote.print(&listing, |table: TableView| format_dry_run(&table.check.unwrap_or_default()));
         }
         Command::Change(change) => change.send(&client).await?,
-        Command::Delete(One { table }) => {
+        Command::Delete(TableArg { table }) => {
             let dropped = client.delete(&table.path()).await?;
             return remote.print(&dropped, |()| format!("{table} is dropped; `holdfast tables restore` undoes it."));
         }
-        Command::Restore { one: One { table }, dropped_ms } => {
+        Command::Restore { target: TableArg { table }, dropped_ms } => {
             let time = [("dropped_ms", dropped_ms.map(|time_ms| time_ms.to_string()))];
-            client.trigger(&query(&format!("{}/restore", table.path()), time)).await?
+            client.post_empty(&with_query(&format!("{}/restore", table.path()), time)).await?
         }
-        Command::Copy { one: One { table }, name } => {
-            return copy(remote, &client, &table, &sibling(&table, &name)?).await;
+        Command::Copy { target: TableArg { table }, name } => {
+            return copy(remote, &client, &table, &sibling_table(&table, &name)?).await;
         }
-        Command::Swap { one: One { table }, other } => {
-            let other = sibling(&table, &other)?;
+        Command::Swap { target: TableArg { table }, other } => {
+            let other = sibling_table(&table, &other)?;
             let changes = TableChanges { swap_with: Some(other.table.clone()), ..TableChanges::default() };
             let response = client.patch(&table.path(), &changes).await?;
             if let Ok(TableView { expires_at: Some(field), .. }) = client.read(&other.path()).await
@@ -257,41 +257,45 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 format!("{table} and {other} are swapped.{}", pending.collect::<String>())
             });
         }
-        Command::Duplicates { one: One { table }, fields } => {
-            let path = query(&format!("{}/duplicates", table.path()), [("fields", Some(fields.join(",")))]);
-            let found = client.pages(&path, usize::MAX, |page: DuplicateList| page.next).await?;
-            return remote.print(&found, |found| duplicates(&found, &fields));
+        Command::Duplicates { target: TableArg { table }, fields } => {
+            let path = with_query(&format!("{}/duplicates", table.path()), [("fields", Some(fields.join(",")))]);
+            let listing = client.get_pages(&path, usize::MAX, |page: DuplicateList| page.next).await?;
+            return remote.print(&listing, |listing| format_duplicates(&listing, &fields));
         }
     };
     remote.print(&response, describe)
 }
 
-impl Change {
+impl ChangeTableArgs {
     async fn send(self, client: &Client) -> Result<Response> {
-        let table = &self.one.table;
+        let table = &self.target.table;
         if !self.delete_field.is_empty() && !self.dry_run {
-            self.confirmation.ask(&format!("Delete {} of {table} with all values", list(&self.delete_field)))?;
+            self.confirmation.confirm_irreversible(&format!(
+                "Delete {} of {table} with all values",
+                comma_list(&self.delete_field)
+            ))?;
         }
         let mut etag = None;
         if !self.change_field.is_empty() {
-            let present: TableView = client.read(&table.path()).await?;
-            let lost = list(self.change_field.iter().flat_map(|field| lost_rules(&present, &self.rename_field, field)));
+            let current: TableView = client.read(&table.path()).await?;
+            let lost =
+                comma_list(self.change_field.iter().flat_map(|field| lost_rules(&current, &self.rename_field, field)));
             if !lost.is_empty() {
                 eprintln!("holdfast: warning: --change-field replaces a whole field, and so removes {lost}");
                 if !self.dry_run {
                     self.confirmation.confirm("Remove that?")?;
                 }
             }
-            etag = Some(present.etag);
+            etag = Some(current.etag);
         }
         let changes = TableChanges {
             add_fields: self.add_field,
             change_fields: self.change_field,
             rename_fields: self.rename_field.into_iter().collect(),
             retire_fields: self.delete_field,
-            add_indexes: indexes(&self.add_index),
-            add_unique_indexes: indexes(&self.add_unique_index),
-            drop_indexes: indexes(&self.delete_index),
+            add_indexes: parse_indexes(&self.add_index),
+            add_unique_indexes: parse_indexes(&self.add_unique_index),
+            drop_indexes: parse_indexes(&self.delete_index),
             strong: self.strong,
             history_days: self.history_days,
             combine_reads: self.combine_reads,
@@ -301,7 +305,7 @@ impl Change {
         ensure!(changes != TableChanges::default(), "no change is given: see `holdfast tables change --help`");
         let mode = if self.dry_run { "dry_run=true".to_owned() } else { format!("check={}", !self.no_check) };
         let result =
-            client.if_match(Method::PATCH, &format!("{}?{mode}", table.path()), &changes, etag.as_deref()).await;
+            client.send_if_match(Method::PATCH, &format!("{}?{mode}", table.path()), &changes, etag.as_deref()).await;
         match result.as_ref().err().map(|error| format!("{error:#}")) {
             // A node of an earlier release rejects the parameter, and has changed nothing.
             Some(error) if error.contains("takes no query parameters") => {
@@ -309,7 +313,7 @@ impl Change {
                 client.patch(&table.path(), &changes).await
             }
             Some(error) if error.contains("check=false") => {
-                bail!("{}", show::lines(error.replace("check=false", "--no-check").split("; ")))
+                bail!("{}", show::join_lines(error.replace("check=false", "--no-check").split("; ")))
             }
             _ => result,
         }
@@ -329,33 +333,36 @@ fn lost_rules(table: &TableView, renamed: &[(String, String)], new: &FieldSpec) 
         .into_iter()
         .flatten()
         .filter(is_lost)
-        .map(|(rule, value)| format!("{name}.{rule}={}", text(value)))
+        .map(|(rule, value)| format!("{name}.{rule}={}", to_text(value)))
         .collect()
 }
 
-fn dry_run(check: &TableCheck) -> String {
-    let rows = check.obstacles.iter().map(|one| cells![one.key, one.fields.join(", "), one.reason, one.same_as]);
+fn format_dry_run(check: &TableCheck) -> String {
+    let rows = check
+        .obstacles
+        .iter()
+        .map(|obstacle| cells![obstacle.key, obstacle.fields.join(", "), obstacle.reason, obstacle.same_as]);
     format!(
         "Nothing was changed. {} of {} checked records are in the way.{}{}{}",
         check.count,
         check.checked,
-        when(!check.complete, " The table is too large to check the others."),
-        unchecked(check),
+        text_if(!check.complete, " The table is too large to check the others."),
+        format_unchecked(check),
         show::section("In the way", ["record", "fields", "reason", "same as"], rows),
     )
 }
 
-fn unchecked(check: &TableCheck) -> String {
+fn format_unchecked(check: &TableCheck) -> String {
     match check.unchecked.is_empty() {
         true => String::new(),
-        false => format!("\nNot checked, because you cannot read their values here: {}.", list(&check.unchecked)),
+        false => format!("\nNot checked, because you cannot read their values here: {}.", comma_list(&check.unchecked)),
     }
 }
 
 /// Starts a copy, and waits for it: the new table is in the list of tables only once it is complete.
 async fn copy(remote: &Remote, client: &Client, from: &TableName, to: &TableName) -> Result<()> {
     client.post(&format!("{}/copy", from.path()), &NewCopy { name: to.table.clone() }).await?;
-    let client = client.retrying();
+    let client = client.with_retries();
     let path = format!("/v1/tenants/{}/tables", to.tenant);
     while !client.read::<TableList>(&path).await?.tables.iter().any(|table| table.name == to.table) {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -363,13 +370,15 @@ async fn copy(remote: &Remote, client: &Client, from: &TableName, to: &TableName
     remote.print(&client.get(&to.path()).await?, |_: TableView| format!("{to} has all records of {from}."))
 }
 
-fn tables(tenant: &str, found: &TableList) -> String {
-    let live =
-        found.tables.iter().map(|one| (&one.name, list(one.fields.iter().map(|field| &field.name)), String::new()));
-    let copying = found.copying.iter().map(|one| (&one.name, String::new(), "being copied".to_owned()));
-    let dropped = found.dropped.iter().map(|one| {
-        let kind = if one.bucket { "bucket, " } else { "" };
-        (&one.name, String::new(), format!("{kind}dropped {}", time(one.dropped_ms)))
+fn format_list(tenant: &str, listing: &TableList) -> String {
+    let live = listing
+        .tables
+        .iter()
+        .map(|table| (&table.name, comma_list(table.fields.iter().map(|field| &field.name)), String::new()));
+    let copying = listing.copying.iter().map(|table| (&table.name, String::new(), "being copied".to_owned()));
+    let dropped = listing.dropped.iter().map(|table| {
+        let kind = if table.bucket { "bucket, " } else { "" };
+        (&table.name, String::new(), format!("{kind}dropped {}", format_time(table.dropped_ms)))
     });
     let rows =
         live.chain(copying).chain(dropped).map(|(name, fields, state)| [format!("{tenant}/{name}"), fields, state]);
@@ -379,8 +388,8 @@ fn tables(tenant: &str, found: &TableList) -> String {
 fn describe(table: TableView) -> String {
     let TableView { name, version, strong, history_days, combine_reads, .. } = &table;
     let fields = table.fields.iter().map(|field| {
-        let all = json!(field);
-        let constraints = all
+        let spec = json!(field);
+        let constraints = spec
             .as_object()
             .into_iter()
             .flatten()
@@ -389,30 +398,30 @@ fn describe(table: TableView) -> String {
             field.name,
             field.kind,
             field.merge,
-            list(constraints.map(|(name, value)| format!("{name}={}", text(value))))
+            comma_list(constraints.map(|(name, value)| format!("{name}={}", to_text(value))))
         ]
     });
     let indexes = table
         .indexes
         .iter()
-        .map(|one| cells![one.fields.join(","), one.unique, if one.ready { "ready" } else { "building" }]);
+        .map(|index| cells![index.fields.join(","), index.unique, if index.ready { "ready" } else { "building" }]);
     format!(
         "{name}, version {version}{}{}, history of {history_days} days{}\n{}{}{}{}",
-        when(*strong, ", strong"),
-        when(*combine_reads, ", reads combined"),
+        text_if(*strong, ", strong"),
+        text_if(*combine_reads, ", reads combined"),
         table.expires_at.as_ref().map(|field| format!(", records expire at {field}")).unwrap_or_default(),
         show::table(["field", "kind", "merge", "constraints"], fields),
         show::section("Indexes", ["fields", "unique", "state"], indexes),
         show::section("Not confirmed yet", ["region"], table.pending_regions.iter().map(|region| cells![region])),
-        table.check.as_ref().map(unchecked).unwrap_or_default(),
+        table.check.as_ref().map(format_unchecked).unwrap_or_default(),
     )
 }
 
-fn duplicates(found: &DuplicateList, fields: &[String]) -> String {
-    let row = |one: &Duplicate| {
-        let values = list(fields.iter().map(|field| one.fields.get(ColumnName::parse(field).field)));
-        [values, one.keys.join(", ") + when(one.more, ", and more")]
+fn format_duplicates(listing: &DuplicateList, fields: &[String]) -> String {
+    let row = |duplicate: &Duplicate| {
+        let values = comma_list(fields.iter().map(|field| duplicate.fields.get(ColumnName::parse(field).field)));
+        [values, duplicate.keys.join(", ") + text_if(duplicate.more, ", and more")]
     };
     let header = [&fields.join(", "), "records"];
-    show::table_or("No two records have the same values.", header, found.duplicates.iter().map(row))
+    show::table_or("No two records have the same values.", header, listing.duplicates.iter().map(row))
 }

@@ -3,7 +3,7 @@
 use crate::backups::events;
 use crate::connection::Remote;
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, time};
+use crate::terminal::show::{self, cells, format_time};
 use crate::topology;
 use ::topology::types::TopologyChange;
 use clap::{ArgGroup, Subcommand};
@@ -41,13 +41,13 @@ pub enum Command {
         tenant: String,
         /// The number of requests per second.
         #[arg(long, group = "limit")]
-        requests: Option<Limit<u32>>,
+        requests: Option<QuotaLimit<u32>>,
         /// The bytes of requests and responses per second.
         #[arg(long, group = "limit")]
-        bytes: Option<Limit<u64>>,
+        bytes: Option<QuotaLimit<u64>>,
         /// The bytes of all its recordings, for all nodes together. Further uploads are refused.
         #[arg(long, group = "limit", value_name = "BYTES")]
-        stored_bytes: Option<Limit<u64>>,
+        stored_bytes: Option<QuotaLimit<u64>>,
         /// Keep the limits that are not given.
         #[arg(long, conflicts_with = "no_quota")]
         merge: bool,
@@ -63,7 +63,7 @@ pub enum Command {
         #[arg(long, value_delimiter = ',', required = true)]
         regions: Vec<String>,
         #[command(flatten)]
-        options: topology::Options,
+        options: topology::ChangeOptions,
     },
     /// Delete a tenant. Its users are locked out at once, and it can be restored until its data is erased.
     Delete {
@@ -87,9 +87,9 @@ pub enum Command {
 
 /// A number, or `none`.
 #[derive(Clone, Copy)]
-pub struct Limit<T>(Option<T>);
+pub struct QuotaLimit<T>(Option<T>);
 
-impl<T: FromStr> FromStr for Limit<T> {
+impl<T: FromStr> FromStr for QuotaLimit<T> {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -103,7 +103,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let path = |tenant: &str| format!("/v1/tenants/{}", encode(tenant));
     let response = match command {
         Command::List => {
-            return remote.print(&client.get("/v1/tenants").await?, |found: TenantList| list(&found.tenants));
+            return remote.print(&client.get("/v1/tenants").await?, |data: TenantList| format_list(&data.tenants));
         }
         Command::Create { tenant, region, continuity_class } => {
             client.post("/v1/tenants", &NewTenant { name: tenant, allowed_regions: region, continuity_class }).await?
@@ -128,66 +128,67 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
                 bytes_per_second: bytes.map_or(old.bytes_per_second, |limit| limit.0),
                 stored_bytes: stored_bytes.map_or(old.stored_bytes, |limit| limit.0),
             });
-            client.if_match(Method::PATCH, &path(&tenant), &TenantChanges { quota }, Some(&etag)).await?
+            client.send_if_match(Method::PATCH, &path(&tenant), &TenantChanges { quota }, Some(&etag)).await?
         }
         Command::Move { tenant, regions, options } => {
-            return topology::change(remote, &client, TopologyChange::MoveTenant { tenant, regions }, &options).await;
+            return topology::run_change(remote, &client, TopologyChange::MoveTenant { tenant, regions }, &options)
+                .await;
         }
         Command::Delete { tenant } => {
             return remote.print(&client.delete(&path(&tenant)).await?, |erasure: ErasureView| {
-                let until = time(erasure.begins_ms);
+                let until = format_time(erasure.begins_ms);
                 format!("{tenant} is deleted. It can be restored until {until}; then its data is erased.")
             });
         }
         Command::AcceptLoss { tenant, confirmation } => {
             let path = format!("{}/missing", path(&tenant));
-            let found: MissingData = client.read(&path).await?;
-            let is_nothing = found.lost.is_empty() && found.waiting.is_empty() && found.files.is_empty();
+            let data: MissingData = client.read(&path).await?;
+            let is_complete = data.lost.is_empty() && data.waiting.is_empty() && data.files.is_empty();
             anyhow::ensure!(
-                !is_nothing,
-                format!("nothing of {tenant} is known to be missing\n{}", missing(&found)).trim_end().to_owned()
+                !is_complete,
+                format!("nothing of {tenant} is known to be missing\n{}", format_missing(&data)).trim_end().to_owned()
             );
-            eprintln!("{}", missing(&found));
-            if tenant == "platform" && !found.files.is_empty() {
+            eprintln!("{}", format_missing(&data));
+            if tenant == "platform" && !data.files.is_empty() {
                 let mut lost: LostEventFiles = client.read(events::PATH).await?;
                 lost.files.retain(|file| !file.accepted);
-                let table = events::table(&lost.files);
+                let table = events::format_files(&lost.files);
                 eprintln!("Those in {}, which `holdfast restore events` may bring back:\n{table}", lost.region);
             }
             confirmation.require("Go on without this data?")?;
             let request =
-                NewRecovery { tables: [found.lost, found.waiting].concat(), files: found.files, restored_ms: None };
-            return remote.print(&client.post(&path, &request).await?, |left: MissingData| {
-                format!("The loss is on record.\n{}", missing(&left)).trim_end().to_owned()
+                NewRecovery { tables: [data.lost, data.waiting].concat(), files: data.files, restored_ms: None };
+            return remote.print(&client.post(&path, &request).await?, |remaining: MissingData| {
+                format!("The loss is on record.\n{}", format_missing(&remaining)).trim_end().to_owned()
             });
         }
-        Command::Restore { tenant } => client.trigger(&format!("{}/restore", path(&tenant))).await?,
+        Command::Restore { tenant } => client.post_empty(&format!("{}/restore", path(&tenant))).await?,
     };
-    remote.print(&response, |tenant| list(&[tenant]))
+    remote.print(&response, |tenant| format_list(&[tenant]))
 }
 
-fn missing(found: &MissingData) -> String {
+fn format_missing(data: &MissingData) -> String {
     let lists = [
-        ("Tables and buckets that no region has", &found.lost),
-        ("Tables and buckets that wait for another region", &found.waiting),
-        ("Files of recordings or events that no running node can read", &found.files),
-        ("Regions that are silent or still check their files, and may have lost more", &found.unchecked_regions),
+        ("Tables and buckets that no region has", &data.lost),
+        ("Tables and buckets that wait for another region", &data.waiting),
+        ("Files of recordings or events that no running node can read", &data.files),
+        ("Regions that are silent or still check their files, and may have lost more", &data.unchecked_regions),
     ];
-    let lists = lists.into_iter().filter(|(_, all)| !all.is_empty());
-    let lists = lists.map(|(title, all)| format!("{title} ({}): {}", all.len(), all.join(", ")));
+    let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
+    let lists = lists.map(|(title, names)| format!("{title} ({}): {}", names.len(), names.join(", ")));
     let more =
-        (found.more_files > 0).then(|| format!("{} more files are lost: run this again for them", found.more_files));
+        (data.more_files > 0).then(|| format!("{} more files are lost: run this again for them", data.more_files));
     lists.chain(more).collect::<Vec<_>>().join("\n")
 }
 
-fn list(tenants: &[TenantView]) -> String {
-    let row = |one: &TenantView| {
+fn format_list(tenants: &[TenantView]) -> String {
+    let row = |tenant: &TenantView| {
         cells![
-            one.name,
-            one.allowed_regions.join(", "),
-            one.quota.requests_per_second,
-            one.quota.bytes_per_second,
-            one.quota.stored_bytes
+            tenant.name,
+            tenant.allowed_regions.join(", "),
+            tenant.quota.requests_per_second,
+            tenant.quota.bytes_per_second,
+            tenant.quota.stored_bytes
         ]
     };
     show::table(

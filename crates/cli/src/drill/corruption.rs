@@ -5,10 +5,10 @@
 //!
 //! Invariant: only records with the key prefix of this run are damaged and restored.
 
-use super::load::Load;
-use super::outcome::{Measured, Outcome, clients};
-use super::stage::{Intact, Stage, put, within};
-use crate::backups::options::{Backups, Opening};
+use super::context::{DrillContext, IntactRecords, put_request, retry_for};
+use super::load::LoadGenerator;
+use super::outcome::{DrillOutcome, Measurements, all_clients};
+use crate::backups::options::{DecryptionArgs, LocationArgs};
 use anyhow::{Context as _, Result, ensure};
 use backup::restore::RestoreSource;
 use backup::restore::scratch::RestoredTenant;
@@ -23,70 +23,80 @@ const BATCH_RECORDS: usize = 100;
 
 #[derive(Parser)]
 #[command(name = "backups", no_binary_name = true)]
-struct Options {
+struct BackupArgs {
     #[command(flatten)]
-    backups: Backups,
+    backups: LocationArgs,
     #[command(flatten)]
-    opening: Opening,
+    decryption: DecryptionArgs,
 }
 
-pub async fn run(stage: &Stage<'_>) -> Result<Outcome> {
-    let Options { backups, opening } = Options::try_parse_from(&stage.drill.backups).context("`backups`")?;
-    let mut source = block_in_place(|| opening.check_place(&backups).and_then(|_| opening.source(&backups)))?;
-    let node = &stage.struck[0];
+pub async fn run(context: &DrillContext<'_>) -> Result<DrillOutcome> {
+    let BackupArgs { backups, decryption: opening } =
+        BackupArgs::try_parse_from(&context.drill.backups).context("`backups`")?;
+    let mut source =
+        block_in_place(|| opening.check_key_location(&backups).and_then(|_| opening.open_source(&backups)))?;
+    let node = &context.faulted_nodes[0];
     ensure!(source.catalog.region == node.region, "`backups`: these are not the backups of {}", node.region);
-    let mut load = Load::start(stage).await?;
+    let mut load = LoadGenerator::start(context).await?;
     let prefix = load.prefix().to_owned();
 
-    let Intact { keys, latest_ms } = stage.intact(node, &prefix).await?;
+    let IntactRecords { keys, latest_ms } = context.read_intact(node, &prefix).await?;
     let fault_us = load.mark(format!("fault: {} records are overwritten", keys.len()));
-    write(stage, keys.iter().map(|key| (key.clone(), Value::from("damaged"))).collect()).await?;
-    let is_damaged = !keys.is_empty() && stage.intact(node, &prefix).await?.keys.is_disjoint(&keys);
-    let bite = is_damaged.then(|| format!("{} returns the wrong values", node.name));
+    write_records(context, keys.iter().map(|key| (key.clone(), Value::from("damaged"))).collect()).await?;
+    let is_damaged = !keys.is_empty() && context.read_intact(node, &prefix).await?.keys.is_disjoint(&keys);
+    let effect = is_damaged.then(|| format!("{} returns the wrong values", node.name));
 
     // The point in time before the damage can be restored once a later backup exists.
     source.at_ms = Some(latest_ms);
-    stage.admin.at(&node.url)?.trigger("/v1/backups").await?;
-    within(stage.drill.limit.0, async || block_in_place(|| source.chain().map(drop))).await?;
+    context.admin.with_nodes(&node.url)?.post_empty("/v1/backups").await?;
+    retry_for(context.drill.limit.0, async || block_in_place(|| source.chain().map(drop))).await?;
     load.mark("a backup reaches the moment before the damage".into());
-    let mut restored = block_in_place(|| read(stage, &source, opening.scratch(), &prefix))?;
+    let mut restored = block_in_place(|| read_from_backups(context, &source, opening.scratch_folder(), &prefix))?;
     restored.retain(|(key, _)| keys.contains(key));
     load.mark(format!("{} records are read from the backups", restored.len()));
-    write(stage, restored).await?;
-    let kept = stage.intact(node, &prefix).await?.keys;
+    write_records(context, restored).await?;
+    let intact = context.read_intact(node, &prefix).await?.keys;
     let outage_ms = (load.now_us() - fault_us) / 1_000;
     let (history, timeline) = load.stop().await;
 
-    let (baseline, _) = clients(fault_us).measure(&history, &MeasurementWindow::after_event(fault_us, fault_us, 0));
+    let (baseline, _) = all_clients(fault_us).measure(&history, &MeasurementWindow::after_event(fault_us, fault_us, 0));
     let recovery = Recovery { rto_slo_ms: Some(outage_ms), outage_ms, ..Recovery::default() };
     let healing = Recovery { rto_slo_ms: Some(0), ..Recovery::default() };
-    let mut measured = Measured { bite, baseline, recovery, healing, ..Measured::default() };
-    measured.loss =
-        measured.lose(&history, |one| kept.contains(one.act.key()) || !keys.contains(one.act.key()), fault_us);
-    Ok(measured.judge(stage.target, &history, timeline, fault_us))
+    let mut measurements = Measurements { bite: effect, baseline, recovery, healing, ..Measurements::default() };
+    measurements.loss = measurements.measure_loss(
+        &history,
+        |operation| intact.contains(operation.act.key()) || !keys.contains(operation.act.key()),
+        fault_us,
+    );
+    Ok(measurements.judge(context.target, &history, timeline, fault_us))
 }
 
-async fn write(stage: &Stage<'_>, records: Vec<(String, Value)>) -> Result<()> {
-    let client = stage.writer(&stage.struck[0])?.retrying();
+async fn write_records(context: &DrillContext<'_>, records: Vec<(String, Value)>) -> Result<()> {
+    let client = context.node_client(&context.faulted_nodes[0])?.with_retries();
     for batch in records.chunks(BATCH_RECORDS) {
-        client.cluster().send(put(&stage.access, batch)).await?;
+        client.cluster().send(put_request(&context.access, batch)).await?;
     }
     Ok(())
 }
 
 /// Restores the tenant into a temporary store, and returns the values of the keys that begin with `prefix`.
-fn read(stage: &Stage<'_>, source: &RestoreSource, folder: &Path, prefix: &str) -> Result<Vec<(String, Value)>> {
-    let scratch = RestoredTenant::restore(source, &stage.access.tenant, folder, &|_| {})?;
-    let table = scratch.tenant.table(&stage.access.table).context("the backups lack the table of the drills")?;
-    let mut found = Vec::new();
+fn read_from_backups(
+    context: &DrillContext<'_>,
+    source: &RestoreSource,
+    folder: &Path,
+    prefix: &str,
+) -> Result<Vec<(String, Value)>> {
+    let scratch = RestoredTenant::restore(source, &context.access.tenant, folder, &|_| {})?;
+    let table = scratch.tenant.table(&context.access.table).context("the backups lack the table of the drills")?;
+    let mut values = Vec::new();
     let mut after = Some(prefix.to_owned());
     while after.is_some() {
         let (records, next) = scratch.records(table, after)?;
         for (key, record) in records.into_iter().filter(|(key, _)| key.starts_with(prefix)) {
             let value = record.visible_fields().next().map(|(_, state)| state.value().to_json());
-            found.extend(value.map(|value| (key, value)));
+            values.extend(value.map(|value| (key, value)));
         }
         after = next;
     }
-    Ok(found)
+    Ok(values)
 }

@@ -3,9 +3,9 @@
 //! Each node has one client. When an attempt fails, the client tries the next node, first within its region, and then
 //! stays with the node that responded.
 
-use super::commands::say;
-use super::outcome::Mark;
-use super::stage::{self, Stage};
+use super::commands::print_progress;
+use super::context::{self, DrillContext};
+use super::outcome::TimelineEvent;
 use crate::terminal::show::now_ms;
 use anyhow::{Result, ensure};
 use bia::recovery::history::{Operation, OperationKind, OperationOutcome};
@@ -19,59 +19,59 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// The time after which a client gives a write up. With the rate, it bounds the writes in flight.
-const GIVE_UP: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(25);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(25);
 
-pub struct Load {
-    shared: Arc<Shared>,
+pub struct LoadGenerator {
+    shared: Arc<LoadState>,
     task: JoinSet<()>,
-    marks: Vec<Mark>,
+    timeline: Vec<TimelineEvent>,
 }
 
-struct Shared {
-    origin: Instant,
+struct LoadState {
+    started: Instant,
     /// The beginning of all keys, which no earlier drill has used.
     prefix: String,
     access: DrillAccess,
-    clients: Vec<Caller>,
+    clients: Vec<LoadClient>,
     history: Mutex<Vec<Operation>>,
     is_stopped: AtomicBool,
 }
 
-struct Caller {
+struct LoadClient {
     /// All nodes, in the order in which this client tries them.
     nodes: Vec<Cluster>,
     /// The index of the node that responded last.
-    place: AtomicUsize,
+    preferred: AtomicUsize,
 }
 
-impl Load {
+impl LoadGenerator {
     /// Starts the load, and returns once the baseline has passed.
-    pub async fn start(stage: &Stage<'_>) -> Result<Self> {
+    pub async fn start(context: &DrillContext<'_>) -> Result<Self> {
         let mut clients = Vec::new();
-        for (place, own) in stage.nodes.iter().enumerate() {
-            let mut order = stage.nodes.clone();
-            order.rotate_left(place);
-            order.sort_by_key(|node| node.region != own.region);
+        for (index, home) in context.nodes.iter().enumerate() {
+            let mut order = context.nodes.clone();
+            order.rotate_left(index);
+            order.sort_by_key(|node| node.region != home.region);
             let mut nodes = Vec::new();
             for node in &order {
-                nodes.push(stage.writer(node)?.cluster().within(stage.pace.attempt.0).patient(false));
+                nodes.push(context.node_client(node)?.cluster().within(context.load.attempt.0).patient(false));
             }
-            clients.push(Caller { nodes, place: AtomicUsize::new(0) });
+            clients.push(LoadClient { nodes, preferred: AtomicUsize::new(0) });
         }
-        let shared = Arc::new(Shared {
-            origin: Instant::now(),
+        let shared = Arc::new(LoadState {
+            started: Instant::now(),
             prefix: format!("{}-", now_ms()),
-            access: stage.access.clone(),
+            access: context.access.clone(),
             clients,
             history: Mutex::default(),
             is_stopped: AtomicBool::new(false),
         });
         let mut task = JoinSet::new();
-        task.spawn(generate(Arc::clone(&shared), stage.pace.rate));
-        tokio::time::sleep(stage.pace.baseline.0).await;
+        task.spawn(generate_writes(Arc::clone(&shared), context.load.rate));
+        tokio::time::sleep(context.load.baseline.0).await;
         ensure!(shared.history().iter().any(Operation::is_ok), "no write has succeeded, so no fault is injected");
-        Ok(Self { shared, task, marks: Vec::new() })
+        Ok(Self { shared, task, timeline: Vec::new() })
     }
 
     pub fn prefix(&self) -> &str {
@@ -80,79 +80,79 @@ impl Load {
 
     /// Returns the time since the load began.
     pub fn now_us(&self) -> u64 {
-        micros(self.shared.origin.elapsed())
+        to_micros(self.shared.started.elapsed())
     }
 
     /// Adds an event to the timeline, and returns its time.
-    pub fn mark(&mut self, what: String) -> u64 {
+    pub fn mark(&mut self, description: String) -> u64 {
         let at_us = self.now_us();
-        say(&format!("  {:>8.3} s  {what}", at_us as f64 / 1e6));
-        self.marks.push(Mark { at_ms: at_us / 1_000, what });
+        print_progress(&format!("  {:>8.3} s  {description}", at_us as f64 / 1e6));
+        self.timeline.push(TimelineEvent { at_ms: at_us / 1_000, what: description });
         at_us
     }
 
     /// Calls `inspect` with the writes so far, in the order in which they started.
-    pub fn look<T>(&self, look: impl FnOnce(&[Operation]) -> T) -> T {
-        look(&self.shared.history())
+    pub fn with_history<T>(&self, inspect: impl FnOnce(&[Operation]) -> T) -> T {
+        inspect(&self.shared.history())
     }
 
     /// Waits for the writes in flight. Returns all writes, and the timeline.
-    pub async fn stop(self) -> (Vec<Operation>, Vec<Mark>) {
+    pub async fn stop(self) -> (Vec<Operation>, Vec<TimelineEvent>) {
         self.shared.is_stopped.store(true, Relaxed);
         self.task.join_all().await;
         let history = std::mem::take(&mut *self.shared.history());
-        (history, self.marks)
+        (history, self.timeline)
     }
 }
 
-impl Shared {
+impl LoadState {
     fn history(&self) -> MutexGuard<'_, Vec<Operation>> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-pub fn micros(duration: Duration) -> u64 {
+pub fn to_micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-async fn generate(shared: Arc<Shared>, rate: u32) {
+async fn generate_writes(shared: Arc<LoadState>, rate: u32) {
     let mut writes = JoinSet::new();
     for index in 0_usize.. {
         // Latency counts from the planned time, so a load that falls behind hides nothing.
         let planned_us = index as u64 * SECOND_US / u64::from(rate);
-        tokio::time::sleep_until(shared.origin + Duration::from_micros(planned_us)).await;
+        tokio::time::sleep_until(shared.started + Duration::from_micros(planned_us)).await;
         if shared.is_stopped.load(Relaxed) {
             break;
         }
         let key = format!("{}{index:08}", shared.prefix);
         shared.history().push(Operation::in_flight(OperationKind::Create { key: key.clone() }, 0, planned_us));
-        writes.spawn(write(Arc::clone(&shared), index, key));
+        writes.spawn(write_record(Arc::clone(&shared), index, key));
         while writes.try_join_next().is_some() {}
     }
     writes.join_all().await;
 }
 
-async fn write(shared: Arc<Shared>, index: usize, key: String) {
+async fn write_record(shared: Arc<LoadState>, index: usize, key: String) {
     let client = &shared.clients[index % shared.clients.len()];
-    let until = Instant::now() + GIVE_UP;
-    let request = stage::put(&shared.access, &[(key.clone(), key.into())]);
-    let mut place = client.place.load(Relaxed);
+    let deadline = Instant::now() + WRITE_TIMEOUT;
+    let request = context::put_request(&shared.access, &[(key.clone(), key.into())]);
+    let mut node_index = client.preferred.load(Relaxed);
     let error = loop {
         // A fresh client has no consistency token: a region that lacks the earlier writes would refuse this one.
-        let node = client.nodes[place].with_token(&shared.access.secret);
+        let node = client.nodes[node_index].with_token(&shared.access.secret);
         match node.send(request.clone()).await {
             Ok(_) => break None,
-            Err(error) if Instant::now() >= until => break Some(error.to_string()),
-            Err(_) => place = (place + 1) % client.nodes.len(),
+            Err(error) if Instant::now() >= deadline => break Some(error.to_string()),
+            Err(_) => node_index = (node_index + 1) % client.nodes.len(),
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     };
     let mut history = shared.history();
     let operation = &mut history[index];
     if error.is_none() {
-        client.place.store(place, Relaxed);
+        client.preferred.store(node_index, Relaxed);
         operation.outcome = OperationOutcome::Ok;
     }
-    operation.completed_us = micros(shared.origin.elapsed());
+    operation.completed_us = to_micros(shared.started.elapsed());
     operation.error = error;
 }

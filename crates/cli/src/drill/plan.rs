@@ -10,33 +10,33 @@ use std::time::Duration;
 /// The highest load, in writes per second.
 const RATE_MAX: u32 = 2_000;
 /// The longest duration in a plan, so that a drill ends before its secret does.
-const SPAN_MS_MAX: u64 = 20 * MINUTE_MS;
+const DURATION_MS_MAX: u64 = 20 * MINUTE_MS;
 /// The shortest baseline. Its first second does not count, because the clients still connect.
 const BASELINE_MIN: Duration = Duration::from_secs(2);
 /// The default time for which the service must keep its level. With less, a report is marked as short.
-pub const CLEAN: Duration = Duration::from_secs(30);
+pub const DEFAULT_CLEAN_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Plan {
+pub struct DrillPlan {
     /// The name of the cluster whose machines the commands reach.
     pub cluster: String,
     #[serde(default)]
-    pub load: Pace,
+    pub load: LoadConfig,
     pub drill: Vec<Drill>,
 }
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Pace {
+pub struct LoadConfig {
     /// Writes per second, over all nodes.
     pub rate: u32,
     /// The time before the fault.
-    pub baseline: Span,
+    pub baseline: PlanDuration,
     /// The time for which the service must keep its level to count as recovered.
-    pub clean: Span,
+    pub clean: PlanDuration,
     /// The time after which a client tries the next node.
-    pub attempt: Span,
+    pub attempt: PlanDuration,
 }
 
 #[derive(Deserialize)]
@@ -59,44 +59,44 @@ pub struct Drill {
     pub heal: Vec<Vec<String>>,
     /// The minimum time until the fault is healed.
     #[serde(default)]
-    pub hold: Span,
+    pub hold: PlanDuration,
     /// The time limit of each command, and of each wait for the nodes or a backup.
     #[serde(default = "default_limit")]
-    pub limit: Span,
+    pub limit: PlanDuration,
     /// The options of `holdfast restore tables` that locate and open the region's backups.
     #[serde(default)]
     pub backups: Vec<String>,
 }
 
-/// A duration of at most [`SPAN_MS_MAX`].
+/// A duration of at most [`DURATION_MS_MAX`].
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(try_from = "String")]
-pub struct Span(pub Duration);
+pub struct PlanDuration(pub Duration);
 
-impl TryFrom<String> for Span {
+impl TryFrom<String> for PlanDuration {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
         match duration::parse(&text).map_err(|error| error.to_string())? {
-            ms @ 1..=SPAN_MS_MAX => Ok(Self(Duration::from_millis(ms))),
-            _ => Err(format!("expected more than 0, and at most {}", duration::format(SPAN_MS_MAX))),
+            ms @ 1..=DURATION_MS_MAX => Ok(Self(Duration::from_millis(ms))),
+            _ => Err(format!("expected more than 0, and at most {}", duration::format(DURATION_MS_MAX))),
         }
     }
 }
 
-impl Default for Pace {
+impl Default for LoadConfig {
     fn default() -> Self {
-        let baseline = Span(Duration::from_secs(30));
-        let attempt = Span(Duration::from_secs(1));
-        Self { rate: 100, baseline, clean: Span(CLEAN), attempt }
+        let baseline = PlanDuration(Duration::from_secs(30));
+        let attempt = PlanDuration(Duration::from_secs(1));
+        Self { rate: 100, baseline, clean: PlanDuration(DEFAULT_CLEAN_PERIOD), attempt }
     }
 }
 
-const fn default_limit() -> Span {
-    Span(Duration::from_secs(300))
+const fn default_limit() -> PlanDuration {
+    PlanDuration(Duration::from_secs(300))
 }
 
-impl Plan {
+impl DrillPlan {
     pub fn parse(text: &str) -> Result<Self> {
         let plan: Self = toml::from_str(text)?;
         ensure!((1..=RATE_MAX).contains(&plan.load.rate), "load.rate: expected 1 to {RATE_MAX}");
@@ -113,8 +113,8 @@ impl Plan {
     /// Returns the drills with these names, or all.
     pub fn select(&self, names: &[String]) -> Result<Vec<&Drill>> {
         if let Some(unknown) = names.iter().find(|name| self.drill.iter().all(|drill| drill.name != **name)) {
-            let known: Vec<&str> = self.drill.iter().map(|drill| drill.name.as_str()).collect();
-            bail!("the plan has no drill '{unknown}': it has {}", known.join(", "));
+            let available: Vec<&str> = self.drill.iter().map(|drill| drill.name.as_str()).collect();
+            bail!("the plan has no drill '{unknown}': it has {}", available.join(", "));
         }
         let is_chosen = |drill: &&Drill| names.contains(&drill.name) || names.is_empty() && !drill.only_by_name;
         Ok(self.drill.iter().filter(is_chosen).collect())
@@ -122,14 +122,14 @@ impl Plan {
 }
 
 impl Drill {
-    pub const fn strikes_region(&self) -> bool {
+    pub const fn targets_region(&self) -> bool {
         matches!(self.disruption, Disruption::RegionIsolated | Disruption::RegionDestroyed)
     }
 
     fn check(&self) -> Result<()> {
         // It is also the name of the report's files.
         model::schema::check_name(&self.name)?;
-        ensure!(self.node.is_none() || !self.strikes_region(), "it strikes a whole region: remove `node`");
+        ensure!(self.node.is_none() || !self.targets_region(), "it strikes a whole region: remove `node`");
         ensure!(!self.inject.iter().chain(&self.heal).any(Vec::is_empty), "a command is empty");
         if self.disruption == Disruption::LogicalCorruption {
             ensure!(self.inject.is_empty() && self.heal.is_empty(), "it does its own damage: remove its commands");
@@ -149,8 +149,8 @@ mod tests {
     const EXAMPLE: &str = include_str!("../../../../deploy/drills/plan.toml");
 
     #[test]
-    fn the_example_has_a_drill_for_each_disruption_and_deletes_data_only_by_name() {
-        let plan = Plan::parse(EXAMPLE).unwrap();
+    fn example_covers_all_disruptions_and_deletes_only_by_name() {
+        let plan = DrillPlan::parse(EXAMPLE).unwrap();
         assert_eq!(Vec::from_iter(plan.drill.iter().map(|drill| drill.disruption)), Disruption::ALL);
         let deletes = |names: &[String]| {
             Vec::from_iter(
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn faulty_plans_are_refused_with_the_reason() {
+    fn invalid_plans_are_rejected_with_reason() {
         let head = "cluster = 'c'\n[[drill]]\nname = 'a'\ndisruption = 'gray'\nasset = 'a'\nregion = 'eu'\n";
         for (text, reason) in [
             (format!("{head}inject = [['x']]"), "needs `inject` and `heal`"),
@@ -170,7 +170,7 @@ mod tests {
             (EXAMPLE.replace("name = \"gray\"", "name = \"../gray\""), "drill '../gray'"),
             (EXAMPLE.replace("name = \"gray\"", "name = \"process-kill\""), "two drills"),
         ] {
-            let error = format!("{:#}", Plan::parse(&text).err().unwrap());
+            let error = format!("{:#}", DrillPlan::parse(&text).err().unwrap());
             assert!(error.contains(reason), "{error}");
         }
     }

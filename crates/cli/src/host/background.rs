@@ -23,26 +23,27 @@ impl Runtimes {
     pub fn start() -> io::Result<Self> {
         let detection = Builder::new_multi_thread().thread_name("detection").enable_all().build()?;
         Ok(Self {
-            background: low_priority("background")?,
+            background: low_priority_runtime("background")?,
             detection,
-            s3: low_priority(recordings::copies::THREAD_NAME)?,
+            s3: low_priority_runtime(recordings::copies::THREAD_NAME)?,
         })
     }
 
     pub fn threads(&self) -> NodeRuntimes {
-        let [background, detection, s3] = [&self.background, &self.detection, &self.s3].map(|one| one.handle().clone());
+        let [background, detection, s3] =
+            [&self.background, &self.detection, &self.s3].map(|runtime| runtime.handle().clone());
         NodeRuntimes { background, detection, s3 }
     }
 }
 
-fn low_priority(name: &str) -> io::Result<Runtime> {
+fn low_priority_runtime(name: &str) -> io::Result<Runtime> {
     // Read here, because a thread inherits the priority of the one that starts it.
     let niceness = rustix::process::getpriority_process(None)? + NICENESS;
-    let lower = move || {
+    let lower_priority = move || {
         // On Linux this is the calling thread. If it is refused, the work has the usual priority.
         let _ = rustix::process::setpriority_process(None, niceness);
     };
-    Builder::new_multi_thread().thread_name(name).on_thread_start(lower).enable_all().build()
+    Builder::new_multi_thread().thread_name(name).on_thread_start(lower_priority).enable_all().build()
 }
 
 #[cfg(test)]
@@ -50,12 +51,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_and_their_blocking_work_have_a_lower_priority_than_the_process() {
+    fn background_threads_have_lower_priority() {
         let niceness = || rustix::process::getpriority_process(None).unwrap();
-        let usual = niceness();
-        let background = low_priority("test").unwrap();
-        let both = background.spawn(async move { [niceness(), tokio::task::spawn_blocking(niceness).await.unwrap()] });
-        assert_eq!(background.block_on(both).unwrap(), [(usual + NICENESS).min(19); 2]);
-        assert_eq!(niceness(), usual);
+        let normal = niceness();
+        let background = low_priority_runtime("test").unwrap();
+        let task = background.spawn(async move { [niceness(), tokio::task::spawn_blocking(niceness).await.unwrap()] });
+        assert_eq!(background.block_on(task).unwrap(), [(normal + NICENESS).min(19); 2]);
+        assert_eq!(niceness(), normal);
     }
 }

@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The arguments of `holdfast support-bundle`.
 #[derive(Args)]
-pub struct Bundle {
+pub struct BundleArgs {
     /// The folder to create.
     folder: PathBuf,
     /// The configuration of a node on this machine (node.toml).
@@ -36,7 +36,7 @@ pub struct Bundle {
     remote: Remote,
 }
 
-impl Bundle {
+impl BundleArgs {
     pub async fn run(&self) -> Result<()> {
         let folder = self.folder.display();
         std::fs::metadata(&self.config).with_context(|| self.config.display().to_string())?;
@@ -56,7 +56,7 @@ impl Bundle {
             "version": env!("CARGO_PKG_VERSION"), "architecture": std::env::consts::ARCH, "created_ms": now_ms(),
             "missing": missing,
         });
-        self.write("bundle.json", &pretty(&summary))?;
+        self.write("bundle.json", &to_pretty_json(&summary))?;
         match (self.remote.json, missing.is_empty()) {
             (true, _) => println!("{summary:#}"),
             (false, true) => println!("The bundle is in {folder}."),
@@ -67,11 +67,11 @@ impl Bundle {
 
     /// Returns the parts that need no session.
     async fn local_parts(&self) -> Vec<(&'static str, Result<String>)> {
-        let mut parts = vec![("node.json", settings(&self.config, documents::NODE))];
+        let mut parts = vec![("node.json", filtered_config(&self.config, documents::NODE))];
         match Config::load(&self.config) {
             Ok((config, cluster)) => parts.extend([
-                ("cluster.json", settings(&config.cluster, documents::CLUSTER)),
-                ("sizes.json", sizes::measure(&config.data).map(|sizes| pretty(&sizes))),
+                ("cluster.json", filtered_config(&config.cluster, documents::CLUSTER)),
+                ("sizes.json", sizes::measure(&config.data).map(|sizes| to_pretty_json(&sizes))),
                 ("metrics.txt", metrics::scrape(&config, &cluster, TIMEOUT).await),
             ]),
             Err(error) => {
@@ -87,7 +87,7 @@ impl Bundle {
         let mut parts = Vec::new();
         for (name, path, allowed) in documents::RESPONSES {
             let part = match &session {
-                Ok(client) => fetch(client, path, allowed).await,
+                Ok(client) => fetch_filtered(client, path, allowed).await,
                 Err(error) => Err(anyhow!("{error:#}")),
             };
             parts.push((name, part));
@@ -101,15 +101,15 @@ impl Bundle {
     }
 }
 
-fn settings(path: &Path, allowed: &str) -> Result<String> {
+fn filtered_config(path: &Path, allowed: &str) -> Result<String> {
     let table: toml::Table = toml::from_str(&node::config::read_file(path)?)?;
-    Ok(pretty(&documents::filter(&serde_json::to_value(table)?, allowed)))
+    Ok(to_pretty_json(&documents::filter(&serde_json::to_value(table)?, allowed)))
 }
 
-async fn fetch(client: &Client, path: &str, allowed: &str) -> Result<String> {
-    Ok(pretty(&documents::filter(&client.within(TIMEOUT).get(path).await?.0, allowed)))
+async fn fetch_filtered(client: &Client, path: &str, allowed: &str) -> Result<String> {
+    Ok(to_pretty_json(&documents::filter(&client.with_timeout(TIMEOUT).get(path).await?.0, allowed)))
 }
 
-fn pretty(document: &Value) -> String {
+fn to_pretty_json(document: &Value) -> String {
     format!("{document:#}\n")
 }

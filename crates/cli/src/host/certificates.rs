@@ -37,37 +37,37 @@ pub fn run(Command::Renew { folder, mut nodes, replace_foreign }: Command) -> an
     let key = folder.join("ca.key");
     let authority = CertificateAuthority::load(&read(&certificate)?, &read(&key)?)
         .with_context(|| format!("{} and {}", certificate.display(), key.display()))?;
-    let all = folder.join("nodes");
+    let nodes_folder = folder.join("nodes");
     if nodes.is_empty() {
-        for entry in std::fs::read_dir(&all).with_context(|| all.display().to_string())? {
+        for entry in std::fs::read_dir(&nodes_folder).with_context(|| nodes_folder.display().to_string())? {
             nodes.push(entry?.file_name().to_string_lossy().into_owned());
         }
         nodes.sort();
     }
-    if let Some(unknown) = nodes.iter().find(|node| !all.join(node).join("node.pem").exists()) {
-        bail!("{}: there is no node {unknown} with a certificate", all.display());
+    if let Some(unknown) = nodes.iter().find(|node| !nodes_folder.join(node).join("node.pem").exists()) {
+        bail!("{}: there is no node {unknown} with a certificate", nodes_folder.display());
     }
     for node in &nodes {
-        renew_node(&authority, &all.join(node), replace_foreign)?;
+        renew_node(&authority, &nodes_folder.join(node), replace_foreign)?;
     }
     Ok(())
 }
 
 /// Renews a node's certificates of the cluster's own CA once half of their year is over, and prints nothing.
-pub(super) fn keep_valid(folder: &Path, node: &str) -> anyhow::Result<()> {
+pub(super) fn renew_if_due(folder: &Path, node: &str) -> anyhow::Result<()> {
     let now_ms = SystemClock::new().wall_ms();
-    let soon_ms = now_ms + transport::authority::CERTIFICATE_VALIDITY.as_secs() * 1_000 / 2;
+    let threshold_ms = now_ms + transport::authority::CERTIFICATE_VALIDITY.as_secs() * 1_000 / 2;
     for name in ["node.pem", "api.pem"] {
         let certificate = folder.join("nodes").join(node).join(name);
         let Ok(old) = read(&certificate) else { continue };
-        if transport::earliest_expiry_ms(old.as_bytes()).is_some_and(|expires_ms| expires_ms < soon_ms)
+        if transport::earliest_expiry_ms(old.as_bytes()).is_some_and(|expires_ms| expires_ms < threshold_ms)
             && let Ok(key) = read(&folder.join("ca.key"))
             && let authority = CertificateAuthority::load(&read(&folder.join("ca.pem"))?, &key)?
             && is_issued_by(&authority, &old)?
         {
             let issued = authority.renew(&old, now_ms, &SystemEntropy)?;
-            replace(&certificate.with_extension("key"), &issued.key_pem, 0o600)?;
-            replace(&certificate, &issued.certificate_pem, 0o644)?;
+            replace_file(&certificate.with_extension("key"), &issued.key_pem, 0o600)?;
+            replace_file(&certificate, &issued.certificate_pem, 0o644)?;
         }
     }
     Ok(())
@@ -93,8 +93,8 @@ fn renew_node(authority: &CertificateAuthority, folder: &Path, replace_foreign: 
         if is_foreign {
             back_up_foreign([&key, &certificate])?;
         }
-        replace(&key, &issued.key_pem, 0o600)?;
-        replace(&certificate, &issued.certificate_pem, 0o644)?;
+        replace_file(&key, &issued.key_pem, 0o600)?;
+        replace_file(&certificate, &issued.certificate_pem, 0o644)?;
         renewed.push(name);
     }
     match renewed[..] {
@@ -114,9 +114,9 @@ fn is_issued_by(authority: &CertificateAuthority, pem: &str) -> anyhow::Result<b
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.certificate_pem().as_bytes())?)?;
     // Verified as of its expiry time, so that an expired certificate is recognised too.
-    let then = UnixTime::since_unix_epoch(Duration::from_millis(expires_ms));
+    let expiry = UnixTime::since_unix_epoch(Duration::from_millis(expires_ms));
     let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.all;
-    Ok(verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], then, algorithms).is_ok())
+    Ok(verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], expiry, algorithms).is_ok())
 }
 
 /// Copies a key and its certificate to `NAME.foreign`. Fails rather than overwrite a copy with other content.
@@ -131,7 +131,7 @@ fn back_up_foreign(paths: [&Path; 2]) -> anyhow::Result<()> {
         copies.push((text, copy));
     }
     for (text, copy) in copies {
-        replace(&copy, &text, 0o600)?;
+        replace_file(&copy, &text, 0o600)?;
         println!("{}: kept from another CA", copy.display());
     }
     Ok(())
@@ -141,14 +141,14 @@ fn read(path: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(path).with_context(|| path.display().to_string())
 }
 
-fn with_suffix(path: &Path, ending: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(ending);
+    name.push(suffix);
     PathBuf::from(name)
 }
 
 /// Replaces a file atomically: writes a new file beside it and renames that.
-fn replace(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+fn replace_file(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let temporary = with_suffix(path, ".new");
     let file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
@@ -161,13 +161,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_recognised_long_after_it_has_expired() {
+    fn issuer_is_recognised_after_expiry() {
         const YEAR_2001_MS: u64 = 1_000_000_000_000;
-        let [own, other] =
+        let [issuer, other] =
             [(); 2].map(|()| CertificateAuthority::create_offline("mesh", YEAR_2001_MS, &SystemEntropy).unwrap());
-        let issued = own.issue_api_server(&[], &[], YEAR_2001_MS, &SystemEntropy).unwrap();
-        assert!(is_issued_by(&own, &issued.certificate_pem).unwrap());
+        let issued = issuer.issue_api_server(&[], &[], YEAR_2001_MS, &SystemEntropy).unwrap();
+        assert!(is_issued_by(&issuer, &issued.certificate_pem).unwrap());
         assert!(!is_issued_by(&other, &issued.certificate_pem).unwrap());
-        assert!(is_issued_by(&own, "nonsense").is_err());
+        assert!(is_issued_by(&issuer, "nonsense").is_err());
     }
 }

@@ -43,29 +43,31 @@ async fn status(remote: &Remote) -> anyhow::Result<()> {
     match status.read::<ClusterStatus>()?.stuck.len() {
         0 => Ok(()),
         1 => bail!("1 thing is stuck"),
-        many => bail!("{many} things are stuck"),
+        count => bail!("{count} things are stuck"),
     }
 }
 
 fn describe(status: ClusterStatus) -> String {
-    let nodes = status.nodes.iter().map(|one| {
-        let state = if one.not_ready.is_some() { "not ready" } else { "ready" };
-        cells![one.node, one.region, if one.answers { state } else { "does not respond" }]
+    let nodes = status.nodes.iter().map(|item| {
+        let state = if item.not_ready.is_some() { "not ready" } else { "ready" };
+        cells![item.node, item.region, if item.answers { state } else { "does not respond" }]
     });
-    let groups =
-        status.groups.iter().map(|one| cells![one.group, one.leader, one.role, one.term, one.committed, one.applied]);
-    let links = status.links.iter().map(|one| {
-        let behind = one.behind.map_or_else(|| "unknown".to_owned(), |count| count.to_string());
-        cells![one.region, one.group, one.state, behind, (one.exposed_ms > 0).then(|| span(one.exposed_ms))]
+    let groups = status
+        .groups
+        .iter()
+        .map(|item| cells![item.group, item.leader, item.role, item.term, item.committed, item.applied]);
+    let links = status.links.iter().map(|item| {
+        let behind = item.behind.map_or_else(|| "unknown".to_owned(), |count| count.to_string());
+        cells![item.region, item.group, item.state, behind, (item.exposed_ms > 0).then(|| span(item.exposed_ms))]
     });
-    let stuck = status.stuck.iter().map(|one| {
-        let since = one.since_ms.map(|ms| format!(" (for {})", span(now_ms().saturating_sub(ms))));
-        format!("STUCK {}: {}{}", one.what, one.why, since.unwrap_or_default())
+    let stuck = status.stuck.iter().map(|item| {
+        let since = item.since_ms.map(|ms| format!(" (for {})", span(now_ms().saturating_sub(ms))));
+        format!("STUCK {}: {}{}", item.what, item.why, since.unwrap_or_default())
     });
     let fenced = status.region_links.iter().filter(|link| link.state == "fenced" && link.behind.is_none());
     let fenced = fenced.filter(|link| link.to == status.region);
     let fenced: Vec<String> = fenced
-        .map(|link| format!("\nRegion {} is fenced: see `holdfast cluster losses`.\n", show::plain(&link.from)))
+        .map(|link| format!("\nRegion {} is fenced: see `holdfast cluster losses`.\n", show::sanitise(&link.from)))
         .collect();
     [
         format!("cluster {}, seen from {} ({})", status.cluster, status.node, status.region),
@@ -74,7 +76,7 @@ fn describe(status: ClusterStatus) -> String {
         show::section("Links", ["from region", "group", "state", "behind", "lacks our changes for"], links),
         fenced.concat(),
         status.change.as_ref().map(|title| format!("\nIn progress: {title}\n")).unwrap_or_default(),
-        format!("\n{}", if status.stuck.is_empty() { "Nothing is stuck.".into() } else { show::lines(stuck) }),
+        format!("\n{}", if status.stuck.is_empty() { "Nothing is stuck.".into() } else { show::join_lines(stuck) }),
     ]
     .concat()
 }

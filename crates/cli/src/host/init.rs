@@ -3,17 +3,17 @@
 
 mod bootstrap;
 mod files;
+mod inherit;
 mod join;
-mod like;
 mod machines;
 mod options;
 mod plan;
 mod safe;
 
 pub use bootstrap::generate_password;
-pub use join::Join;
+pub use join::JoinArgs;
 pub use machines::read_text;
-pub use options::Init;
+pub use options::InitArgs;
 
 use anyhow::bail;
 use files::METRICS_TOKEN;
@@ -21,16 +21,16 @@ use model::address::Address;
 use model::cluster::Cluster;
 use model::time::Clock as _;
 use node::bootstrap::BootstrapFile;
-use plan::Plan;
+use plan::ClusterPlan;
 use replica::world::{SystemClock, SystemEntropy};
 use std::path::Path;
 use transport::CertificateAuthority;
 
-const KEEP_ROOT_KEYS: &str =
+const ROOT_KEYS_REMINDER: &str =
     "Keep a copy of each node's root key in a safe place too: without it nobody can read the node's data.";
 
 /// Writes the files of a new cluster and prints what to do next.
-pub fn run(init: &Init) -> anyhow::Result<()> {
+pub fn run(init: &InitArgs) -> anyhow::Result<()> {
     let (plan, bootstrap) = write(init)?;
     if init.json {
         print_json(&init.folder, &plan, &bootstrap);
@@ -45,28 +45,28 @@ pub fn run(init: &Init) -> anyhow::Result<()> {
 }
 
 /// Writes the files of a new cluster and prints nothing.
-pub fn create(init: &Init) -> anyhow::Result<(Cluster, BootstrapFile)> {
+pub fn create(init: &InitArgs) -> anyhow::Result<(Cluster, BootstrapFile)> {
     write(init).map(|(plan, bootstrap)| (plan.cluster, bootstrap))
 }
 
-fn write(init: &Init) -> anyhow::Result<(Plan, BootstrapFile)> {
+fn write(init: &InitArgs) -> anyhow::Result<(ClusterPlan, BootstrapFile)> {
     if init.folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
         bail!("{}: the folder is not empty: name a new one", init.folder.display());
     }
     let plan = plan::plan(init)?;
     let mut bootstrap = bootstrap::generate(&init.admin, init.strict, &SystemEntropy)?;
-    let safe = init.safe.then(|| safe::Safe::ask(init)).transpose()?;
+    let safe = init.safe.then(|| safe::SafeSetup::from_options(init)).transpose()?;
     safe.iter().try_for_each(|safe| safe.check(&plan.cluster))?;
-    bootstrap.settings = safe.as_ref().map(safe::Safe::settings).transpose()?.unwrap_or_default();
+    bootstrap.settings = safe.as_ref().map(safe::SafeSetup::settings).transpose()?.unwrap_or_default();
     let now_ms = SystemClock::new().wall_ms();
     let authority = CertificateAuthority::create_offline(&plan.cluster.name, now_ms, &SystemEntropy)?;
     bootstrap.authority =
-        init.safe.then(|| bootstrap::online_authority(&authority, now_ms, &SystemEntropy)).transpose()?;
+        init.safe.then(|| bootstrap::create_online_authority(&authority, now_ms, &SystemEntropy)).transpose()?;
     files::write(init, &plan, &bootstrap, authority, safe.as_ref())?;
     Ok((plan, bootstrap))
 }
 
-fn print_json(folder: &Path, Plan { cluster, members }: &Plan, bootstrap: &BootstrapFile) {
+fn print_json(folder: &Path, ClusterPlan { cluster, members }: &ClusterPlan, bootstrap: &BootstrapFile) {
     let mut nodes = Vec::new();
     for ((region, node), member) in cluster.nodes().zip(members) {
         let s3 = Address { host: node.api.host.clone(), port: member.s3_port };
@@ -75,18 +75,18 @@ fn print_json(folder: &Path, Plan { cluster, members }: &Plan, bootstrap: &Boots
             "s3": s3,
         }));
     }
-    let made = serde_json::json!({
+    let output = serde_json::json!({
         "folder": folder, "cluster": cluster.name, "login": bootstrap.login, "password": bootstrap.password,
         "totp": bootstrap.totp, "strict": bootstrap.strict, "nodes": nodes,
     });
-    println!("{made:#}");
+    println!("{output:#}");
 }
 
-fn print_text(init: &Init, cluster: &Cluster, bootstrap: &BootstrapFile) {
+fn print_text(init: &InitArgs, cluster: &Cluster, bootstrap: &BootstrapFile) {
     let folder = init.folder.display();
     println!("Cluster '{}' is described in {folder}/cluster.toml.", cluster.name);
-    for concern in plan::concerns(cluster) {
-        println!("Note: {concern}.");
+    for warning in plan::size_warnings(cluster) {
+        println!("Note: {warning}.");
     }
     if init.machines.is_some() && !init.strict {
         println!("Note: whoever reaches a node can read its metrics: set metrics.token, or use --strict.");
@@ -102,7 +102,7 @@ fn print_text(init: &Init, cluster: &Cluster, bootstrap: &BootstrapFile) {
              holdfast format --config /etc/holdfast/nodes/NAME/node.toml\n  \
              systemctl enable --now holdfast@NAME\n\
              Keep {folder}/ca.key in a safe place: it signs certificates for any node.\n\
-             {KEEP_ROOT_KEYS}\n\
+             {ROOT_KEYS_REMINDER}\n\
              Prometheus: {folder}/prometheus.yml and alerts.yml."
         );
         return;
@@ -114,11 +114,11 @@ fn print_text(init: &Init, cluster: &Cluster, bootstrap: &BootstrapFile) {
             node.name
         );
     }
-    println!("{KEEP_ROOT_KEYS}");
+    println!("{ROOT_KEYS_REMINDER}");
 }
 
 /// Prints the first steps in a strict cluster.
-fn print_strict(init: &Init, cluster: &Cluster) {
+fn print_strict(init: &InitArgs, cluster: &Cluster) {
     let folder = init.folder.display();
     let admin = &init.admin;
     if init.machines.is_some() {
@@ -135,8 +135,8 @@ fn print_strict(init: &Init, cluster: &Cluster) {
 }
 
 /// Prints the remaining steps of a safe cluster, or what another one lacks.
-fn print_safeguards(init: &Init, bootstrap: &BootstrapFile) {
-    use safe::{CREDENTIALS, ROOT_KEYS, ZONE};
+fn print_safeguards(init: &InitArgs, bootstrap: &BootstrapFile) {
+    use safe::{CREDENTIALS_FILE, ROOT_KEYS_FOLDER, ZONE_FOLDER};
     let folder = init.folder.display();
     if !init.safe {
         let strict = if init.strict { "" } else { "strict mode, second factors for all, change control, " };
@@ -149,12 +149,12 @@ fn print_safeguards(init: &Init, bootstrap: &BootstrapFile) {
     }
     if init.machines.is_some() {
         println!(
-            "\nBefore the first start, move each file in {folder}/{ROOT_KEYS} to its machine, as node.toml names it."
+            "\nBefore the first start, move each file in {folder}/{ROOT_KEYS_FOLDER} to its machine, as node.toml names it."
         );
     }
-    if bootstrap.settings.values().any(|text| text.contains(CREDENTIALS)) {
+    if bootstrap.settings.values().any(|text| text.contains(CREDENTIALS_FILE)) {
         println!(
-            "Put the bucket's credentials into {CREDENTIALS}, in the folders of all nodes and of the backup zone."
+            "Put the bucket's credentials into {CREDENTIALS_FILE}, in the folders of all nodes and of the backup zone."
         );
     }
     println!(
@@ -162,7 +162,7 @@ fn print_safeguards(init: &Init, bootstrap: &BootstrapFile) {
          security: `holdfast registers put`, then `holdfast registers attest`.\n\
          Do so within a week, and before a tenant gets data: later backups raise the alert `transfer_refused`.\n\
          \n{folder}/settings is a copy of the stored settings, for `holdfast settings push`.\n\
-         {folder}/{ZONE} has the only key that opens the backups: keep a copy, and move it to a machine of its own.\n\
-         There it tests the backups every day:\n  holdfast start --config {folder}/{ZONE}/node.toml"
+         {folder}/{ZONE_FOLDER} has the only key that opens the backups: keep a copy, and move it to a machine of its own.\n\
+         There it tests the backups every day:\n  holdfast start --config {folder}/{ZONE_FOLDER}/node.toml"
     );
 }

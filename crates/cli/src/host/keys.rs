@@ -1,7 +1,7 @@
 //! `holdfast keys`: rotations of the store keys of all nodes.
 
 use crate::connection::{Remote, Response};
-use crate::terminal::show::{self, cells, list, time};
+use crate::terminal::show::{self, cells, comma_list, format_time};
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use node::types::{NewRotation, RotationList, RotationView};
@@ -29,8 +29,8 @@ pub enum Command {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = remote.connect().await?;
     if command == Command::Status {
-        return remote.print(&client.get(PATH).await?, |found: RotationList| {
-            let last: Vec<String> = found.rotations.into_iter().take(SHOWN_MAX).map(describe).collect();
+        return remote.print(&client.get(PATH).await?, |listing: RotationList| {
+            let last: Vec<String> = listing.rotations.into_iter().take(SHOWN_MAX).map(describe).collect();
             if last.is_empty() { "no store key was replaced yet".into() } else { last.join("\n\n") }
         });
     }
@@ -40,9 +40,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let is_done = |rotation: RotationView| rotation.nodes.iter().all(|node| node.done_ms.is_some());
     while !is_done(rotation.read()?) && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let mut all = client.get(PATH).await?;
-        if let Some(index) = all.read::<RotationList>()?.rotations.iter().position(|one| one.id == id) {
-            rotation = Response(all.0["rotations"][index].take());
+        let mut response = client.get(PATH).await?;
+        if let Some(index) = response.read::<RotationList>()?.rotations.iter().position(|other| other.id == id) {
+            rotation = Response(response.0["rotations"][index].take());
         }
     }
     remote.print(&rotation, describe)?;
@@ -54,19 +54,19 @@ fn describe(rotation: RotationView) -> String {
     let rows = rotation.nodes.iter().map(|node| {
         let (done, key) = match node.done_ms {
             None => ("not yet".into(), ""),
-            Some(done_ms) => (time(done_ms), node.key.as_deref().unwrap_or("not encrypted")),
+            Some(done_ms) => (format_time(done_ms), node.key.as_deref().unwrap_or("not encrypted")),
         };
-        cells![node.region, node.node, done, key, list(&node.destroyed)]
+        cells![node.region, node.node, done, key, comma_list(&node.destroyed)]
     });
     let table = show::table(["region", "node", "done", "store key", "destroyed keys"], rows);
-    let purpose = match (rotation.destroy, list(&rotation.erasures)) {
+    let purpose = match (rotation.destroy, comma_list(&rotation.erasures)) {
         (false, _) => String::new(),
         (true, erasures) if erasures.is_empty() => ", destroys deleted data".into(),
         (true, erasures) => format!(", destroys deleted data; erasures: {erasures}"),
     };
-    let removed = match list(&rotation.undestroyed_nodes) {
+    let removed = match comma_list(&rotation.undestroyed_nodes) {
         nodes if nodes.is_empty() => String::new(),
         nodes => format!("\nremoved, and not known to have destroyed their keys: {nodes}"),
     };
-    format!("rotation {} of {}{purpose}\n{table}{removed}", rotation.id, time(rotation.requested_ms))
+    format!("rotation {} of {}{purpose}\n{table}{removed}", rotation.id, format_time(rotation.requested_ms))
 }

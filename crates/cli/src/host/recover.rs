@@ -1,7 +1,7 @@
 //! `holdfast users recover`: new credentials for the only administrator, from the running node on this machine.
 
 use super::init::generate_password;
-use super::start::Configuration;
+use super::start::NodeConfigArg;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use node::config::Config;
@@ -10,14 +10,14 @@ use replica::world::SystemEntropy;
 use serde_json::json;
 
 #[derive(Args)]
-pub struct Recover {
+pub struct RecoverArgs {
     /// The login of the only enabled administrator of a tenant, or of the platform.
     user: String,
     #[command(flatten)]
-    node: Configuration,
+    node: NodeConfigArg,
 }
 
-impl Recover {
+impl RecoverArgs {
     pub async fn run(&self, as_json: bool) -> Result<()> {
         let user = &self.user;
         let (config, _) = Config::load(&self.node.config)?;

@@ -1,6 +1,6 @@
 //! `holdfast root-key`: shows and rotates the root key, which wraps the store key of a node on this machine.
 
-use super::start::Configuration;
+use super::start::NodeConfigArg;
 use anyhow::{Context, Result, bail};
 use clap::Subcommand;
 use encryption::header::is_encrypted;
@@ -23,7 +23,7 @@ pub enum Command {
     /// Show the keys of a node, and how much of its data is not encrypted yet.
     Show {
         #[command(flatten)]
-        node: Configuration,
+        node: NodeConfigArg,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -31,7 +31,7 @@ pub enum Command {
     /// Replace the root key of a node. The data is not rewritten, and the node keeps running.
     Rotate {
         #[command(flatten)]
-        node: Configuration,
+        node: NodeConfigArg,
         /// The file with the new root key, instead of a generated one. Required if a command prints the root key: run
         /// this once before that command prints the new key, and once after.
         #[arg(long, value_name = "FILE")]
@@ -55,7 +55,7 @@ fn entropy() -> Arc<dyn Entropy> {
 
 /// Returns the `FileCipher` that decrypt a data folder, for commands that have no node.toml. The root key is read from the
 /// path that the folder's key file records. Fails if it cannot be read, or is the wrong key.
-pub fn files_of(data: &Path) -> Result<FileCipher> {
+pub fn open_files(data: &Path) -> Result<FileCipher> {
     let Some(file) = KeyFile::read(data)? else { return Ok(FileCipher::plain()) };
     let path = file.root_key_file().with_context(|| {
         format!(
@@ -76,9 +76,9 @@ fn status(config: &Config, as_json: bool) -> Result<()> {
     let tenants = std::fs::read_dir(archive::keys::folder(&config.data.join("archive"))).map_or(0, Iterator::count);
     let (encrypted, plain) = data_sizes(&config.data)?;
     if as_json {
-        let given = root.as_ref().map(RootKey::id);
+        let root_id = root.as_ref().map(RootKey::id);
         let status = json!({
-            "root_key": given, "opens_with": root_ids, "store_keys": versions, "tenant_keys": tenants,
+            "root_key": root_id, "opens_with": root_ids, "store_keys": versions, "tenant_keys": tenants,
             "encrypted_bytes": encrypted, "plain_bytes": plain,
         });
         println!("{}", serde_json::to_string_pretty(&status)?);
@@ -114,7 +114,9 @@ fn data_sizes(folder: &Path) -> Result<(u64, u64)> {
             let (inner_encrypted, inner_plain) = data_sizes(&path)?;
             encrypted = encrypted + inner_encrypted;
             plain = plain + inner_plain;
-        } else if path.extension().is_some_and(|ending| ["sst", "log", "parquet"].iter().any(|known| ending == *known))
+        } else if path
+            .extension()
+            .is_some_and(|extension| ["sst", "log", "parquet"].iter().any(|expected| extension == *expected))
         {
             // A running node may have removed it meanwhile.
             let Ok(file) = File::open(&path) else { continue };

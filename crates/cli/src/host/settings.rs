@@ -1,10 +1,10 @@
 //! `holdfast settings`: the folder of settings that the cluster stores.
 
-pub(super) mod origin;
+pub(super) mod base_version;
 
-use crate::connection::{Client, Remote, Response, query};
+use crate::connection::{Client, Remote, Response, with_query};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, time};
+use crate::terminal::show::{self, cells, format_time};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use node::settings::collect;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 const PATH: &str = "/v1/settings";
 /// The time within which all nodes should apply a new version.
-const WITHIN: Duration = Duration::from_secs(30);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Subcommand)]
@@ -57,7 +57,7 @@ pub enum Command {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        storing: Storing,
+        store: StoreArgs,
     },
     /// Store an earlier version again.
     Rollback {
@@ -65,7 +65,7 @@ pub enum Command {
         #[arg(value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
-        storing: Storing,
+        store: StoreArgs,
     },
     /// Store what the nodes' own files say. From then on, those keys of node.toml are ignored.
     Import {
@@ -73,12 +73,12 @@ pub enum Command {
         #[arg(long, value_name = "NODE", value_delimiter = ',')]
         from: Vec<String>,
         #[command(flatten)]
-        storing: Storing,
+        store: StoreArgs,
     },
 }
 
 #[derive(Args)]
-pub struct Storing {
+pub struct StoreArgs {
     /// Only check the change, and print it.
     #[arg(long, alias = "dry-run")]
     plan: bool,
@@ -90,36 +90,40 @@ pub struct Storing {
 }
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
-    let client = &remote.connect().await?.within(WITHIN);
+    let client = &remote.connect().await?.with_timeout(APPLY_TIMEOUT);
     let response = client.get(PATH).await?;
     let status: SettingsStatus = response.read()?;
-    let present = status.version;
+    let current = status.version;
     let mut pushed = None;
     let (mut files, deletes, reason, storing) = match command {
         Command::Status => return remote.print(&response, describe),
         Command::Pull { folder, merge: true, .. } => return merge(client, &folder, &status).await,
         Command::Pull { folder, at, rule, .. } => return pull(client, &folder, &status, at, &rule).await,
-        Command::Push { folder, delete, force, storing } => {
+        Command::Push { folder, delete, force, store: storing } => {
             let files = collect::read_folder(&folder)?;
             pushed = Some((folder, force));
             (files, delete, String::new(), storing)
         }
-        Command::Rollback { to, storing } => {
-            let to = to.unwrap_or(present.saturating_sub(1));
+        Command::Rollback { to, store: storing } => {
+            let to = to.unwrap_or(current.saturating_sub(1));
             ensure!(to > 0, "there is no earlier version");
-            (stored(client, to).await?, true, format!("rollback to version {to}"), storing)
+            (fetch_version(client, to).await?, true, format!("rollback to version {to}"), storing)
         }
-        Command::Import { from, storing } => {
-            ensure!(present == 0, "the cluster stores its settings already: `holdfast settings pull` writes them out");
-            let path = query("/v1/settings/node-files", [("from", (!from.is_empty()).then(|| from.join(",")))]);
+        Command::Import { from, store: storing } => {
+            ensure!(current == 0, "the cluster stores its settings already: `holdfast settings pull` writes them out");
+            let path = with_query("/v1/settings/node-files", [("from", (!from.is_empty()).then(|| from.join(",")))]);
             (client.read::<SettingsFiles>(&path).await?.files, true, "import".into(), storing)
         }
     };
     // A first push would silently replace the backups and sinks of the nodes' files.
-    let old = if present == 0 && reason == "import" { FileTexts::new() } else { stored(client, present).await? };
+    let old =
+        if current == 0 && reason == "import" { FileTexts::new() } else { fetch_version(client, current).await? };
     let mut delete: Vec<String> = old.keys().filter(|path| !files.contains_key(*path)).cloned().collect();
     if !deletes && !delete.is_empty() {
-        eprintln!("These files stay stored, unless you give --delete: {}", show::list(std::mem::take(&mut delete)));
+        eprintln!(
+            "These files stay stored, unless you give --delete: {}",
+            show::comma_list(std::mem::take(&mut delete))
+        );
     }
     files.retain(|path, text| old.get(path) != Some(text));
     if let Some((folder, false)) = &pushed {
@@ -127,23 +131,23 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     }
     let folder = pushed.map(|(folder, _)| folder).filter(|_| !storing.plan);
     let change =
-        SettingsChange { base: Some(present), files, delete, reason: storing.reason.unwrap_or(reason), dry_run: true };
+        SettingsChange { base: Some(current), files, delete, reason: storing.reason.unwrap_or(reason), dry_run: true };
     let checked = client.patch(PATH, &change).await?;
     let SettingsChanged { changes, diff, unchecked, .. } = checked.read()?;
     if !unchecked.is_empty() {
-        eprintln!("These nodes do not respond, and have not checked it: {}", show::list(unchecked));
+        eprintln!("These nodes do not respond, and have not checked it: {}", show::comma_list(unchecked));
     }
     if changes.is_empty() || storing.plan {
-        folder.inspect(|folder| origin::write(folder, &status, present));
+        folder.inspect(|folder| base_version::write(folder, &status, current));
         return remote.print(&checked, |_: SettingsChanged| {
             if changes.is_empty() {
-                format!("Version {present} has these files already.")
+                format!("Version {current} has these files already.")
             } else {
-                show::lines(diff.lines())
+                show::join_lines(diff.lines())
             }
         });
     }
-    eprintln!("{}", show::lines(changes));
+    eprintln!("{}", show::join_lines(changes));
     storing.confirmation.confirm("Store these changes?")?;
     store(remote, client, SettingsChange { dry_run: false, ..change }, folder.as_deref()).await
 }
@@ -153,14 +157,14 @@ async fn refuse_outdated(
     client: &Client,
     folder: &Path,
     status: &SettingsStatus,
-    present: &FileTexts,
+    current: &FileTexts,
     mut paths: Vec<&String>,
 ) -> Result<()> {
     let name = folder.display();
-    let Some(version) = origin::read(folder, status)? else {
-        paths.retain(|path| present.contains_key(*path));
+    let Some(version) = base_version::read(folder, status)? else {
+        paths.retain(|path| current.contains_key(*path));
         if !paths.is_empty() {
-            let paths = show::list(paths);
+            let paths = show::comma_list(paths);
             eprintln!(
                 "holdfast: warning: {name} was not pulled from this cluster, so this may undo changes of {paths}"
             );
@@ -170,48 +174,54 @@ async fn refuse_outdated(
     if version == status.version || paths.is_empty() {
         return Ok(());
     }
-    let base = base(client, status, version).await?;
-    paths.retain(|path| base.get(*path) != present.get(*path));
-    let later = status.versions.iter().filter(|one| one.version > version).map(|one| &one.by);
+    let base = base_files(client, status, version).await?;
+    paths.retain(|path| base.get(*path) != current.get(*path));
+    let authors = status.versions.iter().filter(|stored| stored.version > version).map(|stored| &stored.by);
     ensure!(
         paths.is_empty(),
         "nothing was changed: {name} is of version {version}, and would undo later changes of {} (stored by {}): take \
          them with `holdfast settings pull {name} --merge`, or replace them with --force",
-        show::list(paths),
-        show::list(BTreeSet::from_iter(later)),
+        show::comma_list(paths),
+        show::comma_list(BTreeSet::from_iter(authors)),
     );
     Ok(())
 }
 
 /// Returns the files of a folder's version. If that is no longer kept, there are none, so all count as changed.
-async fn base(client: &Client, status: &SettingsStatus, version: u64) -> Result<FileTexts> {
-    let is_kept = status.versions.iter().any(|one| one.version == version);
-    if is_kept { stored(client, version).await } else { Ok(FileTexts::new()) }
+async fn base_files(client: &Client, status: &SettingsStatus, version: u64) -> Result<FileTexts> {
+    let is_kept = status.versions.iter().any(|stored| stored.version == version);
+    if is_kept { fetch_version(client, version).await } else { Ok(FileTexts::new()) }
 }
 
 /// Stores a change, and waits until the nodes run it. `folder` is the one that it comes from.
 pub async fn store(remote: &Remote, client: &Client, change: SettingsChange, folder: Option<&Path>) -> Result<()> {
     let response: Response = client.patch(PATH, &change).await?;
     let SettingsChanged { version, changes, .. } = response.read()?;
-    let until = Instant::now() + WITHIN;
+    let deadline = Instant::now() + APPLY_TIMEOUT;
     let nodes = loop {
         let status: SettingsStatus = client.read(PATH).await?;
-        if Instant::now() > until || status.nodes.iter().all(|one| one.version.is_none_or(|own| own >= version)) {
-            folder.inspect(|folder| origin::write(folder, &status, version));
+        if Instant::now() > deadline
+            || status.nodes.iter().all(|node| node.version.is_none_or(|running| running >= version))
+        {
+            folder.inspect(|folder| base_version::write(folder, &status, version));
             break status.nodes;
         }
         sleep(POLL_INTERVAL).await;
     };
-    let others = nodes.iter().filter(|one| one.version < Some(version) || !one.faults.is_empty());
-    let others: Vec<String> = others.map(|one| format!("  {}: {}", one.node, state(one))).collect();
-    ensure!(others.is_empty(), "version {version} is stored, but not all nodes run it:\n{}", show::lines(others));
+    let lagging = nodes.iter().filter(|node| node.version < Some(version) || !node.faults.is_empty());
+    let lagging: Vec<String> = lagging.map(|node| format!("  {}: {}", node.node, describe_node(node))).collect();
+    ensure!(
+        lagging.is_empty(),
+        "version {version} is stored, but not all nodes run it:\n{}",
+        show::join_lines(lagging)
+    );
     let has_rules = changes.iter().any(|change| change.ends_with(".yml") || change.ends_with(".yaml"));
     let hint =
-        show::when(has_rules && version > 1, " `holdfast detection status` shows the rules that begin in shadow.");
+        show::text_if(has_rules && version > 1, " `holdfast detection status` shows the rules that begin in shadow.");
     remote.print(&response, |_: SettingsChanged| format!("All nodes run version {version}.{hint}"))
 }
 
-async fn stored(client: &Client, version: u64) -> Result<FileTexts> {
+async fn fetch_version(client: &Client, version: u64) -> Result<FileTexts> {
     ensure!(version > 0, "the nodes' own files still count: run `holdfast settings import` first");
     Ok(client.read::<SettingsFiles>(&format!("{PATH}/versions/{version}")).await?.files)
 }
@@ -224,7 +234,7 @@ async fn pull(
     rules: &[String],
 ) -> Result<()> {
     let version = at.unwrap_or(status.version);
-    let mut files = stored(client, version).await?;
+    let mut files = fetch_version(client, version).await?;
     for rule in rules {
         let (name, text) = siem::rules::source::built_in_file(rule)
             .with_context(|| format!("the built-in pack has no rule {rule}"))?;
@@ -233,12 +243,12 @@ async fn pull(
     }
     files.iter().try_for_each(|(name, text)| write(&path_in(folder, name)?, Some(text)))?;
     // With `--at`, the user means to undo the versions that exist now.
-    origin::write(folder, status, status.version);
+    base_version::write(folder, status, status.version);
     eprintln!("Version {version} is in {}.", folder.display());
     let others: Vec<String> =
         collect::read_folder(folder)?.into_keys().filter(|name| !files.contains_key(name)).collect();
     if !others.is_empty() {
-        eprintln!("It lacks these files of the folder, which a push would add: {}", show::list(others));
+        eprintln!("It lacks these files of the folder, which a push would add: {}", show::comma_list(others));
     }
     Ok(())
 }
@@ -246,13 +256,13 @@ async fn pull(
 /// Applies to a folder the changes that were stored since its base version.
 async fn merge(client: &Client, folder: &Path, status: &SettingsStatus) -> Result<()> {
     let unknown = || format!("{} was not pulled from this cluster: pull into another folder", folder.display());
-    let version = origin::read(folder, status)?.with_context(unknown)?;
-    let base = base(client, status, version).await?;
-    let present = stored(client, status.version).await?;
+    let version = base_version::read(folder, status)?.with_context(unknown)?;
+    let base = base_files(client, status, version).await?;
+    let current = fetch_version(client, status.version).await?;
     let mut conflicts = Vec::new();
-    for name in changed_paths(&base, &present) {
+    for name in changed_paths(&base, &current) {
         let path = path_in(folder, name)?;
-        let theirs = present.get(name);
+        let theirs = current.get(name);
         let mine = path.exists().then(|| fs::read_to_string(&path)).transpose().with_context(|| name.clone())?;
         if mine.is_some() && ![base.get(name), theirs].contains(&mine.as_ref()) {
             let saved = path.with_added_extension("mine");
@@ -264,8 +274,8 @@ async fn merge(client: &Client, folder: &Path, status: &SettingsStatus) -> Resul
             write(&path, theirs)?;
         }
     }
-    origin::write(folder, status, status.version);
-    let conflicts = show::list(conflicts);
+    base_version::write(folder, status, status.version);
+    let conflicts = show::comma_list(conflicts);
     ensure!(
         conflicts.is_empty(),
         "others have changed these too: repeat your edits, which are in FILE.mine: {conflicts}"
@@ -288,7 +298,7 @@ fn write(path: &Path, text: Option<&String>) -> Result<()> {
     written.with_context(|| path.display().to_string())
 }
 
-fn state(node: &NodeSettings) -> String {
+fn describe_node(node: &NodeSettings) -> String {
     let version = match node.version {
         None => "does not respond".to_owned(),
         Some(0) => "its own files".to_owned(),
@@ -301,8 +311,12 @@ fn describe(status: SettingsStatus) -> String {
     let versions = status
         .versions
         .iter()
-        .map(|one| cells![one.version, time(one.at_ms), one.by, one.reason, one.changes.join(", ")]);
-    let none = "No settings are stored: `holdfast settings import` takes them from the nodes' files.";
-    show::table_or(none, ["version", "stored", "by", "reason", "changes"], versions)
-        + &show::section("Nodes", ["node", "runs"], status.nodes.iter().map(|one| cells![one.node, state(one)]))
+        .map(|item| cells![item.version, format_time(item.at_ms), item.by, item.reason, item.changes.join(", ")]);
+    let empty_text = "No settings are stored: `holdfast settings import` takes them from the nodes' files.";
+    show::table_or(empty_text, ["version", "stored", "by", "reason", "changes"], versions)
+        + &show::section(
+            "Nodes",
+            ["node", "runs"],
+            status.nodes.iter().map(|item| cells![item.node, describe_node(item)]),
+        )
 }

@@ -9,20 +9,20 @@ use pipeline::gate::{ExposureGateState, Gate};
 use std::path::{Path, PathBuf};
 
 /// The exit status of a node that was removed or has diverged (`EX_CONFIG`). The systemd unit does not restart it.
-const BARRED: i32 = 78;
+const EXIT_BARRED: i32 = 78;
 
 /// The configuration of a node.
 #[derive(Args)]
-pub(crate) struct Configuration {
+pub(crate) struct NodeConfigArg {
     /// The node's configuration file (node.toml).
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
 }
 
 #[derive(Args)]
-pub(crate) struct Format {
+pub(crate) struct FormatArgs {
     #[command(flatten)]
-    node: Configuration,
+    node: NodeConfigArg,
     /// The secrets of a new cluster, from `holdfast init`. Default: bootstrap.toml beside the configuration.
     #[arg(long, value_name = "FILE")]
     bootstrap: Option<PathBuf>,
@@ -32,9 +32,9 @@ pub(crate) struct Format {
 }
 
 #[derive(Args)]
-pub(crate) struct Start {
+pub(crate) struct StartArgs {
     #[command(flatten)]
-    pub node: Configuration,
+    pub node: NodeConfigArg,
     /// The first start of a new cluster, without `holdfast format`: the disk is empty because it is new.
     #[arg(long)]
     first: bool,
@@ -49,14 +49,14 @@ pub(crate) struct Start {
     bootstrap: Option<PathBuf>,
 }
 
-impl Configuration {
+impl NodeConfigArg {
     pub fn check(&self) -> anyhow::Result<()> {
         let (config, cluster) = Config::load(&self.config)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let _inside = runtime.enter();
+        let _guard = runtime.enter();
         let mut prepared = PreparedStart::read(config, cluster, StartFlags::default())?;
         prepared.dry_run()?;
-        prepared.warnings.iter().for_each(|concern| println!("warning: {concern}"));
+        prepared.warnings.iter().for_each(|warning| println!("warning: {warning}"));
         for key in node::settings::ignored_keys(&prepared.config)? {
             println!(
                 "warning: {key} is ignored here, because the cluster stores its settings: see `holdfast settings`"
@@ -70,13 +70,13 @@ impl Configuration {
     }
 }
 
-impl Format {
+impl FormatArgs {
     pub fn run(&self) -> anyhow::Result<()> {
         data_folder::format(&self.node.config, self.bootstrap.as_deref(), self.rejoin)
     }
 }
 
-impl Start {
+impl StartArgs {
     pub fn run(&self) -> anyhow::Result<()> {
         let flags = StartFlags {
             first: self.first,
@@ -84,14 +84,14 @@ impl Start {
             rescue: self.rescue,
             secrets: self.bootstrap.as_deref(),
         };
-        let ended = run(&self.node.config, flags, |_| {});
+        let result = run(&self.node.config, flags, |_| {});
         let is_barred =
             |error: &&anyhow::Error| error.is::<leaving::RemovedError>() || error.is::<diverged::DivergedError>();
-        if let Some(reason) = ended.as_ref().err().filter(is_barred) {
+        if let Some(reason) = result.as_ref().err().filter(is_barred) {
             eprintln!("holdfast: {reason:#}");
-            std::process::exit(BARRED);
+            std::process::exit(EXIT_BARRED);
         }
-        ended
+        result
     }
 }
 
@@ -111,11 +111,11 @@ pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepar
             adjust(&mut prepared);
             host::run(prepared, gate, runtimes.threads()).await
         };
-        let ended: anyhow::Result<()> = running.await;
-        if let Err(error) = &ended {
+        let result: anyhow::Result<()> = running.await;
+        if let Err(error) = &result {
             tracing::error!(error = format!("{error:#}"), "ended");
         }
         telemetry::stop(tracer);
-        ended
+        result
     })
 }

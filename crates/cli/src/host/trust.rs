@@ -2,7 +2,7 @@
 
 use crate::connection::{Client, Remote};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, list, time};
+use crate::terminal::show::{self, cells, comma_list, format_time};
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use model::time::Clock as _;
@@ -74,10 +74,10 @@ pub(crate) async fn run(remote: &Remote, command: TrustCommand) -> Result<()> {
     let client = remote.connect().await?;
     let response = match command {
         TrustCommand::Authorities => {
-            let found = client.get("/v1/nodes").await?;
-            let is_listed = !found.read::<NodeList>()?.authorities.is_empty();
+            let listing = client.get("/v1/nodes").await?;
+            let is_listed = !listing.read::<NodeList>()?.authorities.is_empty();
             ensure!(is_listed, "the cluster is not adopted, so its only authority is that of ca.pem");
-            return remote.print(&found, |found: NodeList| found.authorities.concat().trim_end().to_owned());
+            return remote.print(&listing, |listing: NodeList| listing.authorities.concat().trim_end().to_owned());
         }
         TrustCommand::Certificates => client.get("/v1/trust").await?,
         TrustCommand::Sign { ca_key } => return sign(remote, &client, &ca_key).await,
@@ -115,12 +115,13 @@ async fn sign(remote: &Remote, client: &Client, key_path: &Path) -> Result<()> {
     let mut lines = Vec::new();
     let signs_nodes = !may_cross_sign(authority.certificate_pem());
     if signs_nodes {
-        for one in &requests.nodes {
-            let signed = authority.reissue_long_lived(&one.certificate, &one.host.parse()?, now_ms, &SystemEntropy)?;
+        for request in &requests.nodes {
+            let signed =
+                authority.reissue_long_lived(&request.certificate, &request.host.parse()?, now_ms, &SystemEntropy)?;
             lines.push(format!(
                 "Signed the API of {} until {}.",
-                one.node,
-                time(transport::earliest_expiry_ms(signed.as_bytes()))
+                request.node,
+                format_time(transport::earliest_expiry_ms(signed.as_bytes()))
             ));
             certificates.push(signed);
         }
@@ -133,38 +134,49 @@ async fn sign(remote: &Remote, client: &Client, key_path: &Path) -> Result<()> {
     }
     let response = client.post("/v1/trust/signatures", &NewSignatures { certificates }).await?;
     remote.print(&response, |_: TrustView| lines.join("\n"))?;
-    ensure!(!signs_nodes || requests.silent.is_empty(), "repeat this once these respond: {}", list(&requests.silent));
+    ensure!(
+        !signs_nodes || requests.silent.is_empty(),
+        "repeat this once these respond: {}",
+        comma_list(&requests.silent)
+    );
     Ok(())
 }
 
 fn describe(trust: TrustView) -> String {
-    let authorities = trust.authorities.iter().map(|one| {
-        cells![one.id, if one.online { "online" } else { "offline" }, list(&one.issues), time(one.expires_ms)]
+    let authorities = trust.authorities.iter().map(|item| {
+        cells![
+            item.id,
+            if item.online { "online" } else { "offline" },
+            comma_list(&item.issues),
+            format_time(item.expires_ms)
+        ]
     });
-    let held = |held: &Option<CertificateView>| {
-        held.as_ref()
-            .map_or_else(|| "unknown".into(), |held| format!("{} until {}", held.authority, time(held.expires_ms)))
+    let certificate = |certificate: &Option<CertificateView>| {
+        certificate.as_ref().map_or_else(
+            || "unknown".into(),
+            |certificate| format!("{} until {}", certificate.authority, format_time(certificate.expires_ms)),
+        )
     };
-    let nodes = trust.nodes.iter().map(|one| {
-        let key = match (one.revoked, one.pinned) {
+    let nodes = trust.nodes.iter().map(|item| {
+        let key = match (item.revoked, item.pinned) {
             (true, _) => "revoked",
             (false, true) => "pinned",
             (false, false) => "not pinned",
         };
-        cells![one.node, key, held(&one.link), held(&one.api)]
+        cells![item.node, key, certificate(&item.link), certificate(&item.api)]
     });
-    let audit = trust.audit_keys.iter().flat_map(|one| {
-        let state = move |index: usize| if index + 1 == one.keys.len() { "signs" } else { "earlier" };
-        one.keys.iter().enumerate().map(move |(index, key)| cells![one.region, state(index), key])
+    let audit = trust.audit_keys.iter().flat_map(|item| {
+        let state = move |index: usize| if index + 1 == item.keys.len() { "signs" } else { "earlier" };
+        item.keys.iter().enumerate().map(move |(index, key)| cells![item.region, state(index), key])
     });
     let next = trust.next_session_key.map(|id| format!("; {id} signs within a minute")).unwrap_or_default();
-    let mut lines = vec![format!("session keys: {}{next}", list(&trust.session_keys))];
+    let mut lines = vec![format!("session keys: {}{next}", comma_list(&trust.session_keys))];
     if let Some(rotation) = &trust.rotation {
-        lines.push(format!("The authority is being replaced, for the API from {}.", time(rotation.api_from_ms)));
-        lines.extend(rotation.waiting.iter().map(|what| format!("waiting: {what}")));
+        lines.push(format!("The authority is being replaced, for the API from {}.", format_time(rotation.api_from_ms)));
+        lines.extend(rotation.waiting.iter().map(|reason| format!("waiting: {reason}")));
     }
     [
-        show::lines(lines),
+        show::join_lines(lines),
         show::section("Authorities", ["id", "kind", "issues", "expires"], authorities),
         show::section("Nodes", ["node", "key", "link", "API"], nodes),
         show::section("Rotated audit keys", ["region", "state", "key"], audit),

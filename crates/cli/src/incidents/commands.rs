@@ -1,13 +1,13 @@
 //! `holdfast incidents`: work on incidents from the command line.
 
-use super::list::List;
-use super::lookup::{around, find};
+use super::list::IncidentFilter;
+use super::lookup::{resolve_incident_id, surrounding_search};
 use super::seen;
-use super::target::{Many, One};
+use super::target::{IncidentArg, IncidentsArgs};
 use super::view;
 use crate::connection::{Client, Remote};
 use crate::security::searches;
-use crate::terminal::show::{complete, parse_span, parse_time, plain, text, time, word};
+use crate::terminal::show::{complete_id, format_time, parse_enum, parse_span, parse_time, sanitise, to_text};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -25,15 +25,15 @@ use siem::types::{
     holdfast incidents close 3f2a91c0 --cause 'a forgotten script' --actions 'stopped it'")]
 pub enum Command {
     /// List incidents with severity, priority, status, assignee and the time left to report them.
-    List(List),
+    List(IncidentFilter),
     /// Show everything about one incident: risk and its parts, ATT&CK, entities, deadlines, alerts, history.
-    Show(One),
+    Show(IncidentArg),
     /// Show the events, alerts and actions of one incident in the order of time.
-    Timeline(One),
+    Timeline(IncidentArg),
     /// Show all events of the people and addresses that an incident concerns, even if no rule matched them.
     Events {
         #[command(flatten)]
-        one: One,
+        target: IncidentArg,
         /// The time to search before its first and after its last event, such as 30m or 2h.
         #[arg(long, default_value = "1h", value_parser = parse_span)]
         around: u64,
@@ -47,28 +47,28 @@ pub enum Command {
     /// Acknowledge an incident: paging about it stops.
     Ack {
         #[command(flatten)]
-        many: Many,
+        target: IncidentsArgs,
         /// More incidents to acknowledge.
         more: Vec<String>,
     },
     /// Assign an incident to somebody, or to nobody.
     Assign {
         #[command(flatten)]
-        many: Many,
+        target: IncidentsArgs,
         /// The login of the assignee; without one, the incident is assigned to nobody.
         assignee: Option<String>,
     },
     /// Comment on an incident.
     Comment {
         #[command(flatten)]
-        many: Many,
+        target: IncidentsArgs,
         /// The comment.
         text: String,
     },
     /// Set the status of an incident: in_progress, on_hold or resolved. Use `close` to close it.
     SetStatus {
         #[command(flatten)]
-        many: Many,
+        target: IncidentsArgs,
         /// The new status.
         #[arg(value_parser = ["in_progress", "on_hold", "resolved"])]
         status: String,
@@ -79,7 +79,7 @@ pub enum Command {
     /// Set the severity of an incident. With `auto`, it follows from the alerts.
     SetSeverity {
         #[command(flatten)]
-        many: Many,
+        target: IncidentsArgs,
         /// The new severity.
         #[arg(value_parser = ["informational", "low", "medium", "high", "critical", "auto"])]
         severity: String,
@@ -90,7 +90,7 @@ pub enum Command {
     /// Set the priority of an incident. With `auto`, it follows from the risk.
     SetPriority {
         #[command(flatten)]
-        many: Many,
+        target: IncidentsArgs,
         /// The new priority.
         #[arg(value_parser = ["low", "medium", "high", "critical", "auto"])]
         priority: String,
@@ -101,7 +101,7 @@ pub enum Command {
     /// Merge other incidents into this one. Each merge can be undone.
     Merge {
         #[command(flatten)]
-        one: One,
+        target: IncidentArg,
         /// The incidents to merge into it.
         #[arg(required = true)]
         others: Vec<String>,
@@ -112,7 +112,7 @@ pub enum Command {
     /// Split some alerts off into a new incident.
     Split {
         #[command(flatten)]
-        one: One,
+        target: IncidentArg,
         /// The ids of the alerts, as `show` lists them.
         #[arg(required = true)]
         alerts: Vec<String>,
@@ -123,7 +123,7 @@ pub enum Command {
     /// Undo a merge or a split. The history in `show` has the ids of changes.
     Undo {
         #[command(flatten)]
-        one: One,
+        target: IncidentArg,
         /// The id of the change.
         change: String,
         /// The reason.
@@ -136,14 +136,14 @@ pub enum Command {
     /// Write the post-mortem of an incident, before you close it. A later one replaces it; the history keeps both.
     PostMortem {
         #[command(flatten)]
-        one: One,
+        target: IncidentArg,
         /// The text: what happened, why, and what was changed so that it does not happen again.
         text: String,
     },
     /// Close an incident. Needs --cause and --actions, unless its post-mortem is written.
     Close {
         #[command(flatten)]
-        many: Many,
+        target: IncidentsArgs,
         /// The root cause.
         #[arg(long, requires = "actions")]
         cause: Option<String>,
@@ -164,9 +164,9 @@ pub enum DeadlineCommand {
     /// Start a deadline: the incident must be reported. The time counts from the moment it became known.
     Start {
         #[command(flatten)]
-        one: One,
+        target: IncidentArg,
         #[command(flatten)]
-        deadline: Deadline,
+        deadline: DeadlineArgs,
         /// The time since which the incident is known, such as 2026-03-02T09:00:00Z; now by default.
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
         aware: Option<u64>,
@@ -177,9 +177,9 @@ pub enum DeadlineCommand {
     /// Record that the incident was reported.
     Met {
         #[command(flatten)]
-        one: One,
+        target: IncidentArg,
         #[command(flatten)]
-        deadline: Deadline,
+        deadline: DeadlineArgs,
         /// The reference that the receiver gave to the report.
         #[arg(long)]
         reference: String,
@@ -190,9 +190,9 @@ pub enum DeadlineCommand {
     /// Stop a deadline: the incident need not be reported after all.
     Stop {
         #[command(flatten)]
-        one: One,
+        target: IncidentArg,
         #[command(flatten)]
-        deadline: Deadline,
+        deadline: DeadlineArgs,
         /// The reason.
         #[arg(long = "reason", alias = "why", value_name = "REASON")]
         why: String,
@@ -201,9 +201,9 @@ pub enum DeadlineCommand {
 
 /// A deadline to report.
 #[derive(Args)]
-pub struct Deadline {
+pub struct DeadlineArgs {
     /// The kind: gdpr_authority (72 h), nis2_early_warning (24 h), nis2_notification (72 h) or processor_notice (24 h).
-    #[arg(value_name = "KIND", value_parser = word::<DeadlineKind>)]
+    #[arg(value_name = "KIND", value_parser = parse_enum::<DeadlineKind>)]
     clock: DeadlineKind,
     /// The authority, controller or tenant that the report is for or about.
     subject: String,
@@ -213,95 +213,107 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     match command {
         Command::List(list) => {
-            let found = client.get(&list.path(remote.json)).await?;
+            let response = client.get(&list.path(remote.json)).await?;
             if !remote.json {
-                seen::remember(&found.read::<IncidentList>()?.incidents);
+                seen::remember(&response.read::<IncidentList>()?.incidents);
             }
-            remote.print(&found, |found: IncidentList| match found.incidents.is_empty() && list.omits_closed() {
-                true => "No incidents. Closed ones need --status open,closed.".into(),
-                false => view::table(&found.incidents, found.total),
+            remote.print(&response, |response: IncidentList| {
+                match response.incidents.is_empty() && list.omits_closed() {
+                    true => "No incidents. Closed ones need --status open,closed.".into(),
+                    false => view::format_table(&response.incidents, response.total),
+                }
             })
         }
-        Command::Show(one) => remote.print(&client.get(&one.path(client).await?).await?, |shown: IncidentView| {
-            seen::remember(std::slice::from_ref(&shown.summary));
-            view::describe(shown)
+        Command::Show(one) => remote.print(&client.get(&one.path(client).await?).await?, |incident: IncidentView| {
+            seen::remember(std::slice::from_ref(&incident.summary));
+            view::describe(incident)
         }),
         Command::Timeline(one) => {
-            remote.print(&client.get(&(one.path(client).await? + "/timeline")).await?, view::timeline)
+            remote.print(&client.get(&(one.path(client).await? + "/timeline")).await?, view::format_timeline)
         }
-        Command::Events { one, around, limit, full } => events(remote, client, &one, around, limit, full).await,
-        Command::Ack { mut many, more } => {
+        Command::Events { target: one, around, limit, full } => {
+            print_events(remote, client, &one, around, limit, full).await
+        }
+        Command::Ack { target: mut many, more } => {
             many.also.splice(..0, more);
             many.act(remote, client, "acknowledge", json!({})).await
         }
-        Command::Assign { many, assignee: Some(assignee) } => {
+        Command::Assign { target: many, assignee: Some(assignee) } => {
             many.act(remote, client, "assign", Assign { assignee }).await
         }
-        Command::Assign { many, assignee: None } => many.act(remote, client, "unassign", json!({})).await,
-        Command::Comment { many, text } => many.act(remote, client, "comments", Comment { text }).await,
-        Command::SetStatus { many, status, why } => {
-            many.act(remote, client, "status", SetStatus { status: word(&status)?, why }).await
+        Command::Assign { target: many, assignee: None } => many.act(remote, client, "unassign", json!({})).await,
+        Command::Comment { target: many, text } => many.act(remote, client, "comments", Comment { text }).await,
+        Command::SetStatus { target: many, status, why } => {
+            many.act(remote, client, "status", SetStatus { status: parse_enum(&status)?, why }).await
         }
         // `auto` is no value of the API: it becomes `None`, which clears the manual setting.
-        Command::SetSeverity { many, severity, why } => {
-            many.act(remote, client, "severity", SetSeverity { severity: word(&severity).ok(), why }).await
+        Command::SetSeverity { target: many, severity, why } => {
+            many.act(remote, client, "severity", SetSeverity { severity: parse_enum(&severity).ok(), why }).await
         }
-        Command::SetPriority { many, priority, why } => {
-            many.act(remote, client, "priority", SetPriority { priority: word(&priority).ok(), why }).await
+        Command::SetPriority { target: many, priority, why } => {
+            many.act(remote, client, "priority", SetPriority { priority: parse_enum(&priority).ok(), why }).await
         }
-        Command::Merge { one, others: mut incidents, why } => {
+        Command::Merge { target: one, others: mut incidents, why } => {
             for id in &mut incidents {
-                *id = find(client, id).await?;
+                *id = resolve_incident_id(client, id).await?;
             }
             one.act(remote, client, "merge", Merge { incidents, why }).await
         }
-        Command::Split { one, mut alerts, why } => {
+        Command::Split { target: one, mut alerts, why } => {
             let incident: IncidentView = client.read(&one.path(client).await?).await?;
             for alert in alerts.iter_mut().filter(|alert| alert.len() < ALERT_ID_CHARACTERS) {
-                *alert = complete("alert", alert, incident.alerts.iter().map(|one| one.id.clone()))?;
+                *alert = complete_id("alert", alert, incident.alerts.iter().map(|one| one.id.clone()))?;
             }
             one.act(remote, client, "split", Split { alerts, why }).await
         }
-        Command::Undo { one, change, why } => one.act(remote, client, "undo", Undo { change, why }).await,
-        Command::Deadline(command) => deadline(remote, client, command).await,
-        Command::PostMortem { one, text } => one.act(remote, client, "post-mortem", Comment { text }).await,
-        Command::Close { many, cause, actions, verdict } => {
+        Command::Undo { target: one, change, why } => one.act(remote, client, "undo", Undo { change, why }).await,
+        Command::Deadline(command) => run_deadline(remote, client, command).await,
+        Command::PostMortem { target: one, text } => one.act(remote, client, "post-mortem", Comment { text }).await,
+        Command::Close { target: many, cause, actions, verdict } => {
             ensure!(
                 cause.is_some()
-                    || client.read::<IncidentView>(&many.one.path(client).await?).await?.post_mortem.is_some(),
+                    || client.read::<IncidentView>(&many.target.path(client).await?).await?.post_mortem.is_some(),
                 "closing needs --cause and --actions, or a post-mortem"
             );
-            let verdict = verdict.as_deref().map(word).transpose()?;
+            let verdict = verdict.as_deref().map(parse_enum).transpose()?;
             many.act(remote, client, "close", Close { cause, actions, verdict }).await
         }
     }
 }
 
-async fn deadline(remote: &Remote, client: &Client, command: DeadlineCommand) -> Result<()> {
+async fn run_deadline(remote: &Remote, client: &Client, command: DeadlineCommand) -> Result<()> {
     match command {
-        DeadlineCommand::Start { one, deadline: Deadline { clock, subject }, aware, limit_hours } => {
+        DeadlineCommand::Start { target: one, deadline: DeadlineArgs { clock, subject }, aware, limit_hours } => {
             one.act(remote, client, "clocks", StartDeadline { clock, subject, aware_ms: aware, limit_hours, why: None })
                 .await
         }
-        DeadlineCommand::Met { one, deadline: Deadline { clock, subject }, reference, at } => {
+        DeadlineCommand::Met { target: one, deadline: DeadlineArgs { clock, subject }, reference, at } => {
             one.act(remote, client, "clocks/met", MeetDeadline { clock, subject, at_ms: at, reference }).await
         }
-        DeadlineCommand::Stop { one, deadline: Deadline { clock, subject }, why } => {
+        DeadlineCommand::Stop { target: one, deadline: DeadlineArgs { clock, subject }, why } => {
             one.act(remote, client, "clocks/stopped", StopDeadline { clock, subject, why }).await
         }
     }
 }
 
 /// Searches and prints the events around an incident.
-async fn events(remote: &Remote, client: &Client, one: &One, around_ms: u64, limit: usize, full: bool) -> Result<()> {
-    let incident = client.read(&one.path(client).await?).await?;
-    let search = around(&incident, around_ms, limit).context("the incident has no entities to search for")?;
+async fn print_events(
+    remote: &Remote,
+    client: &Client,
+    target: &IncidentArg,
+    around_ms: u64,
+    limit: usize,
+    full: bool,
+) -> Result<()> {
+    let incident = client.read(&target.path(client).await?).await?;
+    let search =
+        surrounding_search(&incident, around_ms, limit).context("the incident has no entities to search for")?;
     if !remote.json {
-        let query = plain(&text(&search.query));
-        let from = time(search.from_ms);
-        let to = time(search.to_ms);
+        let query = sanitise(&to_text(&search.query));
+        let from = format_time(search.from_ms);
+        let to = format_time(search.to_ms);
         let tenant = search.tenant.as_ref().map(|tenant| format!(" --tenant '{tenant}'")).unwrap_or_default();
         println!("holdfast events search '{query}' --from {from} --to {to}{tenant}\n");
     }
-    searches::print(remote, client, client.post("/v1/events/search", &search).await?, full).await
+    searches::print_result(remote, client, client.post("/v1/events/search", &search).await?, full).await
 }

@@ -1,16 +1,16 @@
 //! `holdfast escalation`: the escalation policy, who is on call, and running escalations.
 
-use crate::connection::{Client, Remote, query};
-use crate::terminal::show::{self, cells, now_ms, parse_time, plain, short, text, time};
+use crate::connection::{Client, Remote, with_query};
+use crate::terminal::show::{self, cells, format_time, now_ms, parse_time, sanitise, short_id, to_text};
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use holdfast_client::Method;
 use siem::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCallView, PolicyView};
 use std::path::{Path, PathBuf};
 
-const POLICY: &str = "/v1/escalation/policy";
+const POLICY_PATH: &str = "/v1/escalation/policy";
 /// The beginning of the output of `policy show`.
-const REVISION: &str = "# revision ";
+const REVISION_PREFIX: &str = "# revision ";
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -26,7 +26,7 @@ pub enum Command {
     },
     /// Check, apply and show the escalation policy.
     #[command(subcommand)]
-    Policy(Policy),
+    Policy(PolicyCommand),
 }
 
 #[derive(Subcommand)]
@@ -41,7 +41,7 @@ pub enum Command {
     [[policy.step]]\n  notify = [\"schedule:primary\"]\n  acknowledge_within = \"10m\"\n  \
     [[policy.step]]\n  notify = [\"team:soc\"]\n  acknowledge_within = \"20m\"\n\n  \
     [[asset]]\n  entity = \"host:db-1\"\n  criticality = \"vital\"")]
-pub enum Policy {
+pub enum PolicyCommand {
     /// Check a policy file. Lists every error with its line, and who is on call now.
     Check {
         /// The policy file.
@@ -68,37 +68,40 @@ pub enum Policy {
 
 pub async fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::List(remote) => remote.print(&remote.connect().await?.get("/v1/escalations").await?, table),
+        Command::List(remote) => remote.print(&remote.connect().await?.get("/v1/escalations").await?, format_list),
         Command::OnCall { at, remote } => {
-            let path = query("/v1/escalation/on-call", [("at_ms", at.map(|ms| ms.to_string()))]);
-            remote.print(&remote.connect().await?.get(&path).await?, on_call)
+            let path = with_query("/v1/escalation/on-call", [("at_ms", at.map(|ms| ms.to_string()))]);
+            remote.print(&remote.connect().await?.get(&path).await?, format_on_call)
         }
-        Command::Policy(Policy::Check { file }) => check(&file),
-        Command::Policy(Policy::Apply { remote, file, why, replaces }) => {
-            let body = ApplyPolicy { text: checked(&file)?, why };
+        Command::Policy(PolicyCommand::Check { file }) => check(&file),
+        Command::Policy(PolicyCommand::Apply { remote, file, why, replaces }) => {
+            let body = ApplyPolicy { text: read_valid_policy(&file)?, why };
             let client = remote.connect().await?;
             let etag = match replaces {
                 Some(revision) => Some(revision.to_string()),
                 None => {
-                    let active = client.find::<PolicyView>(POLICY).await?;
+                    let active = client.find::<PolicyView>(POLICY_PATH).await?;
                     if let Some(active) = &active {
                         refuse_outdated(&client, &body.text, active).await?;
                     }
-                    active.map(|policy| text(&policy.etag))
+                    active.map(|policy| to_text(&policy.etag))
                 }
             };
-            remote.print(&client.if_match(Method::PUT, POLICY, &body, etag.as_deref()).await?, |applied: PolicyView| {
-                let warnings = applied.warnings.iter().map(|warning| format!("warning: {warning}"));
-                show::lines(warnings.chain([format!("revision {} is active", applied.revision)]))
-            })
+            remote.print(
+                &client.send_if_match(Method::PUT, POLICY_PATH, &body, etag.as_deref()).await?,
+                |applied: PolicyView| {
+                    let warnings = applied.warnings.iter().map(|warning| format!("warning: {warning}"));
+                    show::join_lines(warnings.chain([format!("revision {} is active", applied.revision)]))
+                },
+            )
         }
-        Command::Policy(Policy::Show(remote)) => {
-            remote.print(&remote.connect().await?.get(POLICY).await?, |policy: PolicyView| {
-                let why = policy.why.map(|why| format!(": {}", plain(&why))).unwrap_or_default();
+        Command::Policy(PolicyCommand::Show(remote)) => {
+            remote.print(&remote.connect().await?.get(POLICY_PATH).await?, |policy: PolicyView| {
+                let why = policy.why.map(|why| format!(": {}", sanitise(&why))).unwrap_or_default();
                 let revision = policy.revision;
                 let by = policy.by;
-                let at = time(policy.applied_ms);
-                format!("{REVISION}{revision}, applied by {by} at {at}{why}\n{}", policy.text.trim_end())
+                let at = format_time(policy.applied_ms);
+                format!("{REVISION_PREFIX}{revision}, applied by {by} at {at}{why}\n{}", policy.text.trim_end())
             })
         }
     }
@@ -106,20 +109,23 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
 
 /// Fails if the file is the output of `show` for an earlier revision, unless the caller has applied it since.
 async fn refuse_outdated(client: &Client, file: &str, active: &PolicyView) -> anyhow::Result<()> {
-    let shown = file.strip_prefix(REVISION).and_then(|rest| rest.split_once(", applied by ")?.0.parse::<u64>().ok());
-    let Some(shown) = shown.filter(|shown| *shown < active.revision) else { return Ok(()) };
+    let base_revision =
+        file.strip_prefix(REVISION_PREFIX).and_then(|rest| rest.split_once(", applied by ")?.0.parse::<u64>().ok());
+    let Some(base_revision) = base_revision.filter(|base_revision| *base_revision < active.revision) else {
+        return Ok(());
+    };
     let revision = active.revision;
     let by = &active.by;
     anyhow::ensure!(
         active.text.lines().next() == file.lines().next() && client.me().await?.user.login == *by,
-        "nothing was changed: the file is of revision {shown}, and would undo revision {revision} by {by}: edit the \
+        "nothing was changed: the file is of revision {base_revision}, and would undo revision {revision} by {by}: edit the \
          output of `holdfast escalation policy show`, or give --replaces {revision}"
     );
     Ok(())
 }
 
 /// Reads a policy file. Prints its errors and fails if there are any.
-fn checked(file: &Path) -> anyhow::Result<String> {
+fn read_valid_policy(file: &Path) -> anyhow::Result<String> {
     let bytes = std::fs::read(file).with_context(|| file.display().to_string())?;
     if let Err(errors) = incidents::escalation::parse(&file.display().to_string(), &bytes) {
         for error in &errors {
@@ -131,52 +137,56 @@ fn checked(file: &Path) -> anyhow::Result<String> {
 }
 
 fn check(file: &Path) -> anyhow::Result<()> {
-    let text = checked(file)?;
-    let book = incidents::escalation::parse("", text.as_bytes()).map_err(|_| anyhow::anyhow!("invalid policy"))?;
+    let text = read_valid_policy(file)?;
+    let policy = incidents::escalation::parse("", text.as_bytes()).map_err(|_| anyhow::anyhow!("invalid policy"))?;
     println!(
         "{}: {} people, {} teams, {} schedules, {} policies",
         file.display(),
-        book.people.len(),
-        book.teams.len(),
-        book.schedules.len(),
-        book.policies.len()
+        policy.people.len(),
+        policy.teams.len(),
+        policy.schedules.len(),
+        policy.policies.len()
     );
-    for warning in book.warnings() {
+    for warning in policy.warnings() {
         println!("warning: {warning}");
     }
-    for schedule in book.schedules.values() {
+    for schedule in policy.schedules.values() {
         println!("on call now in {}: {}", schedule.name, schedule.on_call(now_ms()).unwrap_or("nobody"));
     }
     Ok(())
 }
 
-fn on_call(found: OnCallList) -> String {
-    let row = |one: &OnCallView| {
-        let [now, next] = [&one.login, &one.next].map(|login| login.as_deref().unwrap_or("nobody"));
-        match one.until_ms {
-            Some(until_ms) => cells![one.schedule, now, time(until_ms), next],
-            None => cells![one.schedule, now, "further notice", now],
+fn format_on_call(response: OnCallList) -> String {
+    let row = |shift: &OnCallView| {
+        let [now, next] = [&shift.login, &shift.next].map(|login| login.as_deref().unwrap_or("nobody"));
+        match shift.until_ms {
+            Some(until_ms) => cells![shift.schedule, now, format_time(until_ms), next],
+            None => cells![shift.schedule, now, "further notice", now],
         }
     };
-    show::table_or("There is no schedule.", ["schedule", "on call", "until", "then"], found.schedules.iter().map(row))
+    show::table_or(
+        "There is no schedule.",
+        ["schedule", "on call", "until", "then"],
+        response.schedules.iter().map(row),
+    )
 }
 
-fn table(found: EscalationList) -> String {
-    let row = |one: &EscalationView| {
-        let state = cells![one.standing, one.stopped_by].join(" ");
-        let step = cells![one.round, one.step].join("/");
+fn format_list(response: EscalationList) -> String {
+    let row = |escalation: &EscalationView| {
+        let state = cells![escalation.standing, escalation.stopped_by].join(" ");
+        let step = cells![escalation.round, escalation.step].join("/");
         cells![
-            short(&one.incident),
-            one.policy,
+            short_id(&escalation.incident),
+            escalation.policy,
             state,
             step,
-            one.told.join(", "),
-            time(one.acknowledge_by_ms),
-            one.sent
+            escalation.told.join(", "),
+            format_time(escalation.acknowledge_by_ms),
+            escalation.sent
         ]
     };
     let header = ["incident", "policy", "state", "round/step", "paged", "acknowledge by", "sent"];
-    show::table_or("Nobody has been paged.", header, found.escalations.iter().map(row))
+    show::table_or("Nobody has been paged.", header, response.escalations.iter().map(row))
 }
 
 #[cfg(test)]
@@ -184,10 +194,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_alone_on_call_stays_so() {
-        let alone =
+    fn sole_member_is_on_call_indefinitely() {
+        let schedules =
             serde_json::json!({"schedules": [{"schedule": "primary", "login": "sam", "until_ms": null, "next": null}]});
-        let shown = on_call(crate::sample::of(alone));
-        assert!(shown.contains("further notice") && !shown.contains("nobody"), "{shown}");
+        let output = format_on_call(crate::sample::from_partial(schedules));
+        assert!(output.contains("further notice") && !output.contains("nobody"), "{output}");
     }
 }

@@ -1,11 +1,11 @@
 //! The filters of `holdfast incidents list`.
 
-use crate::connection::query;
+use crate::connection::with_query;
 use clap::Args;
 
 /// The filters and the order of a list of incidents.
 #[derive(Args)]
-pub struct List {
+pub struct IncidentFilter {
     /// Only incidents with this status: new, in_progress, on_hold, resolved or closed, or `open` for all but closed.
     /// Separate several with commas.
     #[arg(long, default_value = "open")]
@@ -39,14 +39,14 @@ pub struct List {
     each: bool,
 }
 
-impl List {
+impl IncidentFilter {
     pub fn omits_closed(&self) -> bool {
         self.status == "open"
     }
 
     pub fn path(&self, is_json: bool) -> String {
         let assignee = self.assignee.as_deref().map(|login| if login == "nobody" { "" } else { login });
-        let named = [
+        let parameters = [
             ("status", Some(self.status.as_str())),
             ("severity", self.severity.as_deref()),
             ("priority", self.priority.as_deref()),
@@ -58,9 +58,9 @@ impl List {
             // JSON always lists every incident.
             ("alike", (!self.each && !is_json).then_some("true")),
         ];
-        query(
+        with_query(
             &format!("/v1/incidents?limit={}", self.limit),
-            named.map(|(name, value)| (name, value.map(str::to_owned))),
+            parameters.map(|(name, value)| (name, value.map(str::to_owned))),
         )
     }
 }

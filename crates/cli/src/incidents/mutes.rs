@@ -1,9 +1,9 @@
 //! `holdfast mutes`: periods in which nobody is paged about an incident, an entity or a rule.
 
-use super::lookup::find;
-use super::target::One;
+use super::lookup::resolve_incident_id;
+use super::target::IncidentArg;
 use crate::connection::{Remote, Response};
-use crate::terminal::show::{self, cells, now_ms, parse_span, plain, short, time};
+use crate::terminal::show::{self, cells, format_time, now_ms, parse_span, sanitise, short_id};
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ pub enum Command {
         #[arg(required_unless_present_any = ["entity", "rule"], conflicts_with_all = ["entity", "rule"])]
         incident: Option<String>,
         /// Mute the alerts that concern this entity, such as user:ann.
-        #[arg(long, conflicts_with = "rule")]
+        #[arg(long, conflicts_with = "format_rule")]
         entity: Option<String>,
         /// Mute the alerts of this rule, given by id or name.
         #[arg(long)]
@@ -45,13 +45,12 @@ pub enum Command {
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let client = remote.connect().await?;
-    let subject = |one: &MuteView| cells![one.entity, one.rule].concat();
+    let subject = |mute: &MuteView| cells![mute.entity, mute.rule].concat();
     match command {
-        Command::List => remote.print(&client.get("/v1/mutes").await?, |found: MuteList| {
-            let rows = found
-                .mutes
-                .iter()
-                .map(|one| cells![short(&one.id), subject(one), one.tenant, time(one.until_ms), one.by, one.why]);
+        Command::List => remote.print(&client.get("/v1/mutes").await?, |listing: MuteList| {
+            let rows = listing.mutes.iter().map(|mute| {
+                cells![short_id(&mute.id), subject(mute), mute.tenant, format_time(mute.until_ms), mute.by, mute.why]
+            });
             show::table_or(
                 "No entity or rule is muted.",
                 ["id", "entity or rule", "tenant", "until", "by", "reason"],
@@ -60,27 +59,32 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         }),
         Command::Create { incident, entity, rule, tenant, span_ms, reason: why } => {
             let until_ms = now_ms().saturating_add(span_ms);
-            let done = match incident {
+            let response = match incident {
                 Some(id) => {
                     client
-                        .post(&format!("{}/suppress", One { id }.path(&client).await?), &MuteIncident { until_ms, why })
+                        .post(
+                            &format!("{}/suppress", IncidentArg { id }.path(&client).await?),
+                            &MuteIncident { until_ms, why },
+                        )
                         .await?
                 }
                 None => client.post("/v1/mutes", &NewMute { entity, rule, tenant, until_ms, why }).await?,
             };
-            remote.print(&done, |_: Value| format!("Muted until {}.", time(until_ms)))
+            remote.print(&response, |_: Value| format!("Muted until {}.", format_time(until_ms)))
         }
         Command::Delete { id } => {
             let mut mutes = client.read::<MuteList>("/v1/mutes").await?.mutes;
             mutes.retain(|mute| mute.id.starts_with(&id));
             // If no mute of an entity or a rule has this id, it names a muted incident.
             let Some(mute) = mutes.first() else {
-                let id = find(&client, &id).await.with_context(|| format!("no mute's id begins with '{id}'"))?;
-                return One { id }.act(remote, &client, "unsuppress", json!({})).await;
+                let id = resolve_incident_id(&client, &id)
+                    .await
+                    .with_context(|| format!("no mute's id begins with '{id}'"))?;
+                return IncidentArg { id }.act(remote, &client, "unsuppress", json!({})).await;
             };
-            let id = show::complete("mute", &id, mutes.iter().map(|mute| mute.id.clone()))?;
+            let id = show::complete_id("mute", &id, mutes.iter().map(|mute| mute.id.clone()))?;
             client.delete(&format!("/v1/mutes/{id}")).await?;
-            remote.print(&Response(json!(mute)), |mute| format!("{} is no longer muted.", plain(&subject(&mute))))
+            remote.print(&Response(json!(mute)), |mute| format!("{} is no longer muted.", sanitise(&subject(&mute))))
         }
     }
 }

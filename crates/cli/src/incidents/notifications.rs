@@ -1,8 +1,8 @@
 //! `holdfast notifications`: notifications that could not be delivered. Their route is `/v1/notices`.
 
-use crate::connection::{Remote, query};
+use crate::connection::{Remote, with_query};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::{self, cells, time, when};
+use crate::terminal::show::{self, cells, format_time, text_if};
 use clap::{Args, Subcommand};
 use siem::types::{NotificationSelection, NotificationsAffected, RejectedList, RejectedNotificationView};
 
@@ -21,21 +21,21 @@ pub enum Command {
         sink: Option<String>,
     },
     /// Send rejected notifications again, with the same keys as before.
-    Replay(Selection),
+    Replay(NotificationArgs),
     /// Delete rejected notifications.
     Delete {
         #[command(flatten)]
-        selection: Selection,
+        selection: NotificationArgs,
         #[command(flatten)]
         confirmation: Confirmation,
     },
 }
 
 #[derive(Args)]
-pub struct Selection {
+pub struct NotificationArgs {
     /// The sink that rejected them.
     sink: String,
-    /// The keys of the notifications, as `list` shows them.
+    /// The keys of the notifications, as `format_list` shows them.
     #[arg(required_unless_present = "all")]
     keys: Vec<String>,
     /// All notifications that the sink rejected.
@@ -45,30 +45,43 @@ pub struct Selection {
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let client = remote.connect().await?;
-    let (Selection { sink, keys, all }, action, done) = match command {
+    let (NotificationArgs { sink, keys, all }, action, outcome) = match command {
         Command::List { sink } => {
-            return remote
-                .print(&client.get(&query(PATH, [("limit", Some("500".into())), ("sink", sink)])).await?, list);
+            return remote.print(
+                &client.get(&with_query(PATH, [("limit", Some("500".into())), ("sink", sink)])).await?,
+                format_list,
+            );
         }
         Command::Replay(selection) => (selection, "replay", "will be sent again"),
         Command::Delete { selection, confirmation } => {
             let count = if selection.all { "all".into() } else { selection.keys.len().to_string() };
-            confirmation.ask(&format!("Delete {count} rejected notifications of {}", selection.sink))?;
+            confirmation
+                .confirm_irreversible(&format!("Delete {count} rejected notifications of {}", selection.sink))?;
             (selection, "drop", "deleted")
         }
     };
     let response =
         client.post(&format!("{PATH}/{action}"), &NotificationSelection { sink, keys: (!all).then_some(keys) }).await?;
-    remote.print(&response, |NotificationsAffected { count }| format!("{count} {done}"))
+    remote.print(&response, |NotificationsAffected { count }| format!("{count} {outcome}"))
 }
 
-fn list(found: RejectedList) -> String {
-    let row = |one: &RejectedNotificationView| {
-        let reason = format!("{}{}", when(one.is_asked_for, "being replayed: "), one.reason);
-        cells![one.sink, one.key, one.severity, time(one.refused_ms), reason, one.subject]
+fn format_list(response: RejectedList) -> String {
+    let row = |notification: &RejectedNotificationView| {
+        let reason = format!("{}{}", text_if(notification.is_asked_for, "being replayed: "), notification.reason);
+        cells![
+            notification.sink,
+            notification.key,
+            notification.severity,
+            format_time(notification.refused_ms),
+            reason,
+            notification.subject
+        ]
     };
     let header = ["sink", "key", "severity", "rejected", "reason", "subject"];
-    let waiting = found.waiting.iter().map(|one| cells![one.sink, one.key, time(one.since_ms)]);
-    show::table_or("No notification was rejected.", header, found.notices.iter().map(row))
+    let waiting = response
+        .waiting
+        .iter()
+        .map(|notification| cells![notification.sink, notification.key, format_time(notification.since_ms)]);
+    show::table_or("No notification was rejected.", header, response.notices.iter().map(row))
         + &show::section("Not delivered yet, and being retried", ["sink", "key", "since"], waiting)
 }

@@ -7,7 +7,7 @@ mod list;
 mod render;
 mod state;
 
-use super::lookup::{around, find};
+use super::lookup::{resolve_incident_id, surrounding_search};
 use crate::connection::{Client, Remote};
 use crate::terminal::show::now_ms;
 use anyhow::Context;
@@ -18,7 +18,7 @@ use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::{self, Event, KeyEvent, KeyEventKind};
 use siem::types::{EventSearch, IncidentList, IncidentView, JobView};
-use state::{Action, Effect, Events, Open, State, Tab};
+use state::{IncidentAction, KeyEffect, OpenIncident, SocState, SurroundingEvents, Tab};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -42,7 +42,7 @@ const ONCE_COLUMNS: u16 = 160;
 /// The arguments of `holdfast soc`.
 #[derive(Args)]
 #[command(after_help = "Press ? in the view for its keys, and q to quit.")]
-pub struct Soc {
+pub struct SocArgs {
     #[command(flatten)]
     remote: Remote,
     /// Draw once as plain text, and exit. For pipes and tests.
@@ -54,91 +54,94 @@ pub struct Soc {
 }
 
 /// Shows incidents until the user quits.
-pub async fn run(soc: &Soc) -> anyhow::Result<()> {
+pub async fn run(soc: &SocArgs) -> anyhow::Result<()> {
     let client = soc.remote.connect().await?.discover().await;
-    let state = State::new(client.me().await?.user.login);
-    let client = client.at(&nodes(&client).await?)?.within(TIMEOUT);
-    let mut view = View { client, state, cached: (String::new(), None) };
+    let state = SocState::new(client.me().await?.user.login);
+    let client = client.with_nodes(&node_urls(&client).await?)?.with_timeout(TIMEOUT);
+    let mut app = SocApp { client, state, cached: (String::new(), None) };
     if soc.once {
         if let Some(id) = &soc.incident {
-            let id = find(&view.client, id).await?;
-            view.state.open = Some(Open { id, ..Open::default() });
+            let id = resolve_incident_id(&app.client, id).await?;
+            app.state.open = Some(OpenIncident { id, ..OpenIncident::default() });
         }
-        view.read().await?;
-        print!("{}", view.once()?);
+        app.refresh_once().await?;
+        print!("{}", app.render_text()?);
         return Ok(());
     }
     let mut terminal = ratatui::try_init().context("standard output is not a terminal: use --once")?;
-    let ended = view.live(&mut terminal).await;
+    let exit = app.run_event_loop(&mut terminal).await;
     ratatui::restore();
-    ended
+    exit
 }
 
 /// Returns the URLs of all nodes, beginning with the region of the connected node, for failover.
-async fn nodes(client: &Client) -> anyhow::Result<String> {
+async fn node_urls(client: &Client) -> anyhow::Result<String> {
     let Endpoints { region, mut regions, .. } = client.read("/v1/endpoints").await?;
-    regions.sort_by_key(|one| one.name != region);
-    Ok(regions.iter().map(|one| one.api.join(",")).collect::<Vec<_>>().join(" "))
+    regions.sort_by_key(|other| other.name != region);
+    Ok(regions.iter().map(|other| other.api.join(",")).collect::<Vec<_>>().join(" "))
 }
 
-struct View {
+struct SocApp {
     client: Client,
-    state: State,
+    state: SocState,
     /// The path of the last list, and the entity tag of its response.
     cached: (String, Option<String>),
 }
 
 /// The requests that reload the screen: the list at `path`, unless it still has `etag`, and the `open` incident.
-struct Refresh {
+struct RefreshRequest {
     client: Client,
     path: String,
     etag: Option<String>,
-    open: Option<String>,
+    open_id: Option<String>,
     /// Whether to search events around the open incident. Each search is recorded in the audit log.
-    events: bool,
+    searches_events: bool,
 }
 
-enum Outcome {
-    Read { path: String, found: anyhow::Result<Found> },
-    Done { action: Action, done: anyhow::Result<()> },
+enum RequestResult {
+    Refresh { path: String, result: anyhow::Result<RefreshData> },
+    Action { action: IncidentAction, result: anyhow::Result<()> },
 }
 
 /// The list, unless it has not changed, and the open incident.
-struct Found {
+struct RefreshData {
     list: Option<(IncidentList, Option<String>)>,
-    open: Option<Open>,
+    open: Option<OpenIncident>,
 }
 
-impl Refresh {
-    async fn send(&self) -> anyhow::Result<Found> {
-        let list = self.client.if_changed(&self.path, self.etag.as_deref()).await?;
-        let open = match &self.open {
+impl RefreshRequest {
+    async fn send(&self) -> anyhow::Result<RefreshData> {
+        let list = self.client.get_if_changed(&self.path, self.etag.as_deref()).await?;
+        let open = match &self.open_id {
             Some(id) => {
                 let incident = self.client.read(&format!("/v1/incidents/{id}")).await?;
                 let timeline = self.client.read(&format!("/v1/incidents/{id}/timeline")).await?;
-                let events = if self.events { Some(self.events_around(&incident).await?) } else { None };
-                Some(Open { id: id.clone(), incident: Some(incident), timeline: Some(timeline), events })
+                let events = if self.searches_events { Some(self.events_around(&incident).await?) } else { None };
+                Some(OpenIncident { id: id.clone(), incident: Some(incident), timeline: Some(timeline), events })
             }
             None => None,
         };
-        Ok(Found { list, open })
+        Ok(RefreshData { list, open })
     }
 
-    async fn events_around(&self, incident: &IncidentView) -> anyhow::Result<Events> {
-        let Some(search) = around(incident, EVENTS_AROUND_MS, EVENTS_MAX) else {
-            return Ok(Events { rows: Vec::new(), notes: vec!["the incident has no entities to search for".into()] });
+    async fn events_around(&self, incident: &IncidentView) -> anyhow::Result<SurroundingEvents> {
+        let Some(search) = surrounding_search(incident, EVENTS_AROUND_MS, EVENTS_MAX) else {
+            return Ok(SurroundingEvents {
+                rows: Vec::new(),
+                notes: vec!["the incident has no entities to search for".into()],
+            });
         };
         let search = EventSearch { wait_ms: Some(TIMEOUT.as_millis() as u64 / 2), ..search };
         let JobView { rows, notes, .. } = self.client.post("/v1/events/search", &search).await?.read()?;
-        Ok(Events { rows, notes })
+        Ok(SurroundingEvents { rows, notes })
     }
 }
 
 /// Applies an action to each of its incidents in order, until one is refused.
-async fn send_action(client: &Client, action: &Action) -> anyhow::Result<()> {
+async fn send_action(client: &Client, action: &IncidentAction) -> anyhow::Result<()> {
     for id in &action.ids {
         let path = format!("/v1/incidents/{id}/{}", action.verb);
-        let response = client.if_match(Method::POST, &path, &action.body, action.etag.as_deref());
+        let response = client.send_if_match(Method::POST, &path, &action.body, action.etag.as_deref());
         with_timeout(client, response).await?;
     }
     Ok(())
@@ -152,10 +155,10 @@ async fn with_timeout<T>(client: &Client, response: impl Future<Output = anyhow:
     }
 }
 
-impl View {
+impl SocApp {
     /// Draws, and handles keys and responses until the user quits. Requests run in the background, so that a slow node
     /// never blocks the keys.
-    async fn live(&mut self, terminal: &mut ratatui::DefaultTerminal) -> anyhow::Result<()> {
+    async fn run_event_loop(&mut self, terminal: &mut ratatui::DefaultTerminal) -> anyhow::Result<()> {
         let (sender, mut keys) = mpsc::channel(KEYS_MAX);
         let stop = Arc::new(AtomicBool::new(false));
         let reader = tokio::task::spawn_blocking({
@@ -163,12 +166,12 @@ impl View {
             move || read_keys(&sender, &stop)
         });
         let mut requests = JoinSet::new();
-        // One refresh runs at a time. If another is wanted meanwhile, `reads_again` starts it afterwards.
-        let mut is_reading = false;
-        let mut reads_again = false;
+        // One refresh runs at a time. If another is wanted meanwhile, `refreshes_again` starts it afterwards.
+        let mut is_refreshing = false;
+        let mut refreshes_again = false;
         let mut ticks = tokio::time::interval(REFRESH_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let ended = loop {
+        let exit = loop {
             let now_ms = now_ms();
             if let Err(error) = terminal.draw(|frame| render::draw(frame, &self.state, now_ms)) {
                 break Err(error.into());
@@ -176,40 +179,40 @@ impl View {
             let effect = tokio::select! {
                 biased;
                 key = keys.recv() => match key {
-                    Some(Some(key)) => self.state.press(key),
+                    Some(Some(key)) => self.state.handle_key(key),
                     // The size of the terminal has changed, so it is drawn again.
-                    Some(None) => Effect::Nothing,
+                    Some(None) => KeyEffect::Nothing,
                     None => break Ok(()),
                 },
                 Some(outcome) = requests.join_next() => {
-                    let is_action = matches!(outcome, Ok(Outcome::Done { .. }));
+                    let is_action = matches!(outcome, Ok(RequestResult::Action { .. }));
                     // Anything but a finished action, even a panic, ends the refresh. An action is followed by one.
-                    is_reading &= is_action;
+                    is_refreshing &= is_action;
                     if let Ok(outcome) = outcome {
-                        self.handle(outcome, now_ms);
+                        self.handle_result(outcome, now_ms);
                     }
-                    if is_action || std::mem::take(&mut reads_again) { Effect::Read } else { Effect::Nothing }
+                    if is_action || std::mem::take(&mut refreshes_again) { KeyEffect::Refresh } else { KeyEffect::Nothing }
                 }
-                _ = ticks.tick() => Effect::Read,
+                _ = ticks.tick() => KeyEffect::Refresh,
             };
             match effect {
-                Effect::Nothing => {}
-                Effect::Quit => break Ok(()),
-                Effect::Read if is_reading => reads_again = true,
-                Effect::Read => {
-                    is_reading = true;
-                    let refresh = self.refresh();
+                KeyEffect::Nothing => {}
+                KeyEffect::Quit => break Ok(()),
+                KeyEffect::Refresh if is_refreshing => refreshes_again = true,
+                KeyEffect::Refresh => {
+                    is_refreshing = true;
+                    let refresh = self.new_refresh();
                     requests.spawn(async move {
-                        let found = with_timeout(&refresh.client, refresh.send()).await;
-                        Outcome::Read { path: refresh.path, found }
+                        let result = with_timeout(&refresh.client, refresh.send()).await;
+                        RequestResult::Refresh { path: refresh.path, result }
                     });
                 }
-                Effect::Action(action) => {
+                KeyEffect::Action(action) => {
                     let client = self.client.clone();
                     self.state.message = format!("{} …", action.verb);
                     requests.spawn(async move {
-                        let done = send_action(&client, &action).await;
-                        Outcome::Done { action, done }
+                        let result = send_action(&client, &action).await;
+                        RequestResult::Action { action, result }
                     });
                 }
             }
@@ -217,42 +220,42 @@ impl View {
         stop.store(true, Ordering::Release);
         requests.shutdown().await;
         reader.await?;
-        ended
+        exit
     }
 
-    fn refresh(&mut self) -> Refresh {
+    fn new_refresh(&mut self) -> RefreshRequest {
         let path = self.state.list_path();
         if self.cached.0 != path {
             self.cached = (path.clone(), None);
         }
-        let open = self.state.open.as_ref().map(|open| open.id.clone());
-        let events =
-            self.state.tab == Tab::Events && self.state.open.as_ref().is_some_and(|open| open.events.is_none());
-        Refresh { client: self.client.clone(), path, etag: self.cached.1.clone(), open, events }
+        let open_id = self.state.open.as_ref().map(|open_id| open_id.id.clone());
+        let searches_events =
+            self.state.tab == Tab::Events && self.state.open.as_ref().is_some_and(|open_id| open_id.events.is_none());
+        RefreshRequest { client: self.client.clone(), path, etag: self.cached.1.clone(), open_id, searches_events }
     }
 
     /// Handles a result. After a failed request, the old data stays on the screen with its age and the error.
-    fn handle(&mut self, outcome: Outcome, now_ms: u64) {
+    fn handle_result(&mut self, outcome: RequestResult, now_ms: u64) {
         match outcome {
-            Outcome::Read { path, found: Ok(found) } => {
+            RequestResult::Refresh { path, result: Ok(data) } => {
                 self.state.updated_ms = now_ms;
                 self.state.error = None;
                 // The user may have changed the filter or opened another incident meanwhile; such results are dropped.
-                if let Some((list, etag)) = found.list.filter(|_| path == self.state.list_path()) {
+                if let Some((list, etag)) = data.list.filter(|_| path == self.state.list_path()) {
                     self.state.set_list(list);
                     self.cached.1 = etag;
                 }
-                if let Some(read) = found.open
-                    && let Some(open) = self.state.open.as_mut().filter(|open| open.id == read.id)
+                if let Some(fetched) = data.open
+                    && let Some(open) = self.state.open.as_mut().filter(|open| open.id == fetched.id)
                 {
-                    let events = read.events.or(open.events.take());
-                    *open = Open { events, ..read };
+                    let events = fetched.events.or(open.events.take());
+                    *open = OpenIncident { events, ..fetched };
                 }
             }
-            Outcome::Read { found: Err(error), .. } => {
+            RequestResult::Refresh { result: Err(error), .. } => {
                 self.state.error = Some(format!("{error:#}"));
             }
-            Outcome::Done { action, done } => match done {
+            RequestResult::Action { action, result } => match result {
                 Ok(()) => self.state.record_success(&action),
                 Err(error) => self.state.message = format!("{}: {error:#}", action.verb),
             },
@@ -260,17 +263,17 @@ impl View {
     }
 
     /// Fetches the view once.
-    async fn read(&mut self) -> anyhow::Result<()> {
-        let refresh = self.refresh();
-        let found = with_timeout(&refresh.client, refresh.send()).await?;
-        self.handle(Outcome::Read { path: refresh.path, found: Ok(found) }, now_ms());
+    async fn refresh_once(&mut self) -> anyhow::Result<()> {
+        let refresh = self.new_refresh();
+        let data = with_timeout(&refresh.client, refresh.send()).await?;
+        self.handle_result(RequestResult::Refresh { path: refresh.path, result: Ok(data) }, now_ms());
         Ok(())
     }
 
     /// Returns the view as plain text.
-    fn once(&self) -> anyhow::Result<String> {
-        let shown = self.state.list.len().max(40);
-        let rows = u16::try_from(shown).unwrap_or(u16::MAX).saturating_add(FRAME_ROWS);
+    fn render_text(&self) -> anyhow::Result<String> {
+        let row_count = self.state.list.len().max(40);
+        let rows = u16::try_from(row_count).unwrap_or(u16::MAX).saturating_add(FRAME_ROWS);
         let mut terminal = Terminal::new(TestBackend::new(ONCE_COLUMNS, rows))?;
         let now_ms = now_ms();
         terminal.draw(|frame| render::draw(frame, &self.state, now_ms))?;

@@ -1,8 +1,8 @@
 //! `holdfast tickets`: tickets, which track the work on incidents in other systems.
 
-use super::lookup::{ID_CHARACTERS, find};
-use crate::connection::{Client, Remote, query};
-use crate::terminal::show::{self, cells, pair, short, text, time, word};
+use super::lookup::{ID_CHARACTERS, resolve_incident_id};
+use crate::connection::{Client, Remote, with_query};
+use crate::terminal::show::{self, cells, format_time, parse_enum, parse_pair, short_id, to_text};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
 use siem::types::{ChangeTicket, NewTicket, TicketList, TicketState, TicketSync, TicketView};
@@ -29,7 +29,7 @@ pub enum Command {
         state: Option<String>,
     },
     /// Show everything about one ticket.
-    Show(One),
+    Show(TicketArg),
     /// Create a ticket for an incident in a queue.
     Create {
         /// The incident's id, or the beginning of it.
@@ -43,35 +43,35 @@ pub enum Command {
         #[arg(long, default_value = "")]
         description: String,
         /// A field of the other system. Can be repeated.
-        #[arg(long = "field", value_name = "NAME=VALUE", value_parser = pair)]
+        #[arg(long = "field", value_name = "NAME=VALUE", value_parser = parse_pair)]
         fields: Vec<(String, String)>,
     },
     /// Change a ticket. Either all changes are made, or none.
-    Change(Change),
+    Change(ChangeTicketArgs),
     /// Send a ticket again to the sinks that refused it.
-    Retry(One),
+    Retry(TicketArg),
 }
 
 /// One ticket.
 #[derive(Args)]
-pub struct One {
+pub struct TicketArg {
     /// The ticket's id, or the beginning of it.
     id: String,
 }
 
 /// The changes to a ticket.
 #[derive(Args)]
-pub struct Change {
+pub struct ChangeTicketArgs {
     #[command(flatten)]
-    one: One,
+    target: TicketArg,
     /// The new title.
     #[arg(long)]
     title: Option<String>,
     /// The new state: open, in_progress, waiting or done.
-    #[arg(long, value_parser = word::<TicketState>)]
+    #[arg(long, value_parser = parse_enum::<TicketState>)]
     state: Option<TicketState>,
     /// A field of the other system; NAME= removes it. Can be repeated.
-    #[arg(long = "field", value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(long = "field", value_name = "NAME=VALUE", value_parser = parse_pair)]
     fields: Vec<(String, String)>,
     /// A comment to add.
     #[arg(long)]
@@ -89,23 +89,25 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let response = match command {
         Command::List { mut incident, queue, state } => {
             if let Some(id) = &mut incident {
-                *id = find(client, id).await?;
+                *id = resolve_incident_id(client, id).await?;
             }
-            let path = query("/v1/tickets?limit=200", [("incident", incident), ("queue", queue), ("state", state)]);
-            return remote.print(&client.get(&path).await?, table);
+            let path =
+                with_query("/v1/tickets?limit=200", [("incident", incident), ("queue", queue), ("state", state)]);
+            return remote.print(&client.get(&path).await?, format_list);
         }
         Command::Show(one) => client.get(&one.path(client).await?).await?,
         Command::Create { incident, queue, title, description, fields } => {
-            let new = NewTicket { incident: find(client, &incident).await?, queue, title, description };
+            let new = NewTicket { incident: resolve_incident_id(client, &incident).await?, queue, title, description };
             let created = client.post("/v1/tickets", &new).await?;
             if fields.is_empty() {
                 return remote.print(&created, describe);
             }
             let path = format!("/v1/tickets/{}", created.read::<TicketView>()?.id);
-            client.patch(&path, &ChangeTicket { fields: changes(fields), ..Default::default() }).await?
+            client.patch(&path, &ChangeTicket { fields: field_changes(fields), ..Default::default() }).await?
         }
-        Command::Change(Change { one, title, state, fields, comment, link, unlink }) => {
-            let change = ChangeTicket { title, state, fields: changes(fields), comment, link, unlink, retry: false };
+        Command::Change(ChangeTicketArgs { target: one, title, state, fields, comment, link, unlink }) => {
+            let change =
+                ChangeTicket { title, state, fields: field_changes(fields), comment, link, unlink, retry: false };
             client.patch(&one.path(client).await?, &change).await?
         }
         Command::Retry(one) => {
@@ -115,49 +117,73 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     remote.print(&response, describe)
 }
 
-impl One {
+impl TicketArg {
     async fn path(&self, client: &Client) -> anyhow::Result<String> {
         if self.id.len() >= ID_CHARACTERS {
             return Ok(format!("/v1/tickets/{}", encode(&self.id)));
         }
-        let found: TicketList = client.read("/v1/tickets?limit=500").await?;
-        Ok(format!("/v1/tickets/{}", show::complete("ticket", &self.id, found.tickets.into_iter().map(|one| one.id))?))
+        let response: TicketList = client.read("/v1/tickets?limit=500").await?;
+        Ok(format!(
+            "/v1/tickets/{}",
+            show::complete_id("ticket", &self.id, response.tickets.into_iter().map(|ticket| ticket.id))?
+        ))
     }
 }
 
-fn changes(fields: Vec<(String, String)>) -> BTreeMap<String, Option<String>> {
+fn field_changes(fields: Vec<(String, String)>) -> BTreeMap<String, Option<String>> {
     show::warn_of_repeated(fields.iter().map(|(name, _)| name.as_str()));
     fields.into_iter().map(|(name, value)| (name, Some(value).filter(|value| !value.is_empty()))).collect()
 }
 
-fn sync(one: &TicketView) -> String {
-    if one.sync == TicketSync::Pending && one.expected.is_empty() { "no sink takes it".into() } else { text(&one.sync) }
+fn format_sync(ticket: &TicketView) -> String {
+    if ticket.sync == TicketSync::Pending && ticket.expected.is_empty() {
+        "no sink takes it".into()
+    } else {
+        to_text(&ticket.sync)
+    }
 }
 
-fn table(found: TicketList) -> String {
-    let row = |one: &TicketView| {
-        cells![short(&one.id), short(&one.incident), one.queue, one.state, sync(one), time(one.updated_ms), one.title]
+fn format_list(response: TicketList) -> String {
+    let row = |ticket: &TicketView| {
+        cells![
+            short_id(&ticket.id),
+            short_id(&ticket.incident),
+            ticket.queue,
+            ticket.state,
+            format_sync(ticket),
+            format_time(ticket.updated_ms),
+            ticket.title
+        ]
     };
     show::table_or(
         "No tickets.",
         ["id", "incident", "queue", "state", "sync", "updated", "title"],
-        found.tickets.iter().map(row),
+        response.tickets.iter().map(row),
     )
 }
 
-fn describe(one: TicketView) -> String {
-    let [id, incident, queue, state, revision, sync] =
-        cells![one.id, short(&one.incident), one.queue, one.state, one.revision, sync(&one)];
+fn describe(ticket: TicketView) -> String {
+    let [id, incident, queue, state, revision, sync] = cells![
+        ticket.id,
+        short_id(&ticket.incident),
+        ticket.queue,
+        ticket.state,
+        ticket.revision,
+        format_sync(&ticket)
+    ];
     let facts = format!("id {id}  incident {incident}  queue {queue}  state {state}  revision {revision}  sync {sync}");
-    let mut lines = vec![one.title, facts];
-    lines.extend(one.fields.iter().map(|(name, value)| format!("{name} = {value}")));
-    lines.extend(one.links.iter().map(|link| format!("see {link}")));
-    lines.extend(one.sinks.iter().map(|sink| {
-        let outcome = sink.refused.as_ref().map_or("accepted".to_owned(), |why| format!("rejected ({why})"));
-        format!("{}  {} {outcome} revision {}", time(sink.at_ms), sink.sink, sink.revision)
+    let mut lines = vec![ticket.title, facts];
+    lines.extend(ticket.fields.iter().map(|(name, value)| format!("{name} = {value}")));
+    lines.extend(ticket.links.iter().map(|link| format!("see {link}")));
+    lines.extend(ticket.sinks.iter().map(|sink| {
+        let outcome = sink.refused.as_ref().map_or("accepted".to_owned(), |reason| format!("rejected ({reason})"));
+        format!("{}  {} {outcome} revision {}", format_time(sink.at_ms), sink.sink, sink.revision)
     }));
     lines.extend(
-        one.comments.iter().map(|comment| format!("{}  {}: {}", time(comment.at_ms), comment.by, comment.text)),
+        ticket
+            .comments
+            .iter()
+            .map(|comment| format!("{}  {}: {}", format_time(comment.at_ms), comment.by, comment.text)),
     );
-    show::lines(lines)
+    show::join_lines(lines)
 }

@@ -1,8 +1,10 @@
 //! `holdfast alerts`: lists and shows alerts, and writes exceptions, through the API of a running node.
 
-use super::exception::Exception;
-use crate::connection::{Client, Remote, query};
-use crate::terminal::show::{self, about, cells, list, now_ms, plain, short, text, time, when};
+use super::exception::ExceptionArgs;
+use crate::connection::{Client, Remote, with_query};
+use crate::terminal::show::{
+    self, cells, comma_list, entity_names, format_time, now_ms, sanitise, short_id, text_if, to_text,
+};
 use clap::{Args, Subcommand};
 use holdfast_client::encode;
 use serde_json::Value;
@@ -17,19 +19,19 @@ use std::collections::BTreeSet;
     holdfast alerts exception 9c41e07b --entity user:backup --reason 'the nightly backup' > rules/backup.yml")]
 pub enum Command {
     /// List alerts, the newest first.
-    List(List),
+    List(AlertFilter),
     /// Show an alert: its rule, the entities that it concerns, and the events that matched.
     Show {
         /// The alert's id, or the beginning of it.
         id: String,
     },
     /// Print or save an exception: a Sigma filter that keeps the rule from raising this alert again.
-    Exception(Exception),
+    Exception(ExceptionArgs),
 }
 
 /// The filters and the size of a list of alerts.
 #[derive(Args)]
-pub struct List {
+pub struct AlertFilter {
     /// Only alerts of the rule with this id or name.
     #[arg(long)]
     rule: Option<String>,
@@ -59,14 +61,14 @@ pub struct List {
     limit: u32,
 }
 
-impl List {
+impl AlertFilter {
     fn path(&self, now_ms: u64) -> anyhow::Result<String> {
         let from_ms = match (&self.since, &self.from) {
             (Some(span), _) => Some(now_ms.saturating_sub(show::parse_span(span)?)),
             (None, from) => from.as_deref().map(show::parse_time).transpose()?,
         };
         let to_ms = self.to.as_deref().map(show::parse_time).transpose()?;
-        let named = [
+        let parameters = [
             ("rule", self.rule.clone()),
             ("severity", self.severity.clone()),
             ("tenant", self.tenant.clone()),
@@ -75,97 +77,101 @@ impl List {
             ("to_ms", to_ms.map(|ms| ms.to_string())),
             ("superseded", self.superseded.then(|| "true".to_owned())),
         ];
-        Ok(query(&format!("/v1/alerts?limit={}", self.limit), named))
+        Ok(with_query(&format!("/v1/alerts?limit={}", self.limit), parameters))
     }
 }
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let client = remote.connect().await?;
     match command {
-        Command::List(list) => remote.print(&client.get(&list.path(now_ms())?).await?, table),
-        Command::Show { id } => remote.print(&client.get(&path(&client, &id).await?).await?, describe),
+        Command::List(list) => remote.print(&client.get(&list.path(now_ms())?).await?, format_list),
+        Command::Show { id } => remote.print(&client.get(&resolve_path(&client, &id).await?).await?, describe),
         Command::Exception(exception) => {
-            exception.run(remote, &client, &client.read(&path(&client, &exception.id).await?).await?).await
+            exception.run(remote, &client, &client.read(&resolve_path(&client, &exception.id).await?).await?).await
         }
     }
 }
 
 /// Returns the path of an alert. A shortened id must match exactly one of the newest 500 alerts.
-async fn path(client: &Client, id: &str) -> anyhow::Result<String> {
+async fn resolve_path(client: &Client, id: &str) -> anyhow::Result<String> {
     let path = format!("/v1/alerts/{}", encode(id));
     if client.find::<Value>(&path).await?.is_some() {
         return Ok(path);
     }
     let newest: AlertList = client.read("/v1/alerts?limit=500&superseded=true").await?;
-    Ok(format!("/v1/alerts/{}", show::complete("alert", id, newest.alerts.into_iter().map(|alert| alert.id))?))
+    Ok(format!("/v1/alerts/{}", show::complete_id("alert", id, newest.alerts.into_iter().map(|alert| alert.id))?))
 }
 
-fn table(AlertList { alerts, next, .. }: AlertList) -> String {
+fn format_list(AlertList { alerts, next, .. }: AlertList) -> String {
     if alerts.is_empty() {
         return "No alerts.".into();
     }
     let header =
         ["alert", "last event", "severity", "title", "user", "address", "group", "events", "tenant", "incident"];
     let tenants: BTreeSet<_> = alerts.iter().map(|alert| &alert.tenant).collect();
-    let row = |one: &AlertView| {
-        let id = short(&one.id) + when(one.superseded_by.is_some(), " (superseded)");
-        let user = about(&one.about, &["user", "badge"]);
-        let address = about(&one.about, &["address", "number"]);
-        let group = (user.is_empty() && address.is_empty()).then(|| group(&one.group));
-        let tenant = one.tenant.as_ref().filter(|_| tenants.len() > 1);
+    let row = |alert: &AlertView| {
+        let id = short_id(&alert.id) + text_if(alert.superseded_by.is_some(), " (superseded)");
+        let user = entity_names(&alert.about, &["user", "badge"]);
+        let address = entity_names(&alert.about, &["address", "number"]);
+        let group = (user.is_empty() && address.is_empty()).then(|| format_group(&alert.group));
+        let tenant = alert.tenant.as_ref().filter(|_| tenants.len() > 1);
         cells![
             id,
-            time(one.last_event_ms),
-            one.severity,
-            one.title,
+            format_time(alert.last_event_ms),
+            alert.severity,
+            alert.title,
             user,
             address,
             group,
-            one.count,
+            alert.count,
             tenant,
-            short(&one.incident)
+            short_id(&alert.incident)
         ]
     };
-    let more = when(next.is_some(), "; there are more: narrow the list or raise --limit");
+    let more = text_if(next.is_some(), "; there are more: narrow the list or raise --limit");
     format!("{}\n{} alerts{more}", show::sparse_table(header, alerts.iter().map(row)), alerts.len())
 }
 
 /// Formats the values that an alert is grouped by: `ip=192.0.2.7 user=ann`.
-fn group(values: &Value) -> String {
-    let pairs = values.as_object().into_iter().flatten().map(|(name, value)| format!("{name}={}", text(value)));
+fn format_group(values: &Value) -> String {
+    let pairs = values.as_object().into_iter().flatten().map(|(name, value)| format!("{name}={}", to_text(value)));
     pairs.collect::<Vec<_>>().join(" ")
 }
 
 fn describe(mut detail: AlertDetail) -> String {
-    detail.concerned.sort_by_key(|one| std::cmp::Reverse(one.events));
+    detail.concerned.sort_by_key(|item| std::cmp::Reverse(item.events));
     let alert = &detail.alert;
     let not_named = detail.not_named;
     let rule = alert.name.as_ref().unwrap_or(&alert.rule);
-    let concerned = list(detail.concerned.iter().map(|one| format!("{} ({})", one.entity, one.events)));
+    let concerned = comma_list(detail.concerned.iter().map(|item| format!("{} ({})", item.entity, item.events)));
     let facts = [
         cells!["alert", alert.id],
         cells!["rule", format!("{} ({rule})", alert.title)],
         cells!["description", detail.description],
         cells!["severity", alert.severity],
         cells!["tenant", alert.tenant],
-        cells!["group", group(&alert.group)],
-        cells!["first event", time(detail.first_ms)],
-        cells!["last event", time(detail.last_ms)],
+        cells!["group", format_group(&alert.group)],
+        cells!["first event", format_time(detail.first_ms)],
+        cells!["last event", format_time(detail.last_ms)],
         cells!["events", alert.count],
-        cells!["entities", if concerned.is_empty() { list(&detail.entities) } else { concerned }],
-        cells!["", when(not_named > 0, &format!("and others {not_named} times, too many to name"))],
-        cells!["tags", list(&detail.tags)],
+        cells!["entities", if concerned.is_empty() { comma_list(&detail.entities) } else { concerned }],
+        cells!["", text_if(not_named > 0, &format!("and others {not_named} times, too many to name"))],
+        cells!["tags", comma_list(&detail.tags)],
         cells!["incident", alert.incident],
         cells!["replaced by", alert.superseded_by],
-        cells!["note", when(detail.late, "an event came late")],
-        cells!["note", when(detail.clamped, "a source's clock was ahead")],
+        cells!["note", text_if(detail.late, "an event came late")],
+        cells!["note", text_if(detail.clamped, "a source's clock was ahead")],
     ];
     let facts = facts.iter().filter(|[_, value]| !value.is_empty()).map(|[name, value]| format!("{name:>12}  {value}"));
-    let events = detail.events.iter().map(|event| cells![time(event.time_ms), event.text, list(&event.entities)]);
-    let mut parts = vec![show::lines(facts), show::table(["time", "event", "entities"], events)];
-    parts.extend(detail.runbook.iter().map(|_| plain(&format!("Runbook: holdfast rules show {rule}"))));
+    let events =
+        detail.events.iter().map(|event| cells![format_time(event.time_ms), event.text, comma_list(&event.entities)]);
+    let mut parts = vec![show::join_lines(facts), show::table(["time", "event", "entities"], events)];
+    parts.extend(detail.runbook.iter().map(|_| sanitise(&format!("Runbook: holdfast rules show {rule}"))));
     parts.extend(
-        alert.incident.iter().map(|id| plain(&format!("Surrounding events: holdfast incidents events {}", short(id)))),
+        alert
+            .incident
+            .iter()
+            .map(|id| sanitise(&format!("Surrounding events: holdfast incidents events {}", short_id(id)))),
     );
     parts.join("\n")
 }
@@ -179,11 +185,11 @@ mod tests {
     #[derive(Parser)]
     struct Arguments {
         #[command(flatten)]
-        list: List,
+        list: AlertFilter,
     }
 
     #[test]
-    fn the_filters_are_in_the_query() {
+    fn filters_become_query_parameters() {
         let parse = |arguments: &[&str]| Arguments::try_parse_from(["x"].iter().chain(arguments));
         let arguments = ["--since", "1h", "--entity", "user:ann b", "--superseded", "--severity", "high"];
         let list = parse(&arguments).unwrap().list;
@@ -195,10 +201,10 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_events_do_not_steer_the_terminal() {
+    fn control_characters_in_alerts_are_removed() {
         let alert = json!({"id": "a", "title": "t\u{1b}[2J", "events": [{"time_ms": 1, "text": "x\u{1b}]0;y\u{7}"}]});
-        assert!(!describe(crate::sample::of(alert)).contains('\u{1b}'));
+        assert!(!describe(crate::sample::from_partial(alert)).contains('\u{1b}'));
         let list = json!({"alerts": [{"id": "abc", "group": {"ip": "\u{1b}[1m"}}]});
-        assert!(!table(crate::sample::of(list)).contains('\u{1b}'));
+        assert!(!format_list(crate::sample::from_partial(list)).contains('\u{1b}'));
     }
 }

@@ -1,8 +1,8 @@
 //! `holdfast audit`: lists entries of the audit log, and verifies it with the public keys that the node supplies.
 
-use crate::connection::{Client, Remote, query};
+use crate::connection::{Client, Remote, with_query};
 use crate::controls::reports::{parse_end, parse_start};
-use crate::terminal::show::{self, cells, now_ms, parse_span, text, time, when};
+use crate::terminal::show::{self, cells, format_time, now_ms, parse_span, text_if, to_text};
 use anyhow::{Context, bail};
 use api::types::AuditEntry;
 use audit::checkpoint::NoteKey;
@@ -26,7 +26,7 @@ pub enum Command {
     #[command(after_help = "Examples:\n  \
         holdfast audit list --table acme/contacts --key c-9\n  \
         holdfast audit list --action login.failed --since 24h")]
-    List(Filter),
+    List(AuditFilter),
     /// Fetch every audit log of a region, and recompute its hashes and checkpoints.
     Verify {
         /// Also list the verified entries about this resource, such as access/12.
@@ -36,9 +36,9 @@ pub enum Command {
 }
 
 #[derive(Args)]
-pub struct Filter {
+pub struct AuditFilter {
     /// Only entries of this tenant.
-    #[arg(long, conflicts_with = "table")]
+    #[arg(long, conflicts_with = "table_spec")]
     tenant: Option<String>,
     /// Only entries about this table or bucket.
     #[arg(long, value_name = "TENANT/TABLE")]
@@ -70,7 +70,7 @@ pub struct Filter {
 }
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
-    let Filter { tenant, table, key, user, action, outcome, since, from, to, limit } = match command {
+    let AuditFilter { tenant, table, key, user, action, outcome, since, from, to, limit } = match command {
         Command::List(filter) => filter,
         Command::Verify { resource } => return verify(remote, resource.as_deref()).await,
     };
@@ -80,39 +80,41 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let (owner, table) = table.map(|name| (name.tenant, name.table)).unzip();
     let from = since.map(|ms| now_ms().saturating_sub(ms)).or(from);
     let [from, to] = [from, to].map(|ms| ms.map(|ms| ms.to_string()));
-    let about = [("tenant", tenant.or(owner)), ("table", table), ("key", key), ("actor", user), ("action", action)];
-    let path = query(&query("/v1/audit/entries", about), [("from_ms", from), ("to_ms", to), ("outcome", outcome)]);
+    let filters = [("tenant", tenant.or(owner)), ("table", table), ("key", key), ("actor", user), ("action", action)];
+    let path =
+        with_query(&with_query("/v1/audit/entries", filters), [("from_ms", from), ("to_ms", to), ("outcome", outcome)]);
     let client = remote.connect().await?;
-    let found = client.pages(&path, limit, |page: AuditList| page.next).await?;
+    let response = client.get_pages(&path, limit, |page: AuditList| page.next).await?;
     if let Ok(Endpoints { region, regions, .. }) = client.read::<Endpoints>("/v1/endpoints").await
         && regions.len() > 1
     {
-        let region = show::plain(&region);
+        let region = show::sanitise(&region);
         eprintln!(
             "holdfast: these are the logs of region {region}; for another, name its node: --api URL --discover no"
         );
     }
-    remote.print(&found, |found: AuditList| {
-        entries(&found.entries) + when(found.next.is_some(), "\nThere may be more: narrow the list or raise --limit.")
+    remote.print(&response, |response: AuditList| {
+        format_entries(&response.entries)
+            + text_if(response.next.is_some(), "\nThere may be more: narrow the list or raise --limit.")
     })
 }
 
 /// Reports the progress of a long verification on standard error, because the result goes to standard output.
-struct Progress {
+struct ProgressReporter {
     clock: SystemClock,
-    reported: Duration,
+    last_report: Duration,
 }
 
-impl Progress {
-    fn begin() -> Self {
+impl ProgressReporter {
+    fn start() -> Self {
         let clock = SystemClock::new();
-        Self { reported: clock.monotonic(), clock }
+        Self { last_report: clock.monotonic(), clock }
     }
 
     fn report(&mut self, log: &str, activity: &str, done: u64, total: u64) {
         let now = self.clock.monotonic();
-        if now.saturating_sub(self.reported) >= REPORT_INTERVAL {
-            self.reported = now;
+        if now.saturating_sub(self.last_report) >= REPORT_INTERVAL {
+            self.last_report = now;
             eprintln!("{log}: {done} of {total} entries {activity}");
         }
     }
@@ -123,7 +125,7 @@ struct RemoteLog<'a> {
     client: &'a Client,
     name: &'a str,
     size: u64,
-    progress: &'a mut Progress,
+    progress: &'a mut ProgressReporter,
     /// The resource whose entries are listed, and those that were found.
     resource: Option<&'a str>,
     listed: &'a mut Vec<(u64, AuditEntry)>,
@@ -134,10 +136,10 @@ impl AuditLogSource for RemoteLog<'_> {
 
     fn read_tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Self::Error> {
         let path = format!("/v1/audit/logs/{}/{tile}", self.name);
-        tokio::task::block_in_place(|| Handle::current().block_on(self.client.bytes(&path))).map(Some)
+        tokio::task::block_in_place(|| Handle::current().block_on(self.client.get_bytes(&path))).map(Some)
     }
 
-    /// Returns nothing: only the node has the details (old and new values). It verifies them itself: see [`details`].
+    /// Returns nothing: only the node has the details (old and new values). It verifies them itself: see [`verify_details`].
     fn read_detail(&mut self, _index: u64) -> Result<Option<Vec<u8>>, Self::Error> {
         Ok(None)
     }
@@ -154,7 +156,10 @@ impl AuditLogSource for RemoteLog<'_> {
 }
 
 /// Has the node verify the details, and polls until it is done. Returns the result typed, and raw for `--json`.
-async fn details(client: &Client, progress: &mut Progress) -> anyhow::Result<(AuditVerification, Value)> {
+async fn verify_details(
+    client: &Client,
+    progress: &mut ProgressReporter,
+) -> anyhow::Result<(AuditVerification, Value)> {
     let path = format!("/v1/audit/verification?wait_ms={}", REPORT_INTERVAL.as_millis());
     loop {
         let response = client.get(&path).await?;
@@ -171,14 +176,14 @@ async fn details(client: &Client, progress: &mut Progress) -> anyhow::Result<(Au
 /// Verifies every audit log of the node's region, and lists the entries about a resource. The hashes are recomputed
 /// here against each signed checkpoint; then the node checks the old and new values. Both must succeed.
 async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
-    let client = remote.connect().await?.retrying();
+    let client = remote.connect().await?.with_retries();
     let AuditLogs { logs } = client.read("/v1/audit/logs").await?;
-    let mut progress = Progress::begin();
+    let mut progress = ProgressReporter::start();
     let mut results = Vec::new();
     let mut listed = Vec::new();
     for AuditLogView { name, verifier, size, .. } in &logs {
         let key: NoteKey = verifier.parse().with_context(|| format!("{name}: the verifier's key"))?;
-        let note = client.bytes(&format!("/v1/audit/logs/{name}/checkpoint")).await?;
+        let note = client.get_bytes(&format!("/v1/audit/logs/{name}/checkpoint")).await?;
         let note = String::from_utf8(note).with_context(|| format!("{name}: the checkpoint"))?;
         let mut source =
             RemoteLog { client: &client, name, size: *size, progress: &mut progress, resource, listed: &mut listed };
@@ -186,8 +191,8 @@ async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
         let report = verified.map_err(|error| anyhow::anyhow!("{name}: the log could not be verified: {error:?}"))?;
         results.push((name.to_owned(), report));
     }
-    let (details, details_json) = details(&client, &mut progress).await?;
-    let sound = results.iter().all(|(_, report)| report.is_proven()) && details.verified;
+    let (details, details_json) = verify_details(&client, &mut progress).await?;
+    let is_verified = results.iter().all(|(_, report)| report.is_proven()) && details.verified;
     listed.sort_by_key(|(time_ms, _)| *time_ms);
     let listed: Vec<AuditEntry> = listed.into_iter().map(|(_, entry)| entry).collect();
     if remote.json {
@@ -195,35 +200,43 @@ async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
             .iter()
             .map(|(name, report)| json!({"log": name, "first": report.checkpoint.first_index(), "entries": report.checkpoint.size, "root": report.checkpoint.root, "sound": report.is_proven(), "findings": report.findings.iter().map(ToString::to_string).collect::<Vec<_>>()}))
             .collect();
-        println!("{:#}", json!({"verified": sound, "logs": logs, "details": details_json, "listed": listed}));
+        println!("{:#}", json!({"verified": is_verified, "logs": logs, "details": details_json, "listed": listed}));
     } else {
         if resource.is_some() {
-            println!("{}", entries(&listed));
+            println!("{}", format_entries(&listed));
         }
         for (name, report) in &results {
-            let word = if report.is_proven() { "sound" } else { "NOT SOUND" };
+            let verdict = if report.is_proven() { "sound" } else { "NOT SOUND" };
             let expired = match report.checkpoint.first_index() {
                 0 => String::new(),
                 first => format!(" (those before {first} have expired)"),
             };
-            println!("{name}: {} entries, {word}{expired}", report.checkpoint.size);
+            println!("{name}: {} entries, {verdict}{expired}", report.checkpoint.size);
             for finding in &report.findings {
                 println!("  {finding}");
             }
         }
         for log in details.logs.iter().filter(|log| !log.verified) {
-            println!("{}: {}", log.name, text(&log.problem));
+            println!("{}: {}", log.name, to_text(&log.problem));
         }
     }
-    if sound { Ok(()) } else { bail!("the audit log failed verification") }
+    if is_verified { Ok(()) } else { bail!("the audit log failed verification") }
 }
 
-fn entries(entries: &[AuditEntry]) -> String {
+fn format_entries(entries: &[AuditEntry]) -> String {
     let row = |entry: &AuditEntry| {
         let id = format!("{}/{}", entry.log, entry.index);
         match AuditEvent::deserialize(&entry.event) {
-            Ok(one) => {
-                cells![time(one.time_ms), one.action, one.user, one.outcome, one.resource, one.fields.join(" "), id]
+            Ok(event) => {
+                cells![
+                    format_time(event.time_ms),
+                    event.action,
+                    event.user,
+                    event.outcome,
+                    event.resource,
+                    event.fields.join(" "),
+                    id
+                ]
             }
             // A later version may know more actions.
             Err(_) => cells!["", "", "", "", entry.event, "", id],

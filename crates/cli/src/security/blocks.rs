@@ -1,7 +1,7 @@
 //! `holdfast blocks`: the addresses that firewalls and SIP proxies keep out for a while.
 
-use crate::connection::{Remote, Response, query};
-use crate::terminal::show::{self, cells, now_ms, parse_span, time};
+use crate::connection::{Remote, Response, with_query};
+use crate::terminal::show::{self, cells, format_time, now_ms, parse_span};
 use clap::Subcommand;
 use serde_json::{Value, json};
 use siem::types::{BlockFormat, BlockList, BlockView, NewBlock};
@@ -15,7 +15,7 @@ pub enum Command {
     /// List the blocks that are in force.
     List {
         /// Print the addresses for another program: plain, nftables or kamailio.
-        #[arg(long, value_parser = show::word::<BlockFormat>)]
+        #[arg(long, value_parser = show::parse_enum::<BlockFormat>)]
         format: Option<BlockFormat>,
         /// Only the list of this tenant.
         #[arg(long, conflicts_with = "format")]
@@ -50,34 +50,35 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     match command {
         Command::List { format: Some(format), .. } => {
             anyhow::ensure!(!remote.json, "--format and --json exclude each other: give one of them");
-            let list = client.bytes(&format!("/v1/blocklist?format={}", show::text(&format))).await?;
+            let list = client.get_bytes(&format!("/v1/blocklist?format={}", show::to_text(&format))).await?;
             Ok(std::io::stdout().write_all(&list)?)
         }
         Command::List { format: None, tenant } => {
             // Scripts feed firewalls from the JSON, so it must not include the lists of other tenants.
             let tenant = tenant.or_else(|| (!remote.json).then(|| "*".into()));
-            remote.print(&client.get(&path("", tenant)).await?, |found: BlockList| {
-                let row =
-                    |one: &BlockView| cells![one.address, time(one.until_ms), one.alert, one.by, one.why, one.tenant];
+            remote.print(&client.get(&path("", tenant)).await?, |listing: BlockList| {
+                let row = |block: &BlockView| {
+                    cells![block.address, format_time(block.until_ms), block.alert, block.by, block.why, block.tenant]
+                };
                 let header = ["address", "until", "alert", "by", "rule or reason", "list of"];
-                show::table_or("No address is blocked.", header, found.blocks.iter().map(row))
+                show::table_or("No address is blocked.", header, listing.blocks.iter().map(row))
             })
         }
         Command::Add { address, span_ms, reason: why, tenant } => {
             let block = NewBlock { address: address.to_string(), until_ms: now_ms().saturating_add(span_ms), why };
-            remote.print(&client.post(&path("", tenant), &block).await?, |one: BlockView| {
-                let list = one.tenant.map(|name| format!(" It is on the list of {name}.")).unwrap_or_default();
-                format!("{address} is blocked until {}.{list}", time(one.until_ms))
+            remote.print(&client.post(&path("", tenant), &block).await?, |block: BlockView| {
+                let list = block.tenant.map(|name| format!(" It is on the list of {name}.")).unwrap_or_default();
+                format!("{address} is blocked until {}.{list}", format_time(block.until_ms))
             })
         }
         Command::Lift { address, tenant } => {
             let lifted = client.delete(&path(&format!("/{address}"), tenant)).await;
             let others = match client.get(&path("", Some("*".into()))).await {
-                Ok(all) => all.read::<BlockList>()?.blocks,
+                Ok(all_lists) => all_lists.read::<BlockList>()?.blocks,
                 Err(_) => Vec::new(),
             };
             if let Some(name) =
-                others.into_iter().find(|one| one.address == address.to_string()).and_then(|one| one.tenant)
+                others.into_iter().find(|block| block.address == address.to_string()).and_then(|block| block.tenant)
             {
                 eprintln!("The list of {name} has {address}: lift it there with --tenant {name}.");
             }
@@ -89,5 +90,5 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
 }
 
 fn path(rest: &str, tenant: Option<String>) -> String {
-    query(&format!("/v1/blocks{rest}"), [("tenant", tenant)])
+    with_query(&format!("/v1/blocks{rest}"), [("tenant", tenant)])
 }

@@ -1,7 +1,7 @@
 //! `holdfast detection`: the state of detection in a region.
 
 use crate::connection::Remote;
-use crate::terminal::show::{self, cells, list, plain, short, span, time, when};
+use crate::terminal::show::{self, cells, comma_list, format_time, sanitise, short_id, span, text_if};
 use clap::Subcommand;
 use siem::types::{
     DetectionStatus, InactiveRules, ShardReport, ShardStatus, SourceReport, SourceView, StreamStatus, TenantLimits,
@@ -25,91 +25,91 @@ pub enum Command {
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let client = remote.connect().await?;
     match command {
-        Command::Status => remote.print(&client.get("/v1/detection").await?, status),
-        Command::Sources { all } => {
-            remote.print(&client.get("/v1/detection/sources").await?, |report: SourceReport| sources(&report, all))
-        }
+        Command::Status => remote.print(&client.get("/v1/detection").await?, format_status),
+        Command::Sources { all } => remote
+            .print(&client.get("/v1/detection/sources").await?, |report: SourceReport| format_sources(&report, all)),
     }
 }
 
-fn sources(report: &SourceReport, names_all: bool) -> String {
+fn format_sources(report: &SourceReport, names_all: bool) -> String {
     let percent = |share: f64| format!("{:.0}%", share * 100.0);
-    let source = |one: &SourceView| {
-        let day = percent(one.understood as f64 / one.events.max(1) as f64);
-        let usual = one.usual_share.map(percent);
-        let latest = format!("{}{}", percent(one.latest_share), when(one.has_fallen, " FALLEN"));
-        cells![one.tenant, one.source, one.node, one.events, day, latest, usual, time(one.last_ms)]
+    let source = |item: &SourceView| {
+        let day = percent(item.understood as f64 / item.events.max(1) as f64);
+        let usual = item.usual_share.map(percent);
+        let latest = format!("{}{}", percent(item.latest_share), text_if(item.has_fallen, " FALLEN"));
+        cells![item.tenant, item.source, item.node, item.events, day, latest, usual, format_time(item.last_ms)]
     };
-    let empty = format!("No events have reached detection in region {} lately.", plain(&report.region));
+    let empty = format!("No events have reached detection in region {} lately.", sanitise(&report.region));
     let header =
         ["tenant", "source", "node", "events in 24 h", "understood", "of the last 50", "usually", "last event"];
     let mut text = show::table_or(&empty, header, report.sources.iter().map(source));
-    for one in report.sources.iter().filter(|one| one.has_unjoined_calls) {
+    for item in report.sources.iter().filter(|item| item.has_unjoined_calls) {
         text += &format!(
             "\n\nWarning: rules count each record of {} as a call, also those of queues and transfers. Set join_calls = \
              true in [sinks.detector] of the pipeline, or describe the exchange.",
-            plain(&one.source)
+            sanitise(&item.source)
         );
     }
-    let named = |one: &InactiveRules| -> Vec<String> {
-        match one.rules.len().saturating_sub(RULES_NAMED_MAX) {
-            _ if names_all => one.rules.clone(),
-            0 => vec![list(&one.rules)],
-            more => vec![format!("{} and {more} more", list(&one.rules[..RULES_NAMED_MAX]))],
+    let rule_names = |item: &InactiveRules| -> Vec<String> {
+        match item.rules.len().saturating_sub(RULES_NAMED_MAX) {
+            _ if names_all => item.rules.clone(),
+            0 => vec![comma_list(&item.rules)],
+            more => vec![format!("{} and {more} more", comma_list(&item.rules[..RULES_NAMED_MAX]))],
         }
     };
-    let mut lacking = Vec::new();
+    let mut missing_fields = Vec::new();
     let mut silent = Vec::new();
-    for one in &report.unfed {
-        for rules in named(one) {
-            if one.fields.is_empty() {
-                silent.push(cells![one.log_source, rules]);
+    for item in &report.unfed {
+        for rules in rule_names(item) {
+            if item.fields.is_empty() {
+                silent.push(cells![item.log_source, rules]);
             } else {
-                lacking.push(cells![one.log_source, list(&one.fields), rules]);
+                missing_fields.push(cells![item.log_source, comma_list(&item.fields), rules]);
             }
         }
     }
-    text += &show::section("Rules whose fields never arrive", ["log source", "missing fields", "rules"], lacking);
+    text +=
+        &show::section("Rules whose fields never arrive", ["log source", "missing fields", "rules"], missing_fields);
     text += &show::section("Rules whose log source sends nothing", ["log source", "rules"], silent);
     if !report.unreached.is_empty() {
-        text += &format!("\n\nThe sources of {} are missing: no response.", plain(&list(&report.unreached)));
+        text += &format!("\n\nThe sources of {} are missing: no response.", sanitise(&comma_list(&report.unreached)));
     }
     text
 }
 
-fn status(DetectionStatus { region, node, rules, shards, tenants }: DetectionStatus) -> String {
+fn format_status(DetectionStatus { region, node, rules, shards, tenants }: DetectionStatus) -> String {
     let count = rules.rules;
     let correlations = rules.correlations;
-    let set = short(&rules.set);
+    let set = short_id(&rules.set);
     let head = format!("{node} of region {region} has loaded {count} rules and {correlations} correlations ({set}).");
     let header =
         ["shard", "node", "rules", "set", "phase", "events", "alerts", "held", "keys", "late spans", "backlog"];
-    let notes: String = shards.iter().flat_map(notes).map(|note| format!("\n{}", plain(&note))).collect();
-    let tenant = |one: &TenantLimits| {
-        let name = one.tenant.as_deref().unwrap_or("(all others)");
-        cells![name, one.rules, format!("{} of {}", one.own, one.rules_max), one.alerts_per_rule_hour]
+    let notes: String = shards.iter().flat_map(shard_notes).map(|note| format!("\n{}", sanitise(&note))).collect();
+    let tenant = |limits: &TenantLimits| {
+        let name = limits.tenant.as_deref().unwrap_or("(all others)");
+        cells![name, limits.rules, format!("{} of {}", limits.own, limits.rules_max), limits.alerts_per_rule_hour]
     };
     let quotas =
         show::section("Quotas", ["tenant", "rules", "own", "alerts per rule and hour"], tenants.iter().map(tenant));
-    format!("{}\n{}{notes}{quotas}", plain(&head), show::table(header, shards.iter().map(shard)))
+    format!("{}\n{}{notes}{quotas}", sanitise(&head), show::table(header, shards.iter().map(shard_row)))
 }
 
-fn shard(one: &ShardStatus) -> [String; 11] {
+fn shard_row(status: &ShardStatus) -> [String; 11] {
     let backlog = |stream: &StreamStatus| {
         let since = stream.behind_ms.map(|ms| format!(", {}", span(ms))).unwrap_or_default();
         (stream.behind > 0).then(|| format!("{}: {}{since}", stream.stream, stream.behind))
     };
-    let node = one.node.as_deref().unwrap_or("NOBODY");
-    let backlog = list(one.streams.iter().filter_map(backlog));
-    let Some(ShardReport { rules, correlations, set, phase, counts, keys, late_spans, .. }) = &one.report else {
-        return cells![one.shard, node, "", "", "", "", "", "", "", "", backlog];
+    let node = status.node.as_deref().unwrap_or("NOBODY");
+    let backlog = comma_list(status.streams.iter().filter_map(backlog));
+    let Some(ShardReport { rules, correlations, set, phase, counts, keys, late_spans, .. }) = &status.report else {
+        return cells![status.shard, node, "", "", "", "", "", "", "", "", backlog];
     };
     let [events, alerts, held] = ["events", "alerts", "held"].map(|name| counts.get(name));
     cells![
-        one.shard,
+        status.shard,
         node,
         format!("{rules} + {correlations}"),
-        short(set),
+        short_id(set),
         phase,
         events,
         alerts,
@@ -120,37 +120,40 @@ fn shard(one: &ShardStatus) -> [String; 11] {
     ]
 }
 
-/// Returns messages about everything unusual in a shard. The API calls a rollout a `trial`.
-fn notes(one: &ShardStatus) -> Vec<String> {
-    let name = format!("Shard {}", one.shard);
+/// Returns messages about everything unusual in a shard. The API calls a rollout a `rollout`.
+fn shard_notes(item: &ShardStatus) -> Vec<String> {
+    let name = format!("Shard {}", item.shard);
     let mut notes = Vec::new();
-    let Some(report) = &one.report else { return vec![format!("{name}: no report yet.")] };
+    let Some(report) = &item.report else { return vec![format!("{name}: no report yet.")] };
     if !report.has_same_rules {
         notes.push(format!("{name}: its node has loaded other rules than this node."));
     }
-    if let Some(trial) = &report.trial {
-        let set = short(&trial.set);
-        let since = time(trial.since_ms);
-        let waits = when(!trial.is_foretold, ", and waits for its forecast");
-        let new = trial.new;
+    if let Some(rollout) = &report.trial {
+        let set = short_id(&rollout.set);
+        let since = format_time(rollout.since_ms);
+        let waits = text_if(!rollout.is_foretold, ", and waits for its forecast");
+        let new = rollout.new;
         let phase = &report.phase;
-        let events = trial.events;
+        let events = rollout.events;
         notes.push(format!(
             "{name}: set {set} with {new} new rules is in rollout ({phase}) since {since}, saw {events} events{waits}."
         ));
-        notes.extend(trial.rules.iter().map(|one| {
-            let allowed = one.allowed.map_or("not known yet".to_owned(), |allowed| allowed.to_string());
-            format!("  {}: {} alerts, allowed: {allowed}", one.rule, one.alerts)
+        notes.extend(rollout.rules.iter().map(|item| {
+            let allowed = item.allowed.map_or("not known yet".to_owned(), |allowed| allowed.to_string());
+            format!("  {}: {} alerts, allowed: {allowed}", item.rule, item.alerts)
         }));
     }
     notes.extend(
-        report.rejected.iter().map(|one| format!("{name}: the rules were rejected, and are not active: {}.", one.why)),
+        report
+            .rejected
+            .iter()
+            .map(|item| format!("{name}: the rules were rejected, and are not active: {}.", item.why)),
     );
     notes.extend(
         report
             .shadows
             .iter()
-            .map(|one| format!("{name}: {} in shadow would have raised {} alerts.", one.rule, one.count)),
+            .map(|item| format!("{name}: {} in shadow would have raised {} alerts.", item.rule, item.count)),
     );
     notes.extend(
         report.losses.iter().map(|(kind, count)| format!("{name}: SOMETHING MAY HAVE BEEN MISSED: {kind} {count}.")),
@@ -163,8 +166,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_are_shown_with_their_share_and_rules_with_their_reason() {
-        let found = serde_json::json!({
+    fn sources_show_shares_and_inactive_rules() {
+        let response = serde_json::json!({
             "region": "eu", "unreached": ["eu-3"],
             "sources": [{"tenant": "acme", "source": "pbx", "node": "eu-1", "events": 200, "understood": 110,
                 "latest_share": 0.1, "usual_share": 1.0, "has_fallen": true, "last_ms": 0}],
@@ -173,17 +176,17 @@ mod tests {
                 {"log_source": "product: q", "fields": [], "rules": ["r1", "r2", "r3", "r4", "r5"]},
             ],
         });
-        let report: SourceReport = serde_json::from_value(found).unwrap();
-        let shown = sources(&report, false);
-        for expect in ["55%", "10% FALLEN", "100%", "user.name", "guess", "r1, r2, r3 and 2 more", "of eu-3 are"] {
-            assert!(shown.contains(expect), "{expect}: {shown}");
+        let report: SourceReport = serde_json::from_value(response).unwrap();
+        let output = format_sources(&report, false);
+        for expected in ["55%", "10% FALLEN", "100%", "user.name", "guess", "r1, r2, r3 and 2 more", "of eu-3 are"] {
+            assert!(output.contains(expected), "{expected}: {output}");
         }
-        assert!(!shown.contains('\u{1b}') && sources(&report, true).contains("r5"));
+        assert!(!output.contains('\u{1b}') && format_sources(&report, true).contains("r5"));
     }
 
     #[test]
-    fn everything_unusual_is_reported() {
-        let found = serde_json::json!({
+    fn status_reports_every_anomaly() {
+        let response = serde_json::json!({
             "region": "eu", "node": "eu-1",
             "rules": {"set": "0011223344", "rules": 2, "correlations": 1},
             "shards": [
@@ -196,8 +199,8 @@ mod tests {
             ],
             "tenants": [{"tenant": null, "rules": 3, "own": 0, "rules_max": 500, "alerts_per_rule_hour": 100}],
         });
-        let shown = status(crate::sample::of(found));
-        for expect in [
+        let output = format_status(crate::sample::from_partial(response));
+        for expected in [
             "events/eu: 7, 1m 5s",
             "other rules than",
             "waits for its forecast",
@@ -209,8 +212,8 @@ mod tests {
             "(all others)",
             "0 of 500",
         ] {
-            assert!(shown.contains(expect), "{expect}: {shown}");
+            assert!(output.contains(expected), "{expected}: {output}");
         }
-        assert!(!shown.contains('\u{1b}'));
+        assert!(!output.contains('\u{1b}'));
     }
 }

@@ -1,8 +1,8 @@
 //! `holdfast events`: searches stored events and runs rules over them through a node's API, and checks archive files.
 
 use super::searches;
-use crate::connection::{Client, Remote, query};
-use crate::host::root_key::files_of;
+use crate::connection::{Client, Remote, with_query};
+use crate::host::root_key::open_files;
 use crate::terminal::show::{self, cells, now_ms, parse_span};
 use anyhow::{Context as _, Result, bail, ensure};
 use archive::LocalArchive;
@@ -47,7 +47,7 @@ pub enum Command {
         #[arg(long)]
         full: bool,
         #[command(flatten)]
-        scope: Scope,
+        scope: ScopeArgs,
         #[command(flatten)]
         remote: Remote,
     },
@@ -70,7 +70,7 @@ pub enum Command {
         #[arg(long)]
         only: Vec<String>,
         #[command(flatten)]
-        scope: Scope,
+        scope: ScopeArgs,
         #[command(flatten)]
         remote: Remote,
     },
@@ -88,7 +88,7 @@ pub enum Command {
 
 /// The tenant and the time span of a query.
 #[derive(Args)]
-pub struct Scope {
+pub struct ScopeArgs {
     /// The tenant whose events are read; by default your own. `*` means all tenants, if you may see them.
     #[arg(long)]
     tenant: Option<String>,
@@ -103,9 +103,9 @@ pub struct Scope {
     to: Option<jiff::Timestamp>,
 }
 
-impl Scope {
+impl ScopeArgs {
     /// Returns the tenant, and the start and end in Unix milliseconds. The default end includes this millisecond.
-    fn parts(self) -> (Option<String>, Option<u64>, Option<u64>) {
+    fn into_parts(self) -> (Option<String>, Option<u64>, Option<u64>) {
         let ms = |timestamp: jiff::Timestamp| timestamp.as_millisecond().max(0).cast_unsigned();
         let to_ms = self.to.map_or(now_ms() + 1, ms);
         (self.tenant, Some(self.from.map_or(to_ms.saturating_sub(self.since), ms)), Some(to_ms))
@@ -115,7 +115,7 @@ impl Scope {
 pub async fn run(command: Command) -> Result<()> {
     match command {
         Command::Search { terms, sql, dialect, limit, full, scope, remote } => {
-            let (tenant, from_ms, to_ms) = scope.parts();
+            let (tenant, from_ms, to_ms) = scope.into_parts();
             let query = sql.is_none().then(|| terms.join(" "));
             let limit = Some(limit);
             let search = EventSearch { tenant, from_ms, to_ms, query, sql, dialect, limit, ..Default::default() };
@@ -123,35 +123,37 @@ pub async fn run(command: Command) -> Result<()> {
             let mut response =
                 searches::wait_for_job(&client, client.post("/v1/events/search", &search).await?).await?;
             if let (None, Some(terms), 0) = (&search.tenant, &search.query, response.read::<JobView>()?.rows_matched)
-                && let Ok(tenant @ Some(_)) = tenant_of(&client, terms).await
+                && let Ok(tenant @ Some(_)) = suggest_tenant(&client, terms).await
             {
                 eprintln!(
                     "Nothing in your own events; searching --tenant {}, as its incidents suggest.",
-                    show::list(&tenant)
+                    show::comma_list(&tenant)
                 );
                 match client.post("/v1/events/search", &EventSearch { tenant, ..search }).await {
                     Ok(other) => response = other,
                     Err(error) => eprintln!("holdfast: {error:#}"),
                 }
             }
-            searches::print(&remote, &client, response, full).await
+            searches::print_result(&remote, &client, response, full).await
         }
         Command::Hunt { rules, nested, pipeline, only, scope, remote } => {
-            let (tenant, from_ms, to_ms) = scope.parts();
+            let (tenant, from_ms, to_ms) = scope.into_parts();
             let rules = rules.map(|path| read_rules(&path, nested)).transpose()?;
             let pipelines = pipeline.iter().map(|name| read_pipeline(name)).collect::<Result<_>>()?;
             let hunt = EventHunt { tenant, from_ms, to_ms, rules, pipelines, only, wait_ms: None };
             let client = remote.connect().await?;
-            searches::print(&remote, &client, client.post("/v1/events/hunt", &hunt).await?, false).await
+            searches::print_result(&remote, &client, client.post("/v1/events/hunt", &hunt).await?, false).await
         }
-        Command::Status(remote) => remote.print(&remote.connect().await?.get("/v1/events/archive").await?, status),
+        Command::Status(remote) => {
+            remote.print(&remote.connect().await?.get("/v1/events/archive").await?, format_status)
+        }
         Command::Check { data, json } => check(&data, json),
     }
 }
 
 /// Returns the tenant to search for terms that were pasted from an incident: the customer of the incidents that have
 /// the first entity, or `*` for several. Only the platform's analysts see incidents.
-async fn tenant_of(client: &Client, terms: &str) -> Result<Option<String>> {
+async fn suggest_tenant(client: &Client, terms: &str) -> Result<Option<String>> {
     let mut entities = terms.split_whitespace().filter_map(|term| term.split_once(':'));
     let Some((kind, name)) = entities.find(|(kind, name)| detection::entity::parse(kind, name).is_some()) else {
         return Ok(None);
@@ -159,10 +161,10 @@ async fn tenant_of(client: &Client, terms: &str) -> Result<Option<String>> {
     if client.me().await?.user.tenant.is_some_and(|tenant| tenant != "platform") {
         return Ok(None);
     }
-    let path = query("/v1/incidents", [("entity", Some(format!("{kind}:{}", name.trim_matches('"'))))]);
-    let about = client.read::<IncidentList>(&path).await?.incidents.into_iter().flat_map(|one| one.about);
-    let named = about.filter(|one| one.kind == "tenant").flat_map(|one| one.first);
-    let mut tenants: BTreeSet<String> = named.map(|one| one.entity.replace("tenant:", "")).collect();
+    let path = with_query("/v1/incidents", [("entity", Some(format!("{kind}:{}", name.trim_matches('"'))))]);
+    let about = client.read::<IncidentList>(&path).await?.incidents.into_iter().flat_map(|item| item.about);
+    let tenant_entities = about.filter(|item| item.kind == "tenant").flat_map(|item| item.first);
+    let mut tenants: BTreeSet<String> = tenant_entities.map(|item| item.entity.replace("tenant:", "")).collect();
     tenants.remove("platform");
     Ok(if tenants.len() > 1 { Some("*".into()) } else { tenants.pop_first() })
 }
@@ -187,11 +189,11 @@ fn read_rules(path: &Path, nested: bool) -> Result<String> {
         let name = next.display().to_string();
         if next.is_dir() {
             let entries = std::fs::read_dir(&next).with_context(|| name.clone())?;
-            let mut inside = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
-            inside.retain(|path| if path.is_dir() { nested && !path.is_symlink() } else { is_rules(path) });
+            let mut children = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+            children.retain(|path| if path.is_dir() { nested && !path.is_symlink() } else { is_rule_file(path) });
             // Reversed, because the last one is read next. This keeps the order of names.
-            inside.sort();
-            stack.extend(inside.into_iter().rev());
+            children.sort();
+            stack.extend(children.into_iter().rev());
             continue;
         }
         size_bytes += std::fs::metadata(&next).with_context(|| name.clone())?.len();
@@ -206,21 +208,21 @@ fn read_rules(path: &Path, nested: bool) -> Result<String> {
     Ok(texts.join("\n---\n"))
 }
 
-fn is_rules(path: &Path) -> bool {
-    path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml")
+fn is_rule_file(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "yml" || extension == "yaml")
 }
 
-fn status(view: ArchiveView) -> String {
-    let row = |one: &ArchiveTenant| {
+fn format_status(view: ArchiveView) -> String {
+    let row = |tenant: &ArchiveTenant| {
         cells![
-            one.tenant,
-            one.files,
-            one.rows,
-            one.size_bytes,
-            one.first_day,
-            one.last_day,
-            one.retention_days,
-            one.holds.join("; ")
+            tenant.tenant,
+            tenant.files,
+            tenant.rows,
+            tenant.size_bytes,
+            tenant.first_day,
+            tenant.last_day,
+            tenant.retention_days,
+            tenant.holds.join("; ")
         ]
     };
     let header = ["tenant", "files", "events", "bytes", "first day", "last day", "retention days", "legal holds"];
@@ -237,19 +239,19 @@ fn status(view: ArchiveView) -> String {
 }
 
 fn check(data: &Path, json: bool) -> Result<()> {
-    let own = data.join("archive");
+    let archive_folder = data.join("archive");
     let blobs = data.join("recordings");
-    ensure!(own.is_dir() || blobs.is_dir(), "{}: there is no archive here", data.display());
+    ensure!(archive_folder.is_dir() || blobs.is_dir(), "{}: there is no archive here", data.display());
     let bar = ProgressBar::new_spinner();
     let mut report = ArchiveCheckReport::default();
-    let show = |files: u64| {
+    let on_progress = |files: u64| {
         bar.set_message(format!("{files} files"));
         bar.tick();
         // Continue with the next file.
         true
     };
-    if LocalArchive::exists(&own)? {
-        report = archive::check::check(&own, &files_of(data)?, show);
+    if LocalArchive::exists(&archive_folder)? {
+        report = archive::check::check(&archive_folder, &open_files(data)?, on_progress);
     }
     recordings::archive::verify_files(&blobs, |path, size_bytes, rows| {
         report.files += 1;
@@ -258,7 +260,7 @@ fn check(data: &Path, json: bool) -> Result<()> {
             Ok(rows) => report.rows += rows,
             Err(error) => drop(report.broken.insert(path.display().to_string(), error.to_string())),
         }
-        show(report.files);
+        on_progress(report.files);
     })
     .with_context(|| blobs.display().to_string())?;
     bar.finish_and_clear();
@@ -288,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_read_from_nested_folders_where_that_is_wanted() {
+    fn nested_folders_are_read_only_on_request() {
         let folder = tempfile::tempdir().unwrap();
         let inside = folder.path().join("linux/auditd");
         std::fs::create_dir_all(&inside).unwrap();

@@ -1,7 +1,7 @@
 //! Writes an exception from an alert: a Sigma filter for the rules that raised it.
 
 use crate::connection::{Client, Remote};
-use crate::terminal::show::{plain, text};
+use crate::terminal::show::{sanitise, to_text};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use detection::EntityKind;
@@ -14,7 +14,7 @@ use siem::types::{AlertView, RuleDetail};
 use std::collections::BTreeMap;
 
 /// The kinds of entities that an exception can be for.
-const KINDS: [(&str, EntityKind); 4] = [
+const ENTITY_KINDS: [(&str, EntityKind); 4] = [
     ("user", EntityKind::User),
     ("address", EntityKind::Address),
     ("host", EntityKind::Host),
@@ -23,7 +23,7 @@ const KINDS: [(&str, EntityKind); 4] = [
 
 /// The arguments of `holdfast alerts exception`.
 #[derive(Args)]
-pub struct Exception {
+pub struct ExceptionArgs {
     /// The alert's id, or the beginning of it.
     pub id: String,
     /// The entities that raise no alert any more, such as user:backup,host:db-1. An event must match all of them. By
@@ -41,15 +41,15 @@ pub struct Exception {
     shared: bool,
 }
 
-impl Exception {
+impl ExceptionArgs {
     pub async fn run(&self, remote: &Remote, client: &Client, alert: &AlertView) -> anyhow::Result<()> {
         let rule = client.read(&format!("/v1/detection/rules/{}", encode(&alert.rule))).await;
         let rule = rule.context("this node has not loaded the alert's rule")?;
-        let entities = if self.entities.is_empty() { group(alert) } else { selections(&self.entities)? };
+        let entities = if self.entities.is_empty() { group_entities(alert) } else { parse_entities(&self.entities)? };
         ensure!(!entities.is_empty(), "the alert is not grouped: give --entity user:NAME or address:NAME");
-        let text = document(alert, &rule, &entities, self.reason.as_deref()) + "\n";
+        let text = filter_document(alert, &rule, &entities, self.reason.as_deref()) + "\n";
         if !rule.shares_events_with.is_empty() {
-            let others = plain(&rule.shares_events_with.join(", "));
+            let others = sanitise(&rule.shares_events_with.join(", "));
             eprintln!("These rules read the same events, so the exception counts for them too: {others}");
             ensure!(!self.save || self.shared, "nothing was changed: give --shared to save it for all of them");
         }
@@ -77,60 +77,57 @@ impl Exception {
 }
 
 /// An excepted entity: its name, and the fields and values that identify it. One matching field is enough.
-type Excepted = (String, Vec<(String, Value)>);
+type ExceptedEntity = (String, Vec<(String, Value)>);
 
 /// Returns the values that the alert is grouped by, except shortened ones, which would match nothing.
-fn group(alert: &AlertView) -> Vec<Excepted> {
-    let all = alert.group.as_object().into_iter().flatten();
-    let whole = all.filter(|(_, value)| value.as_str().is_some_and(|value| !value.contains('\u{2026}')));
-    whole.map(|(field, value)| (text(value), vec![(field.clone(), literal(&text(value)))])).collect()
+fn group_entities(alert: &AlertView) -> Vec<ExceptedEntity> {
+    let members = alert.group.as_object().into_iter().flatten();
+    let complete = members.filter(|(_, value)| value.as_str().is_some_and(|value| !value.contains('\u{2026}')));
+    complete.map(|(field, value)| (to_text(value), vec![(field.clone(), escape_wildcards(&to_text(value)))])).collect()
 }
 
 /// Returns the named entities. Each can be in several fields, because products use different ones.
-fn selections(entities: &[String]) -> anyhow::Result<Vec<Excepted>> {
-    let one = |entity: &String| {
+fn parse_entities(entities: &[String]) -> anyhow::Result<Vec<ExceptedEntity>> {
+    let parse_entity = |entity: &String| {
         let (kind, name) =
             entity.split_once(':').with_context(|| format!("'{entity}' is not KIND:NAME, such as user:ann"))?;
-        let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == kind) else {
+        let Some((_, kind)) = ENTITY_KINDS.iter().find(|(label, _)| *label == kind) else {
             bail!("'{kind}' is none of user, address, host and badge")
         };
-        Ok((name.to_owned(), fields_for_kind(*kind).map(|field| (field.to_owned(), literal(name))).collect()))
+        Ok((name.to_owned(), fields_for_kind(*kind).map(|field| (field.to_owned(), escape_wildcards(name))).collect()))
     };
-    entities.iter().map(one).collect()
+    entities.iter().map(parse_entity).collect()
 }
 
 /// Escapes a value, because `*` and `?` are wildcards in rules.
-fn literal(value: &str) -> Value {
-    value
-        .chars()
-        .flat_map(|one| "\\*?".contains(one).then_some('\\').into_iter().chain([one]))
-        .collect::<String>()
-        .into()
+fn escape_wildcards(value: &str) -> Value {
+    value.chars().flat_map(|c| "\\*?".contains(c).then_some('\\').into_iter().chain([c])).collect::<String>().into()
 }
 
 /// Returns one filter for each log source of the rule. Values are written as JSON, which is valid YAML.
-fn document(alert: &AlertView, rule: &RuleDetail, entities: &[Excepted], why: Option<&str>) -> String {
+fn filter_document(alert: &AlertView, rule: &RuleDetail, entities: &[ExceptedEntity], reason: Option<&str>) -> String {
     // The ids of the single-event rules that the rule is made of, by their log source as JSON.
     let mut sources: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in &rule.made_of {
-        let of = [("product", &part.product), ("category", &part.category), ("service", &part.service)].into_iter();
+        let parts = [("product", &part.product), ("category", &part.category), ("service", &part.service)].into_iter();
         let source: Map<String, Value> =
-            of.filter_map(|(name, value)| Some((name.into(), value.clone()?.into()))).collect();
+            parts.filter_map(|(name, value)| Some((name.into(), value.clone()?.into()))).collect();
         sources.entry(Value::from(source).to_string()).or_default().push(part.rule.clone());
     }
     let names: Vec<&str> = entities.iter().map(|(name, _)| name.as_str()).collect();
     let title: String = format!("{}: not for {}", alert.title, names.join(", ")).chars().take(200).collect();
-    let selection = |(number, (_, fields)): (usize, &Excepted)| {
-        let each = fields.iter().map(|(field, value)| Value::from(Map::from_iter([(field.clone(), value.clone())])));
-        format!("  who{number}: {}\n", Value::from(each.collect::<Vec<Value>>()))
+    let selection = |(number, (_, fields)): (usize, &ExceptedEntity)| {
+        let alternatives =
+            fields.iter().map(|(field, value)| Value::from(Map::from_iter([(field.clone(), value.clone())])));
+        format!("  who{number}: {}\n", Value::from(alternatives.collect::<Vec<Value>>()))
     };
     let selections: String = entities.iter().enumerate().map(selection).collect();
     let filter = |(source, rules): (&String, &Vec<String>)| {
         format!(
             "title: {}\ndescription: {}\nlogsource: {source}\nfilter:\n  rules: {}\n{selections}  \
              condition: not all of who*",
-            Value::from(plain(&title)),
-            Value::from(plain(why.unwrap_or("an exception"))),
+            Value::from(sanitise(&title)),
+            Value::from(sanitise(reason.unwrap_or("an exception"))),
             Value::from(rules.clone()),
         )
     };
@@ -144,22 +141,26 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn an_exception_is_a_filter_that_the_rules_take() {
+    fn exception_loads_as_rule_filter() {
         let rules = "title: Failed\nname: failed\nlogsource: {product: linux, service: sshd}\n\
                      detection: {s: {x: 1}, condition: s}\n---\ntitle: Often\nname: often\ncorrelation: {type: event_count, \
                      rules: [failed], group-by: [src_endpoint.ip], timespan: 5m, condition: {gte: 3}}\n";
-        let alert = crate::sample::of(json!({"title": "Often: \"quoted\"", "group": {"src_endpoint.ip": "10.0.0.*"}}));
-        let rule = crate::sample::of(json!({"made_of": [{"rule": "failed", "product": "linux", "service": "sshd"}]}));
-        let chosen = selections(&["user:back?up".into(), "host:db-1".into()]).unwrap();
-        for entities in [group(&alert), chosen] {
-            let text = document(&alert, &rule, &entities, Some("nightly\nbackup"));
+        let alert = crate::sample::from_partial(
+            json!({"title": "Often: \"quoted\"", "group": {"src_endpoint.ip": "10.0.0.*"}}),
+        );
+        let rule = crate::sample::from_partial(
+            json!({"made_of": [{"rule": "failed", "product": "linux", "service": "sshd"}]}),
+        );
+        let explicit = parse_entities(&["user:back?up".into(), "host:db-1".into()]).unwrap();
+        for entities in [group_entities(&alert), explicit] {
+            let text = filter_document(&alert, &rule, &entities, Some("nightly\nbackup"));
             let files = vec![("a.yml".to_owned(), rules.to_owned()), ("b.yml".to_owned(), text.clone())];
             let (with, errors) = load_texts(files);
             assert!(errors.is_empty(), "{errors:?}\n{text}");
             let (without, _) = load_texts(vec![("a.yml".into(), rules.into())]);
             assert_ne!(with.fingerprint(), without.fingerprint(), "{text}");
         }
-        assert!(selections(&["ann".into()]).is_err() && selections(&["node:x".into()]).is_err());
-        assert_eq!(literal("a*b?c\\"), json!("a\\*b\\?c\\\\"));
+        assert!(parse_entities(&["ann".into()]).is_err() && parse_entities(&["node:x".into()]).is_err());
+        assert_eq!(escape_wildcards("a*b?c\\"), json!("a\\*b\\?c\\\\"));
     }
 }

@@ -1,6 +1,6 @@
 //! `holdfast pipeline`: checks, draws and tests a topology, and manages dead letters.
 
-use crate::host::root_key::files_of;
+use crate::host::root_key::open_files;
 use crate::terminal::prompt::Confirmation;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
@@ -39,7 +39,7 @@ pub enum Command {
         file: PathBuf,
         /// The format of the drawing.
         #[arg(long, value_enum, default_value = "text")]
-        format: Format,
+        format: GraphFormat,
     },
     /// Run the tests in a topology and in the `.test.toml` files beside it. Fails if a test fails.
     Test {
@@ -67,7 +67,7 @@ pub enum Command {
 
 /// The format of a drawing.
 #[derive(Clone, Copy, ValueEnum)]
-pub enum Format {
+pub enum GraphFormat {
     /// Plain text, with a line for each component.
     Text,
     /// Mermaid, for documents.
@@ -82,7 +82,7 @@ pub enum DeadLettersCommand {
     /// List dead letters, the oldest first.
     List {
         #[command(flatten)]
-        chosen: Chosen,
+        selection: DeadLetterSelection,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -90,25 +90,25 @@ pub enum DeadLettersCommand {
     /// Show dead letters in full.
     Show {
         #[command(flatten)]
-        chosen: Chosen,
+        selection: DeadLetterSelection,
     },
     /// Let the running node process dead letters again, beginning with the component that failed.
     Replay {
         #[command(flatten)]
-        chosen: Chosen,
+        selection: DeadLetterSelection,
     },
     /// Delete dead letters.
     Delete {
         #[command(flatten)]
         confirmation: Confirmation,
         #[command(flatten)]
-        chosen: Chosen,
+        selection: DeadLetterSelection,
     },
 }
 
 /// A selection of dead letters.
 #[derive(Args)]
-pub struct Chosen {
+pub struct DeadLetterSelection {
     /// The ids of the dead letters, as `list` shows them.
     ids: Vec<LetterId>,
     /// The node's data folder.
@@ -130,16 +130,16 @@ pub fn run(command: &Command) -> Result<()> {
         Command::Check { file, without_secrets, json } => check(file, !without_secrets, *json),
         Command::Graph { file, format } => {
             let format = match format {
-                Format::Text => graph::DiagramFormat::Text,
-                Format::Mermaid => graph::DiagramFormat::Mermaid,
-                Format::Dot => graph::DiagramFormat::Dot,
+                GraphFormat::Text => graph::DiagramFormat::Text,
+                GraphFormat::Mermaid => graph::DiagramFormat::Mermaid,
+                GraphFormat::Dot => graph::DiagramFormat::Dot,
             };
             print!("{}", draw(&read_valid(file)?, format));
             Ok(())
         }
         Command::Describe { file, exchange, events } => describe(file, exchange.as_deref(), *events),
         Command::Test { file, json } => test(file, *json),
-        Command::DeadLetters(command) => dead_letters(command),
+        Command::DeadLetters(command) => run_dead_letters(command),
     }
 }
 
@@ -221,26 +221,26 @@ fn test(file: &Path, as_json: bool) -> Result<()> {
 fn test_files(file: &Path) -> Result<Vec<PathBuf>> {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let stem = file.file_stem().and_then(|stem| stem.to_str()).context("the topology's name is not UTF-8")?;
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(|| folder.display().to_string())? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if name.strip_prefix(stem).is_some_and(|rest| rest.starts_with('.') && rest.ends_with(".test.toml")) {
-            found.push(path);
+            paths.push(path);
         }
     }
-    found.sort();
-    Ok(found)
+    paths.sort();
+    Ok(paths)
 }
 
-fn dead_letters(command: &DeadLettersCommand) -> Result<()> {
+fn run_dead_letters(command: &DeadLettersCommand) -> Result<()> {
     match command {
-        DeadLettersCommand::List { chosen, json } => {
-            let letters = chosen.find(true)?;
+        DeadLettersCommand::List { selection: chosen, json } => {
+            let letters = chosen.load(true)?;
             chosen.audit_read(&letters)?;
             if *json {
-                let all: Vec<_> = letters.iter().map(|(id, letter)| json!({"id": id, "letter": letter})).collect();
-                println!("{}", serde_json::to_string_pretty(&all)?);
+                let items: Vec<_> = letters.iter().map(|(id, letter)| json!({"id": id, "letter": letter})).collect();
+                println!("{}", serde_json::to_string_pretty(&items)?);
                 return Ok(());
             }
             let mut table = comfy_table::Table::new();
@@ -254,24 +254,24 @@ fn dead_letters(command: &DeadLettersCommand) -> Result<()> {
             println!("{table}\n{} dead letters", letters.len());
             Ok(())
         }
-        DeadLettersCommand::Show { chosen } => {
-            let letters = chosen.find(false)?;
+        DeadLettersCommand::Show { selection: chosen } => {
+            let letters = chosen.load(false)?;
             chosen.audit_read(&letters)?;
             for (_, letter) in letters {
                 println!("{}", serde_json::to_string_pretty(&letter)?);
             }
             Ok(())
         }
-        DeadLettersCommand::Replay { chosen } => {
-            let letters = chosen.find(false)?;
-            let count = dead_letter::replay(&chosen.folder(), &files_of(&chosen.data)?, &letters, &caller())?;
+        DeadLettersCommand::Replay { selection: chosen } => {
+            let letters = chosen.load(false)?;
+            let count = dead_letter::replay(&chosen.folder(), &open_files(&chosen.data)?, &letters, &caller_id())?;
             println!("{count} are replayed; {} are samples and stay", letters.len() - count);
             Ok(())
         }
-        DeadLettersCommand::Delete { chosen, confirmation } => {
-            let ids: Vec<LetterId> = chosen.find(false)?.into_iter().map(|(id, _)| id).collect();
-            confirmation.ask(&format!("Delete {} dead letters", ids.len()))?;
-            dead_letter::drop_letters(&chosen.folder(), &files_of(&chosen.data)?, &ids, &caller())?;
+        DeadLettersCommand::Delete { selection: chosen, confirmation } => {
+            let ids: Vec<LetterId> = chosen.load(false)?.into_iter().map(|(id, _)| id).collect();
+            confirmation.confirm_irreversible(&format!("Delete {} dead letters", ids.len()))?;
+            dead_letter::drop_letters(&chosen.folder(), &open_files(&chosen.data)?, &ids, &caller_id())?;
             println!("{} dropped", ids.len());
             Ok(())
         }
@@ -279,9 +279,9 @@ fn dead_letters(command: &DeadLettersCommand) -> Result<()> {
 }
 
 /// Returns the Unix user id of this process, for the audit log.
-fn caller() -> String {
+fn caller_id() -> String {
     use std::os::unix::fs::MetadataExt as _;
-    std::fs::metadata("/proc/self").map_or_else(|_| "somebody".to_owned(), |own| format!("uid {}", own.uid()))
+    std::fs::metadata("/proc/self").map_or_else(|_| "somebody".to_owned(), |metadata| format!("uid {}", metadata.uid()))
 }
 
 /// Returns the first characters of the event, without control characters.
@@ -294,7 +294,7 @@ fn preview(letter: &DeadLetter) -> String {
     text.chars().take(60).map(|character| if character.is_control() { ' ' } else { character }).collect()
 }
 
-impl Chosen {
+impl DeadLetterSelection {
     fn folder(&self) -> PathBuf {
         dead_letters_folder(&intake::folder(&self.data))
     }
@@ -302,38 +302,40 @@ impl Chosen {
     /// Leaves a note that these letters were read; the node writes it to the audit log.
     fn audit_read(&self, letters: &[(LetterId, DeadLetter)]) -> Result<()> {
         let folder = self.folder();
-        dead_letter::record_view(&folder, &files_of(&self.data)?, letters, &caller())
+        dead_letter::record_view(&folder, &open_files(&self.data)?, letters, &caller_id())
             .with_context(|| format!("{}: cannot record the read for the audit log", folder.display()))
     }
 
     /// Returns the selected letters. Without any selection: all if `all_by_default` is set, and otherwise an error.
-    fn find(&self, all_by_default: bool) -> Result<Vec<(LetterId, DeadLetter)>> {
+    fn load(&self, all_by_default: bool) -> Result<Vec<(LetterId, DeadLetter)>> {
         let is_narrowed = !self.ids.is_empty() || self.component.is_some() || self.reason.is_some();
         if !is_narrowed && !self.all && !all_by_default {
             bail!("no dead letters are selected: give ids, --component, --reason or --all");
         }
         let folder = self.folder();
         let (mut letters, unreadable) =
-            dead_letter::list(&folder, &files_of(&self.data)?).with_context(|| folder.display().to_string())?;
+            dead_letter::list(&folder, &open_files(&self.data)?).with_context(|| folder.display().to_string())?;
         if unreadable > 0 {
             eprintln!("holdfast: {unreadable} lines cannot be read");
         }
-        if let Some(missing) = self.ids.iter().find(|id| letters.iter().all(|(found, _)| found != *id)) {
+        if let Some(missing) = self.ids.iter().find(|id| letters.iter().all(|(letter_id, _)| letter_id != *id)) {
             bail!("there is no dead letter {missing}");
         }
         let ids = Some(self.ids.iter().copied().collect()).filter(|_| !self.ids.is_empty());
-        let wanted = LetterFilter { ids, component: self.component.clone(), code: self.reason.clone() };
-        letters.retain(|letter| wanted.matches(letter));
+        let filter = LetterFilter { ids, component: self.component.clone(), code: self.reason.clone() };
+        letters.retain(|letter| filter.matches(letter));
         Ok(letters)
     }
 }
 
 fn describe(file: &Path, exchange: Option<&Path>, prints_events: bool) -> Result<()> {
     let read = |path: &Path| -> Result<String> {
-        let named = || path.display().to_string();
+        let path_text = || path.display().to_string();
         let mut bytes = Vec::new();
-        std::fs::File::open(path).and_then(|file| file.take(64 << 20).read_to_end(&mut bytes)).with_context(named)?;
-        anyhow::ensure!(bytes.len() < 64 << 20, "{}: a sample has less than 64 MiB; cut one with `tail`", named());
+        std::fs::File::open(path)
+            .and_then(|file| file.take(64 << 20).read_to_end(&mut bytes))
+            .with_context(path_text)?;
+        anyhow::ensure!(bytes.len() < 64 << 20, "{}: a sample has less than 64 MiB; cut one with `tail`", path_text());
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
     let topology = exchange.map(read).transpose()?;
@@ -345,7 +347,7 @@ fn describe(file: &Path, exchange: Option<&Path>, prints_events: bool) -> Result
         events.iter().for_each(|event| println!("{}", json!(event)));
         return Ok(());
     }
-    survey::summarise(&events).iter().for_each(|line| println!("# {}", crate::terminal::show::plain(line)));
+    survey::summarise(&events).iter().for_each(|line| println!("# {}", crate::terminal::show::sanitise(line)));
     if exchange.is_none() {
         println!("\n{}", survey::propose_config(&events));
     }

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use detection::normalise::normalise;
 use detection::report::{self, CASES_FILE_BYTES_MAX, CheckReport, EventCatalog, FindingKind};
-use input::{Events, Format, Rules};
+use input::{EventFormat, EventsArgs, RulesArgs};
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -26,14 +26,14 @@ pub enum Command {
         holdfast rules check sigma/rules --nested --events yesterday.ndjson   # also: which rules no such event can meet")]
     Check {
         #[command(flatten)]
-        rules: Rules,
+        rules: RulesArgs,
         /// A file of past events; `-` is standard input. With it, the check also lists rules whose log source or fields
         /// no event has.
         #[arg(long)]
         events: Option<PathBuf>,
         /// The format of each line of events.
         #[arg(long, value_enum, default_value = "json")]
-        format: Format,
+        format: EventFormat,
     },
     /// Run the rules' test cases: events, and the alerts that must follow. Fails if a case fails.
     #[command(after_help = "A file of cases, in `tests/` beside the rules:\n  \
@@ -45,7 +45,7 @@ pub enum Command {
           - {after_s: 60, syslog: \"<38>1 {time} h sshd 1 - - Accepted password for ann from 203.0.113.9 port 5 ssh2\"}")]
     Test {
         #[command(flatten)]
-        rules: Rules,
+        rules: RulesArgs,
         /// The folder with the test cases; by default `tests` inside the rules' folder.
         #[arg(long)]
         cases: Option<PathBuf>,
@@ -56,26 +56,26 @@ pub enum Command {
         holdfast rules explain cluster/rules --rule ssh_brute_force --format syslog --events auth.log")]
     Explain {
         #[command(flatten)]
-        rules: Rules,
+        rules: RulesArgs,
         /// The id or name of a rule or correlation. By default, every rule that matches and its correlations are
         /// explained.
         #[arg(long)]
         rule: Option<String>,
         #[command(flatten)]
-        events: Events,
+        events: EventsArgs,
     },
     /// Show which ATT&CK tactics and techniques the rules cover, and with which log sources.
     Coverage {
         #[command(flatten)]
-        rules: Rules,
+        rules: RulesArgs,
     },
     /// Run rules over past events: show the alerts, and how many a day to expect from each rule.
     #[command(after_help = "Example:\n  holdfast rules backtest cluster/rules --events yesterday.ndjson")]
     Backtest {
         #[command(flatten)]
-        rules: Rules,
+        rules: RulesArgs,
         #[command(flatten)]
-        events: Events,
+        events: EventsArgs,
     },
 }
 
@@ -90,14 +90,14 @@ pub async fn run(command: &Command) -> Result<()> {
     }
 }
 
-fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
+fn check(rules: &RulesArgs, events: Option<&Path>, format: EventFormat) -> Result<()> {
     let (set, errors) = rules.load()?;
     // The log sources and fields that events are known to have: the platform's own, and those in `--events`.
     let mut known = EventCatalog::platform();
     if let Some(path) = events {
         let path = (path != Path::new("-")).then(|| path.to_owned());
-        let raws = Events { events: path, format }.read()?;
-        let events: Vec<_> = raws.iter().filter_map(|raw| normalise(raw).ok()).collect();
+        let raw_events = EventsArgs { events: path, format }.read()?;
+        let events: Vec<_> = raw_events.iter().filter_map(|raw| normalise(raw).ok()).collect();
         known = known.with_samples(&events);
     }
     let report = CheckReport { shadowed: rules.shadowed()?, ..report::check(&set, &errors, &known) };
@@ -109,7 +109,7 @@ fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
             println!("{}:{}: {}", error.file, error.line, error.reason);
         }
         for finding in &report.findings {
-            let what = match &finding.kind {
+            let description = match &finding.kind {
                 FindingKind::Contradiction => "never fires: its conditions contradict each other".to_owned(),
                 FindingKind::UnmatchedSource { source } => {
                     format!("never fires here: nothing sends {}", serde_json::to_string(source)?)
@@ -126,10 +126,14 @@ fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
                 FindingKind::NarrowsNothing => "narrows no rule".to_owned(),
                 FindingKind::EvaluatedAlways => "slow: it is evaluated for every event of its log source".to_owned(),
             };
-            println!("{}:{}: {}: {what}", finding.file, finding.line, finding.rule);
+            println!("{}:{}: {}: {description}", finding.file, finding.line, finding.rule);
         }
-        let never: BTreeSet<_> =
-            report.findings.iter().filter(|f| f.kind.never_fires()).map(|f| (&f.file, f.line)).collect();
+        let never: BTreeSet<_> = report
+            .findings
+            .iter()
+            .filter(|finding| finding.kind.never_fires())
+            .map(|finding| (&finding.file, finding.line))
+            .collect();
         println!(
             "{} rules, {} correlations and {} filters; {} never fire, {} documents are refused",
             report.rules,
@@ -142,13 +146,13 @@ fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
     if report.errors.is_empty() { Ok(()) } else { bail!("{} documents are refused", report.errors.len()) }
 }
 
-fn test(rules: &Rules, cases: Option<&Path>) -> Result<()> {
+fn test(rules: &RulesArgs, cases: Option<&Path>) -> Result<()> {
     let (set, refused) = rules.load_and_count()?;
     let folder = cases.map_or_else(|| rules.base_folder().join("tests"), Path::to_owned);
     let mut files = Vec::new();
     for entry in std::fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
         let path = entry?.path();
-        if path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml") {
+        if path.extension().is_some_and(|extension| extension == "yml" || extension == "yaml") {
             let name = path.display().to_string();
             let size_bytes = std::fs::metadata(&path).with_context(|| name.clone())?.len();
             let is_small = size_bytes <= CASES_FILE_BYTES_MAX as u64;
@@ -160,13 +164,13 @@ fn test(rules: &Rules, cases: Option<&Path>) -> Result<()> {
     let report = report::run_tests(&set, &files);
     if !rules.print_json(&report)? {
         for case in &report.cases {
-            let list = |what: &str, rules: &[String]| {
-                if rules.is_empty() { String::new() } else { format!("; {what} {}", rules.join(", ")) }
+            let list = |label: &str, rules: &[String]| {
+                if rules.is_empty() { String::new() } else { format!("; {label} {}", rules.join(", ")) }
             };
             let error = case.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
-            let wrong = format!("{}{}{error}", list("missing", &case.missing), list("unexpected", &case.unexpected));
-            if !wrong.is_empty() {
-                println!("FAILED {}: {}{wrong}", case.file, case.name);
+            let details = format!("{}{}{error}", list("missing", &case.missing), list("unexpected", &case.unexpected));
+            if !details.is_empty() {
+                println!("FAILED {}: {}{details}", case.file, case.name);
             }
         }
         if !report.untested.is_empty() {
@@ -183,7 +187,7 @@ fn test(rules: &Rules, cases: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-fn coverage(rules: &Rules) -> Result<()> {
+fn coverage(rules: &RulesArgs) -> Result<()> {
     let report = report::coverage(&rules.load_all()?);
     if rules.print_json(&report)? {
         return Ok(());
@@ -204,7 +208,7 @@ fn coverage(rules: &Rules) -> Result<()> {
     Ok(())
 }
 
-fn backtest(rules: &Rules, events: &Events) -> Result<()> {
+fn backtest(rules: &RulesArgs, events: &EventsArgs) -> Result<()> {
     let set = rules.load_all()?;
     let report = report::backtest(&set, input::join_calls(events.read()?));
     if report.events > 0 && report.rejected.values().sum::<u64>() == report.events {

@@ -1,7 +1,7 @@
 //! `holdfast searches`: the jobs that run searches and hunts, their progress and their results.
 
 use crate::connection::{Client, Remote, Response};
-use crate::terminal::show::{self, cells, message, plain, text, time, when};
+use crate::terminal::show::{self, cells, event_message, format_time, sanitise, text_if, to_text};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Subcommand;
 use detection::Alert;
@@ -39,7 +39,7 @@ pub enum Command {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = remote.connect().await?;
     match command {
-        Command::List => remote.print(&client.get("/v1/events/jobs").await?, |found: JobList| {
+        Command::List => remote.print(&client.get("/v1/events/jobs").await?, |response: JobList| {
             let row = |job: JobView| {
                 let files = format!("{} of {}", job.files_done, job.files_total);
                 cells![
@@ -47,14 +47,17 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                     job.kind,
                     job.state,
                     job.tenant,
-                    cell("query", &job.question, false),
+                    truncate_cell("query", &job.question, false),
                     files,
                     job.rows_matched
                 ]
             };
-            show::table(["id", "kind", "state", "tenant", "query", "files", "found"], found.jobs.into_iter().map(row))
+            show::table(
+                ["id", "kind", "state", "tenant", "query", "files", "found"],
+                response.jobs.into_iter().map(row),
+            )
         }),
-        Command::Show { id } => print(remote, &client, page(&client, &id, 0).await?, false).await,
+        Command::Show { id } => print_result(remote, &client, fetch_page(&client, &id, 0).await?, false).await,
         Command::Cancel { id } => client.delete(&path(&id)).await.map(drop),
     }
 }
@@ -63,7 +66,7 @@ fn path(id: &str) -> String {
     format!("/v1/events/jobs/{}", encode(id))
 }
 
-async fn page(client: &Client, id: &str, after: usize) -> Result<Response> {
+async fn fetch_page(client: &Client, id: &str, after: usize) -> Result<Response> {
     client.get(&format!("{}?after={after}&limit={PAGE_ROWS}", path(id))).await
 }
 
@@ -84,20 +87,20 @@ pub(super) async fn wait_for_job(client: &Client, mut response: Response) -> Res
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
-        response = page(client, &job.id, 0).await?;
+        response = fetch_page(client, &job.id, 0).await?;
     }
     bar.finish_and_clear();
     Ok(response)
 }
 
 /// Waits for a job, and prints all pages of its result. With `full`, long texts are not shortened.
-pub async fn print(remote: &Remote, client: &Client, started: Response, full: bool) -> Result<()> {
+pub async fn print_result(remote: &Remote, client: &Client, started: Response, full: bool) -> Result<()> {
     let mut response = wait_for_job(client, started).await?;
     let mut job: JobView = response.read()?;
-    ensure!(job.state == JobState::Done, "{}: {}", text(&job.state), text(&job.problem));
+    ensure!(job.state == JobState::Done, "{}: {}", to_text(&job.state), to_text(&job.problem));
     let mut rows = std::mem::take(&mut job.rows);
     while let Some(after) = job.next {
-        response = page(client, &job.id, after).await?;
+        response = fetch_page(client, &job.id, after).await?;
         job = response.read()?;
         rows.append(&mut job.rows);
     }
@@ -108,47 +111,47 @@ pub async fn print(remote: &Remote, client: &Client, started: Response, full: bo
     let count = rows.len();
     let columns = job.columns.iter().map(String::as_str).collect::<Vec<_>>();
     if job.kind == "hunt" {
-        println!("{}", alerts(&Response(rows.into()).read::<Vec<Alert>>().context("the alerts of the hunt")?));
+        println!("{}", format_alerts(&Response(rows.into()).read::<Vec<Alert>>().context("the alerts of the hunt")?));
     } else if COLUMNS.iter().all(|column| columns.contains(column)) {
         // A search by terms returns every column; only the most useful ones are shown.
-        rows.iter_mut().for_each(|row| row["message"] = message(row).into());
-        println!("{}", table(&COLUMNS, &rows, full));
+        rows.iter_mut().for_each(|row| row["message"] = event_message(row).into());
+        println!("{}", format_rows(&COLUMNS, &rows, full));
     } else {
-        println!("{}", table(&columns, &rows, full));
+        println!("{}", format_rows(&columns, &rows, full));
     }
-    println!("{count} found{}; {} events read", when(job.truncated, " (there are more)"), job.rows_read);
-    job.notes.iter().for_each(|note| println!("{}", plain(note)));
+    println!("{count} found{}; {} events read", text_if(job.truncated, " (there are more)"), job.rows_read);
+    job.notes.iter().for_each(|note| println!("{}", sanitise(note)));
     for (file, reason) in &job.broken {
         eprintln!("holdfast: skipped a broken file, events may be missing: {file}: {reason}");
     }
     Ok(())
 }
 
-fn alerts(alerts: &[Alert]) -> String {
+fn format_alerts(alerts: &[Alert]) -> String {
     let row = |alert: &Alert| {
         let group: Vec<&str> = alert.group_key.values().map(String::as_str).collect();
-        let id: String = text(&alert.id).chars().take(16).collect();
-        cells![time(alert.last_ms), alert.severity, *alert.rule.title, group.join(" "), alert.events.len(), id]
+        let id: String = to_text(&alert.id).chars().take(16).collect();
+        cells![format_time(alert.last_ms), alert.severity, *alert.rule.title, group.join(" "), alert.events.len(), id]
     };
     show::table(["last event", "severity", "rule", "group", "events", "alert"], alerts.iter().map(row))
 }
 
-fn cell(column: &str, text: &str, full: bool) -> String {
+fn truncate_cell(column: &str, text: &str, full: bool) -> String {
     let limit = match column {
         _ if full => usize::MAX,
         "message" | "raw" | "fields" => MESSAGE_CHARACTERS_MAX,
         _ => CELL_CHARACTERS_MAX,
     };
-    text.char_indices().nth(limit).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
+    text.char_indices().nth(limit).map_or_else(|| sanitise(text), |(end, _)| sanitise(&text[..end]) + "…")
 }
 
-fn table(columns: &[&str], rows: &[Value], full: bool) -> String {
-    let mut table = show::frame(columns.iter().copied());
+fn format_rows(columns: &[&str], rows: &[Value], full: bool) -> String {
+    let mut table = show::empty_table(columns.iter().copied());
     // The table is as wide as the terminal. Longer cells are wrapped.
     table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic);
-    let flat = |value: &Value| value.as_array().map_or_else(|| text(value), show::list);
+    let flat = |value: &Value| value.as_array().map_or_else(|| to_text(value), show::comma_list);
     for row in rows {
-        table.add_row(columns.iter().map(|name| cell(name, &flat(&row[*name]), full)));
+        table.add_row(columns.iter().map(|name| truncate_cell(name, &flat(&row[*name]), full)));
     }
     table.to_string()
 }
@@ -158,8 +161,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_cannot_move_the_cursor_of_a_terminal() {
+    fn control_characters_in_events_are_removed() {
         let row = serde_json::json!({"message": "a\u{1b}[2Jb"});
-        assert!(!table(&["message"], &[row], false).contains('\u{1b}'));
+        assert!(!format_rows(&["message"], &[row], false).contains('\u{1b}'));
     }
 }

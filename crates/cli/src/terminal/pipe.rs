@@ -6,19 +6,19 @@ use signal_hook::consts::SIGPIPE;
 use std::io::{self, Write as _};
 
 /// Runs a command. If a write has made it fail or panic because its output is closed, ends the process by `SIGPIPE`.
-pub fn end_when_closed(command: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+pub fn exit_on_broken_pipe(command: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     // `println!` panics if it cannot write.
-    let report = std::panic::take_hook();
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if panic.payload_as_str().is_some_and(|text| text.starts_with("failed printing to") && is_broken_pipe(text)) {
-            end();
+            exit_by_sigpipe();
         }
-        report(panic);
+        previous_hook(panic);
     }));
     command().inspect_err(|error| {
         // Only another write tells a closed output from a closed connection.
         if is_broken_pipe(&format!("{error:#}")) && writeln!(io::stdout()).is_err() {
-            end();
+            exit_by_sigpipe();
         }
     })
 }
@@ -28,6 +28,6 @@ fn is_broken_pipe(text: &str) -> bool {
     text.contains(&io::Error::from(rustix::io::Errno::PIPE).to_string())
 }
 
-fn end() {
+fn exit_by_sigpipe() {
     drop(signal_hook::low_level::emulate_default_handler(SIGPIPE));
 }

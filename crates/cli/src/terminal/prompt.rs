@@ -17,9 +17,9 @@ pub struct Confirmation {
 
 /// The user has declined a confirmation.
 #[derive(Debug)]
-pub struct Cancelled;
+pub struct CancelledError;
 
-impl std::fmt::Display for Cancelled {
+impl std::fmt::Display for CancelledError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("cancelled; nothing was changed")
     }
@@ -27,7 +27,7 @@ impl std::fmt::Display for Cancelled {
 
 /// The option of commands that need credentials.
 #[derive(Args)]
-pub struct Secrets {
+pub struct SecretPrompt {
     /// Fail if a password or a code is missing, instead of prompting for it.
     #[arg(long)]
     no_prompt: bool,
@@ -35,25 +35,25 @@ pub struct Secrets {
 
 impl Confirmation {
     /// Asks whether to do something, and fails unless the answer is yes. Passes with `--yes`, or without a terminal.
-    pub fn ask(&self, action: &str) -> Result<()> {
+    pub fn confirm_irreversible(&self, action: &str) -> Result<()> {
         self.confirm(&format!("{action}? This cannot be undone."))
     }
 
     /// Like [`Self::confirm`], but needs `--yes` without a terminal.
     pub fn require(&self, question: &str) -> Result<()> {
-        self.require_answers()?;
+        self.require_yes_or_terminal()?;
         self.confirm(question)
     }
 
     /// Fails if there is neither `--yes` nor a terminal.
-    pub fn require_answers(&self) -> Result<()> {
+    pub fn require_yes_or_terminal(&self) -> Result<()> {
         ensure!(self.yes || std::io::stdin().is_terminal(), "nothing was changed: confirm it with --yes");
         Ok(())
     }
 
-    /// Like [`Self::ask`], with the whole text of the question.
+    /// Like [`Self::confirm_irreversible`], with the whole text of the question.
     pub fn confirm(&self, question: &str) -> Result<()> {
-        if self.is_asked() {
+        if self.will_prompt() {
             confirm_from(std::io::stdin().lock(), question)?;
         }
         Ok(())
@@ -61,27 +61,27 @@ impl Confirmation {
 
     /// Returns the terminal to prompt on, if any. If standard input carries data (`has_data`), that is `/dev/tty`.
     pub fn terminal(&self, has_data: bool) -> Option<Box<dyn BufRead>> {
-        if self.is_asked() {
+        if self.will_prompt() {
             return Some(Box::new(BufReader::new(std::io::stdin())));
         }
-        let is_asked = has_data && !self.yes && std::io::stderr().is_terminal();
-        Some(Box::new(BufReader::new(is_asked.then(|| File::open("/dev/tty"))?.ok()?)))
+        let will_prompt = has_data && !self.yes && std::io::stderr().is_terminal();
+        Some(Box::new(BufReader::new(will_prompt.then(|| File::open("/dev/tty"))?.ok()?)))
     }
 
     /// Returns whether a confirmation prompts the user.
-    pub fn is_asked(&self) -> bool {
+    pub fn will_prompt(&self) -> bool {
         !self.yes && std::io::stdin().is_terminal()
     }
 }
 
-impl Secrets {
+impl SecretPrompt {
     /// Returns whether a person can be prompted.
     pub fn can_prompt(&self) -> bool {
         !self.no_prompt && std::io::stdin().is_terminal()
     }
 
     /// Returns the given secret, or reads one without echo. `option` is the other way to give it.
-    pub fn get(&self, given: Option<&str>, label: &str, option: &str) -> Result<String> {
+    pub fn given_or_prompt(&self, given: Option<&str>, label: &str, option: &str) -> Result<String> {
         if let Some(given) = given {
             return Ok(given.to_owned());
         }
@@ -100,12 +100,12 @@ pub fn confirm_from(mut terminal: impl BufRead, question: &str) -> Result<()> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     terminal.read_line(&mut answer)?;
-    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), Cancelled);
+    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), CancelledError);
     Ok(())
 }
 
 /// Reads a line from standard input, after a prompt on standard error.
-pub fn line(prompt: &str) -> Result<String> {
+pub fn read_line(prompt: &str) -> Result<String> {
     eprint!("{prompt} ");
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;

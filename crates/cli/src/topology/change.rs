@@ -4,9 +4,9 @@
 //! only in its epoch and estimated bytes, so a retry cannot start it twice.
 
 use super::{progress, view};
-use crate::connection::{Client, Remote, Response, kind};
+use crate::connection::{Client, Remote, Response, error_kind};
 use crate::terminal::prompt::Confirmation;
-use crate::terminal::show::plain;
+use crate::terminal::show::sanitise;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use holdfast_client::{Error, Kind};
@@ -17,7 +17,7 @@ const ATTEMPTS_MAX: usize = 8;
 
 /// The options of every change.
 #[derive(Args)]
-pub struct Options {
+pub struct ChangeOptions {
     /// Only show the plan.
     #[arg(long, conflicts_with = "no_wait")]
     plan: bool,
@@ -32,19 +32,24 @@ pub struct Options {
 }
 
 /// Plans a change, asks for confirmation, starts it, and follows it to its end. Fails if it is cancelled.
-pub async fn change(remote: &Remote, client: &Client, change: TopologyChange, options: &Options) -> Result<()> {
+pub async fn run_change(
+    remote: &Remote,
+    client: &Client,
+    change: TopologyChange,
+    options: &ChangeOptions,
+) -> Result<()> {
     // The other nodes must be known before the one that responds now is removed.
     let client = client.discover().await;
-    let response = plan(&client, &change).await?;
-    let first: TopologyPlan = response.read()?;
-    if options.plan || first.steps.is_empty() {
-        return remote.print(&response, |plan: TopologyPlan| view::plan(&plan));
+    let response = fetch_plan(&client, &change).await?;
+    let first_plan: TopologyPlan = response.read()?;
+    if options.plan || first_plan.steps.is_empty() {
+        return remote.print(&response, |plan: TopologyPlan| view::format_plan(&plan));
     }
-    let (planned_epoch, begun) = begin(remote, &client, &change, first, options).await?;
+    let (planned_epoch, started) = start_change(remote, &client, &change, first_plan, options).await?;
     // The id of a change is the epoch at which it started, and it may have ended already. If the command repeats a
     // waiting change, the id is from before the plan.
-    let TopologyView { running, finished, .. } = begun.read()?;
-    let ids = running.iter().chain(&finished).map(|one| one.id);
+    let TopologyView { running, finished, .. } = started.read()?;
+    let ids = running.iter().chain(&finished).map(|entry| entry.id);
     let id = ids
         .clone()
         .filter(|id| *id > planned_epoch)
@@ -53,59 +58,63 @@ pub async fn change(remote: &Remote, client: &Client, change: TopologyChange, op
         .context("the change is not in the response")?;
     let state = if id > planned_epoch { "has begun" } else { "continues" };
     if options.no_wait {
-        return remote.print(&begun, |_: TopologyView| format!("Change {id} {state}: see `holdfast cluster nodes`."));
+        return remote.print(&started, |_: TopologyView| format!("Change {id} {state}: see `holdfast cluster nodes`."));
     }
-    progress::say(remote, &format!("Change {id} {state}. It goes on if this command ends."));
+    progress::print_status(remote, &format!("Change {id} {state}. It goes on if this command ends."));
     let response = progress::follow(remote, &client, |view| progress::has_ended(view, id)).await?;
-    let ended = response.read::<TopologyView>()?.finished.into_iter().find(|one| one.id == id);
+    let ended = response.read::<TopologyView>()?.finished.into_iter().find(|entry| entry.id == id);
     let ended = ended.with_context(|| format!("change {id} has ended long ago: the audit log says how"))?;
     ensure!(!ended.cancelled, "change {id} was cancelled");
-    remote.print(&response, |_: TopologyView| plain(&format!("Done: {}.", ended.title)))
+    remote.print(&response, |_: TopologyView| sanitise(&format!("Done: {}.", ended.title)))
 }
 
-async fn plan(client: &Client, change: &TopologyChange) -> Result<Response> {
-    client.explain_release(client.post("/v1/topology/plans", change).await).await
+async fn fetch_plan(client: &Client, change: &TopologyChange) -> Result<Response> {
+    client.explain_old_release(client.post("/v1/topology/plans", change).await).await
 }
 
-fn names(plan: &TopologyPlan) -> Vec<String> {
+fn only_copy_names(plan: &TopologyPlan) -> Vec<String> {
     plan.only_copies.iter().map(|copy| copy.name.clone()).collect()
 }
 
 /// Returns the epoch of the plan that was started, and the topology. Prompts again only if the plan has changed.
-async fn begin(
+async fn start_change(
     remote: &Remote,
     client: &Client,
     change: &TopologyChange,
     mut current: TopologyPlan,
-    options: &Options,
+    options: &ChangeOptions,
 ) -> Result<(u64, Response)> {
     let mut is_confirmed = false;
-    let mut may_have_begun = false;
+    let mut may_have_started = false;
     for _ in 0..ATTEMPTS_MAX {
         if !is_confirmed {
-            progress::say(remote, &view::plan(&current));
+            progress::print_status(remote, &view::format_plan(&current));
             options.confirmation.require("Begin?")?;
         }
-        let accept_losses = if options.accept_loss { names(&current) } else { Vec::new() };
+        let accept_losses = if options.accept_loss { only_copy_names(&current) } else { Vec::new() };
         let request = NewTopologyChange { epoch: current.epoch, change: change.clone(), accept_losses };
         let conflict = match client.post("/v1/topology/changes", &request).await {
-            Err(error) if kind(&error) == Some(Kind::Conflict) => error,
+            Err(error) if error_kind(&error) == Some(Kind::Conflict) => error,
             // A change can move leadership away from the node that commits it. The epoch keeps it from starting twice.
-            Err(error) if matches!(error.downcast_ref(), Some(Error::OutcomeUnknown(_))) && !may_have_begun => {
+            Err(error) if matches!(error.downcast_ref(), Some(Error::OutcomeUnknown(_))) && !may_have_started => {
                 is_confirmed = true;
-                may_have_begun = true;
+                may_have_started = true;
                 continue;
             }
-            begun => return Ok((current.epoch, begun?)),
+            started => return Ok((current.epoch, started?)),
         };
-        if may_have_begun {
+        if may_have_started {
             let response = progress::follow(remote, client, |_| true).await?;
             let TopologyView { running, finished, .. } = response.read()?;
-            if running.iter().chain(&finished).any(|one| one.id > current.epoch && one.title.contains(&current.title)) {
+            if running
+                .iter()
+                .chain(&finished)
+                .any(|entry| entry.id > current.epoch && entry.title.contains(&current.title))
+            {
                 return Ok((current.epoch, response));
             }
         }
-        let next: TopologyPlan = plan(client, change).await?.read()?;
+        let next: TopologyPlan = fetch_plan(client, change).await?.read()?;
         if next.epoch == current.epoch {
             return Err(conflict);
         }

@@ -13,13 +13,13 @@ use tokio::time::Instant;
 use topology::types::TopologyView;
 
 /// The interval doubles from the minimum to the maximum, because each request adds an entry to the audit log.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// The time without a response from any node after which the command fails.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Prints text for people: on standard error if standard output is for JSON.
-pub(super) fn say(remote: &Remote, text: &str) {
+pub(super) fn print_status(remote: &Remote, text: &str) {
     if remote.json { eprintln!("{text}") } else { println!("{text}") }
 }
 
@@ -31,11 +31,11 @@ pub(super) async fn follow(
 ) -> Result<Response> {
     let mut client = client.clone();
     let mut epoch = None;
-    let mut shown = Vec::new();
-    let mut pause = PAUSE_MIN;
-    let mut heard = Instant::now();
+    let mut printed = Vec::new();
+    let mut interval = POLL_INTERVAL_MIN;
+    let mut last_response = Instant::now();
     loop {
-        match client.explain_release(client.get("/v1/topology").await).await {
+        match client.explain_old_release(client.get("/v1/topology").await).await {
             Ok(response) => {
                 let topology: TopologyView = response.read()?;
                 if is_done(&topology) {
@@ -45,23 +45,23 @@ pub(super) async fn follow(
                     client = client.discover().await;
                     epoch = Some(topology.epoch);
                 }
-                let lines = view::progress(&topology);
-                let new = show::lines(lines.iter().filter(|line| !shown.contains(*line)));
+                let lines = view::progress_lines(&topology);
+                let new = show::join_lines(lines.iter().filter(|line| !printed.contains(*line)));
                 if !new.is_empty() {
-                    say(remote, &new);
+                    print_status(remote, &new);
                 }
-                shown = lines;
-                heard = Instant::now();
+                printed = lines;
+                last_response = Instant::now();
             }
-            Err(error) if is_passing(&error) && heard.elapsed() < SILENCE_MAX => {}
+            Err(error) if is_transient(&error) && last_response.elapsed() < RESPONSE_TIMEOUT => {}
             Err(error) => return Err(error.context("the change goes on: follow it with `holdfast cluster wait`")),
         }
-        tokio::time::sleep(pause).await;
-        pause = PAUSE_MAX.min(2 * pause);
+        tokio::time::sleep(interval).await;
+        interval = POLL_INTERVAL_MAX.min(2 * interval);
     }
 }
 
-fn is_passing(error: &anyhow::Error) -> bool {
+fn is_transient(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<Error>() {
         Some(Error::Unavailable(_)) => true,
         Some(Error::Refused(problem)) => problem.status.is_server_error() || problem.status.as_u16() == 429,
@@ -74,7 +74,7 @@ pub(super) fn has_ended(topology: &TopologyView, id: u64) -> bool {
     topology.epoch >= id && topology.running.as_ref().is_none_or(|running| running.id != id)
 }
 
-pub(super) fn is_at_rest(topology: &TopologyView) -> bool {
+pub(super) fn is_idle(topology: &TopologyView) -> bool {
     let mut nodes = topology.regions.iter().flat_map(|region| &region.nodes);
     topology.running.is_none() && nodes.all(|node| node.state != "joining")
 }

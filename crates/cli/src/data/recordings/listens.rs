@@ -1,8 +1,8 @@
 //! `holdfast recordings listens`: who has listened to the versions of a name.
 
-use crate::connection::{Client, Remote, Response, query};
+use crate::connection::{Client, Remote, Response, with_query};
 use crate::data::buckets::BucketName;
-use crate::terminal::show::{self, cells, time};
+use crate::terminal::show::{self, cells, format_time};
 use anyhow::Result;
 use recordings::types::{Listen, ListenList};
 use serde::Deserialize;
@@ -10,7 +10,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 #[derive(Deserialize)]
-struct Listens {
+struct ListensByVersion {
     versions: Vec<ListenList>,
 }
 
@@ -23,7 +23,7 @@ pub async fn run(
     version: Option<String>,
 ) -> Result<()> {
     let path = format!("{}/recording/listens", bucket.path());
-    let path = |id| query(&path, [("name", Some(name.to_owned())), ("version", id)]);
+    let path = |id| with_query(&path, [("name", Some(name.to_owned())), ("version", id)]);
     let first: ListenList = client.get(&path(version)).await?.read()?;
     let mut versions = vec![first.clone()];
     for id in first.versions.into_iter().filter(|id| *id != first.id) {
@@ -32,28 +32,37 @@ pub async fn run(
     remote.print(&Response(json!({"versions": versions})), describe)
 }
 
-fn describe(Listens { versions }: Listens) -> String {
-    let row = |id: &str, one: &Listen| {
+fn describe(ListensByVersion { versions }: ListensByVersion) -> String {
+    let row = |id: &str, listen: &Listen| {
         // An erasure removes `via` and the byte range.
-        let bytes = one.via.as_ref().map(|_| one.bytes);
-        cells![id, one.account, one.address, one.via, one.region, time(one.first_ms), time(one.last_ms), bytes]
+        let bytes = listen.via.as_ref().map(|_| listen.bytes);
+        cells![
+            id,
+            listen.account,
+            listen.address,
+            listen.via,
+            listen.region,
+            format_time(listen.first_ms),
+            format_time(listen.last_ms),
+            bytes
+        ]
     };
     let mut rows = Vec::new();
     let mut unreachable = BTreeSet::new();
     let mut incomplete = BTreeSet::new();
     for version in &versions {
-        rows.extend(version.listens.iter().map(|one| row(&version.id, one)));
+        rows.extend(version.listens.iter().map(|listen| row(&version.id, listen)));
         unreachable.extend(version.unreachable_regions.iter().cloned());
         incomplete.extend(version.incomplete_regions.iter().cloned());
     }
     let header = ["version", "account", "address", "way", "region", "first", "last", "bytes"];
-    let mut shown =
+    let mut output =
         show::table_or(&format!("No listen was found. Versions searched: {}.", versions.len()), header, rows);
     for region in unreachable {
-        shown += &format!("\nRegion {region} cannot be reached: listens there are missing.");
+        output += &format!("\nRegion {region} cannot be reached: listens there are missing.");
     }
     for region in incomplete {
-        shown += &format!("\nThe audit log of region {region} was searched in part: earlier listens may be missing.");
+        output += &format!("\nThe audit log of region {region} was searched in part: earlier listens may be missing.");
     }
-    shown
+    output
 }

@@ -1,6 +1,6 @@
 //! Finds recordings by subject or id. The API lists only by name, so this reads the whole list.
 
-use crate::connection::{Client, kind, query};
+use crate::connection::{Client, error_kind, with_query};
 use crate::data::buckets::BucketName;
 use anyhow::Result;
 use holdfast_client::{Kind, encode};
@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The time for which a preview searches all buckets together.
-const PREVIEW_LIMIT: Duration = Duration::from_secs(30);
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(30);
 const PREVIEW_VERSIONS_MAX: usize = 1_000;
 
 #[derive(Default)]
-pub struct Search {
+pub struct RecordingSearch {
     pub prefix: Option<String>,
     pub versions: bool,
     /// A recording must name one of these, unless there are none.
@@ -22,27 +22,28 @@ pub struct Search {
     pub limit: usize,
 }
 
-impl Search {
-    fn matches(&self, one: &RecordingView) -> bool {
-        let is_wanted = |subject: &str| self.subjects.iter().any(|wanted| wanted == subject.trim());
-        let has_subject = one.metadata.get("subject").is_some_and(|all| all.split(',').any(is_wanted));
-        (self.subjects.is_empty() || has_subject) && self.id.as_ref().is_none_or(|id| id.eq_ignore_ascii_case(&one.id))
+impl RecordingSearch {
+    fn matches(&self, recording: &RecordingView) -> bool {
+        let is_wanted = |subject: &str| self.subjects.iter().any(|candidate| candidate == subject.trim());
+        let has_subject = recording.metadata.get("subject").is_some_and(|subjects| subjects.split(',').any(is_wanted));
+        (self.subjects.is_empty() || has_subject)
+            && self.id.as_ref().is_none_or(|id| id.eq_ignore_ascii_case(&recording.id))
     }
 
-    /// Adds the matches to `found`, which keeps them if this is cancelled. Returns whether the limit left some out.
-    pub async fn run(&self, client: &Client, bucket: &BucketName, found: &mut Vec<RecordingView>) -> Result<bool> {
+    /// Adds the matches to `matches`, which keeps them if this is cancelled. Returns whether the limit left some out.
+    pub async fn run(&self, client: &Client, bucket: &BucketName, matches: &mut Vec<RecordingView>) -> Result<bool> {
         let parameters = [("prefix", self.prefix.clone()), ("versions", Some(self.versions.to_string()))];
-        let path = query(&format!("{}/recordings?limit=500", bucket.path()), parameters);
+        let path = with_query(&format!("{}/recordings?limit=500", bucket.path()), parameters);
         let mut token = None;
         loop {
-            let page: RecordingList = client.read(&query(&path, [("page_token", token)])).await?;
-            found.extend(page.recordings.into_iter().filter(|one| self.matches(one)));
-            if found.len() > self.limit {
-                found.truncate(self.limit);
+            let page: RecordingList = client.read(&with_query(&path, [("page_token", token)])).await?;
+            matches.extend(page.recordings.into_iter().filter(|recording| self.matches(recording)));
+            if matches.len() > self.limit {
+                matches.truncate(self.limit);
                 return Ok(true);
             }
             token = page.next;
-            if token.is_none() || (self.id.is_some() && !found.is_empty()) {
+            if token.is_none() || (self.id.is_some() && !matches.is_empty()) {
                 return Ok(false);
             }
         }
@@ -51,12 +52,12 @@ impl Search {
 
 /// Returns whether the session may not list a bucket. One that is not granted seems not to exist.
 pub fn is_refused(error: &anyhow::Error) -> bool {
-    matches!(kind(error), Some(Kind::Forbidden | Kind::NotFound))
+    matches!(error_kind(error), Some(Kind::Forbidden | Kind::NotFound))
 }
 
 /// The versions that name some subjects.
 #[derive(Default)]
-pub struct Preview {
+pub struct ErasurePreview {
     /// The versions, each with the name of its bucket.
     pub versions: Vec<(String, RecordingView)>,
     /// The number of buckets that were searched to their ends.
@@ -66,17 +67,21 @@ pub struct Preview {
 }
 
 /// Searches the buckets of a tenant, as far as the session's rights and the time allow.
-pub async fn preview(client: &Client, tenant: &str, subjects: &[String]) -> Result<Preview> {
+pub async fn preview(client: &Client, tenant: &str, subjects: &[String]) -> Result<ErasurePreview> {
     let BucketList { buckets, .. } = client.read(&format!("/v1/tenants/{}/buckets", encode(tenant))).await?;
-    let search =
-        Search { versions: true, subjects: subjects.to_vec(), limit: PREVIEW_VERSIONS_MAX, ..Search::default() };
-    let deadline = Instant::now() + PREVIEW_LIMIT;
-    let mut preview = Preview::default();
+    let search = RecordingSearch {
+        versions: true,
+        subjects: subjects.to_vec(),
+        limit: PREVIEW_VERSIONS_MAX,
+        ..RecordingSearch::default()
+    };
+    let deadline = Instant::now() + PREVIEW_TIMEOUT;
+    let mut preview = ErasurePreview::default();
     for bucket in buckets {
         let name: BucketName = format!("{tenant}/{}", bucket.name).parse()?;
-        let mut found = Vec::new();
-        let result = timeout_at(deadline, search.run(client, &name, &mut found)).await;
-        preview.versions.extend(found.into_iter().map(|one| (bucket.name.clone(), one)));
+        let mut matches = Vec::new();
+        let result = timeout_at(deadline, search.run(client, &name, &mut matches)).await;
+        preview.versions.extend(matches.into_iter().map(|recording| (bucket.name.clone(), recording)));
         let gap = match result {
             Ok(Ok(false)) => {
                 preview.searched += 1;
@@ -85,7 +90,7 @@ pub async fn preview(client: &Client, tenant: &str, subjects: &[String]) -> Resu
             Ok(Ok(true)) => format!("more than {PREVIEW_VERSIONS_MAX} versions match"),
             Ok(Err(error)) if is_refused(&error) => "nothing was looked up, because you may not list it".to_owned(),
             Ok(Err(error)) => format!("the search failed ({error:#})"),
-            Err(_) => format!("the search did not end within {PREVIEW_LIMIT:?}"),
+            Err(_) => format!("the search did not end within {PREVIEW_TIMEOUT:?}"),
         };
         preview.gaps.push(format!(
             "{name}: {gap}. A reader or agent of the bucket can run \

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use store::types::Comparison;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Counts {
+pub(super) struct ImportCounts {
     pub(super) new: u64,
     changed: u64,
     same: u64,
@@ -17,23 +17,23 @@ pub(super) struct Counts {
 }
 
 /// The number of erased records that a warning names.
-const NAMED_MAX: usize = 10;
+const ERASED_KEYS_SHOWN_MAX: usize = 10;
 
-impl Counts {
+impl ImportCounts {
     /// Counts one transaction. `key` returns the record key of the operation at an index.
-    pub(super) fn of(comparison: Comparison, key: impl Fn(usize) -> Option<String>) -> Self {
+    pub(super) fn from_comparison(comparison: Comparison, key: impl Fn(usize) -> Option<String>) -> Self {
         let Comparison { created, erased, changed, same, uncompared: _, lost } = comparison;
-        let erased = (erased.len() as u64, erased.into_iter().take(NAMED_MAX).filter_map(key).collect());
+        let erased = (erased.len() as u64, erased.into_iter().take(ERASED_KEYS_SHOWN_MAX).filter_map(key).collect());
         Self { new: created.len() as u64, changed, same, lost: lost.into_values().flatten().collect(), erased }
     }
 
     /// Describes the records of erased people, if there are any.
-    pub(super) fn erased(&self) -> Option<String> {
+    pub(super) fn describe_erased(&self) -> Option<String> {
         let (count, keys) = &self.erased;
-        let rest = if *count > keys.len() as u64 { ", ..." } else { "" };
+        let ellipsis = if *count > keys.len() as u64 { ", ..." } else { "" };
         (*count > 0).then(|| {
             format!(
-                "{count} of the new records have the key or a value of a person who was erased: {}{rest}",
+                "{count} of the new records have the key or a value of a person who was erased: {}{ellipsis}",
                 keys.join(", ")
             )
         })
@@ -44,7 +44,7 @@ impl Counts {
         self.changed += other.changed;
         self.same += other.same;
         self.erased.0 += other.erased.0;
-        self.erased.1.extend(other.erased.1.iter().take(NAMED_MAX - self.erased.1.len()).cloned());
+        self.erased.1.extend(other.erased.1.iter().take(ERASED_KEYS_SHOWN_MAX - self.erased.1.len()).cloned());
         other.lost.iter().for_each(|(field, count)| *self.lost.entry(field.clone()).or_default() += count);
     }
 
@@ -55,20 +55,20 @@ impl Counts {
 
     pub(super) fn describe(&self, written: u64) -> String {
         let Self { new, changed, same, .. } = self;
-        let known = format!("{new} new, {changed} changed, {same} the same");
+        let compared = format!("{new} new, {changed} changed, {same} the same");
         match self.uncompared(written) {
-            0 => known,
-            others => format!("{known}, {others} not compared"),
+            0 => compared,
+            uncompared => format!("{compared}, {uncompared} not compared"),
         }
     }
 
     /// Describes the values that are or may be removed. `at_risk` are the fields that some row clears.
-    pub(super) fn loss(&self, written: u64, at_risk: &[&str]) -> Option<String> {
+    pub(super) fn describe_loss(&self, written: u64, at_risk: &[&str]) -> Option<String> {
         let fields: Vec<String> = self.lost.iter().map(|(field, count)| format!("{count} of {field}")).collect();
         let mut parts = Vec::from_iter((!fields.is_empty()).then(|| fields.join(", ")));
-        let others = self.uncompared(written);
-        if others > 0 && !at_risk.is_empty() {
-            parts.push(format!("up to {others} in records that were not compared, of {}", at_risk.join(", ")));
+        let uncompared = self.uncompared(written);
+        if uncompared > 0 && !at_risk.is_empty() {
+            parts.push(format!("up to {uncompared} in records that were not compared, of {}", at_risk.join(", ")));
         }
         (!parts.is_empty()).then(|| parts.join("; "))
     }

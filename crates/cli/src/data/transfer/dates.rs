@@ -3,12 +3,12 @@
 use jiff::civil::Time;
 
 /// The accepted formats of a time of day after the date.
-const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+const TIME_FORMATS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
 const MONTHS: &str = "january february march april may june july august september october november december";
 
 /// The part that comes first in dates with slashes or hyphens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum Order {
+pub enum DateOrder {
     /// 18/12/2026
     #[default]
     DayFirst,
@@ -17,10 +17,10 @@ pub enum Order {
 }
 
 /// Returns the three numbers of a date whose year comes last, their separator, and the rest of the text.
-fn parts(text: &str) -> Option<([&str; 3], char, &str)> {
+fn split_numeric_date(text: &str) -> Option<([&str; 3], char, &str)> {
     let (date, time) = text.split_once(' ').unwrap_or((text, ""));
     let date = date.trim_end_matches(',');
-    let separator = date.chars().find(|letter| ['.', '/', '-'].contains(letter))?;
+    let separator = date.chars().find(|c| ['.', '/', '-'].contains(c))?;
     let parts: Vec<&str> = date.split(separator).collect();
     let &[first, second, year] = parts.as_slice() else { return None };
     let is_date = is_number(first, [1, 2]) && is_number(second, [1, 2]) && is_number(year, [2, 4]);
@@ -33,11 +33,11 @@ fn is_number(part: &str, lengths: [usize; 2]) -> bool {
 
 /// Returns the year, month and day of a date that shows its order, such as `2026/12/18` or `Dec 18, 2026`, and the rest
 /// of the text.
-fn evident(text: &str) -> Option<(&str, usize, &str, &str)> {
-    let (first, rest) = word(text);
-    let (second, rest) = word(rest);
-    let (third, time) = word(rest);
-    let (year, month, day) = match (named_month(first), named_month(second)) {
+fn parse_unambiguous(text: &str) -> Option<(&str, usize, &str, &str)> {
+    let (first, rest) = split_word(text);
+    let (second, rest) = split_word(rest);
+    let (third, time) = split_word(rest);
+    let (year, month, day) = match (month_from_name(first), month_from_name(second)) {
         (Some(month), _) => (third, month, second),
         (_, Some(month)) if first.len() == 4 => (first, month, third),
         (_, Some(month)) => (third, month, first),
@@ -47,24 +47,24 @@ fn evident(text: &str) -> Option<(&str, usize, &str, &str)> {
     (is_number(year, [2, 4]) && is_number(day, [1, 2])).then_some((year, month, day, time))
 }
 
-fn word(text: &str) -> (&str, &str) {
+fn split_word(text: &str) -> (&str, &str) {
     let (word, rest) = text.split_once([' ', '-', '/', '.', ',']).unwrap_or((text, ""));
     (word, rest.trim_start())
 }
 
 /// Returns the number of a month from its English name, or from three or more of its first letters.
-fn named_month(word: &str) -> Option<usize> {
-    let is_named = |name: &str| name.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word));
-    if word.len() < 3 { None } else { MONTHS.split(' ').position(is_named).map(|at| at + 1) }
+fn month_from_name(word: &str) -> Option<usize> {
+    let matches_name = |name: &str| name.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word));
+    if word.len() < 3 { None } else { MONTHS.split(' ').position(matches_name).map(|index| index + 1) }
 }
 
 /// Returns the order and the separator of a date that is valid in only one order.
-pub(super) fn proven(text: &str) -> Option<(Order, char)> {
+pub(super) fn detect_order(text: &str) -> Option<(DateOrder, char)> {
     // A short year may be any of the three numbers.
-    let ([first, second, _], separator, _) = parts(text).filter(|(numbers, ..)| numbers[2].len() == 4)?;
+    let ([first, second, _], separator, _) = split_numeric_date(text).filter(|(numbers, ..)| numbers[2].len() == 4)?;
     match (first.parse::<u8>().ok()?, second.parse::<u8>().ok()?) {
-        (13..=31, 1..=12) => Some((Order::DayFirst, separator)),
-        (1..=12, 13..=31) => Some((Order::MonthFirst, separator)),
+        (13..=31, 1..=12) => Some((DateOrder::DayFirst, separator)),
+        (1..=12, 13..=31) => Some((DateOrder::MonthFirst, separator)),
         _ => None,
     }
 }
@@ -80,20 +80,20 @@ fn split_zone(text: &str) -> (&str, &str) {
 }
 
 /// Rewrites such a date as `YYYY-MM-DD`, followed by `HH:MM:SS` if it has a time. Any other text is returned unchanged.
-/// `dotted` is the order of dates with dots, and `order` that of the others. Short years count from `years_from` on.
+/// `dotted_order` is the order of dates with dots, and `order` that of the others. Short years count from `years_from` on.
 pub(super) fn to_iso(
     text: &str,
-    order: Option<Order>,
-    dotted: Order,
+    order: Option<DateOrder>,
+    dotted_order: DateOrder,
     years_from: Option<u16>,
 ) -> Result<String, String> {
     let (local, zone) = split_zone(text);
-    let (year, month, day, time) = if let Some((year, month, day, time)) = evident(local) {
+    let (year, month, day, time) = if let Some((year, month, day, time)) = parse_unambiguous(local) {
         (year, month.to_string(), day, time)
-    } else if let Some(([first, second, year], separator, time)) = parts(local) {
-        match if separator == '.' { Some(dotted) } else { order } {
-            Some(Order::DayFirst) => (year, second.to_owned(), first, time),
-            Some(Order::MonthFirst) => (year, first.to_owned(), second, time),
+    } else if let Some(([first, second, year], separator, time)) = split_numeric_date(local) {
+        match if separator == '.' { Some(dotted_order) } else { order } {
+            Some(DateOrder::DayFirst) => (year, second.to_owned(), first, time),
+            Some(DateOrder::MonthFirst) => (year, first.to_owned(), second, time),
             None => return Err(format!("'{text}': --dates day-first or month-first says what comes first")),
         }
     } else {
@@ -110,7 +110,7 @@ pub(super) fn to_iso(
     if time.trim().is_empty() {
         return Ok(date);
     }
-    let time = TIMES.iter().find_map(|format| Time::strptime(format, time.trim()).ok());
+    let time = TIME_FORMATS.iter().find_map(|format| Time::strptime(format, time.trim()).ok());
     Ok(time.map_or_else(|| text.to_owned(), |time| format!("{date} {time}{zone}")))
 }
 
@@ -119,8 +119,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_read_in_the_order_of_their_country() {
-        let [day, month] = [Some(Order::DayFirst), Some(Order::MonthFirst)];
+    fn local_date_formats_convert_to_iso() {
+        let [day, month] = [Some(DateOrder::DayFirst), Some(DateOrder::MonthFirst)];
         for (text, order, expected) in [
             ("18.12.2026", None, "2026-12-18"),
             ("8.2.2026", month, "2026-02-08"),
@@ -140,11 +140,11 @@ mod tests {
             ("18.12.2026 soon", None, "18.12.2026 soon"),
             ("", None, ""),
         ] {
-            assert_eq!(to_iso(text, order, Order::DayFirst, Some(1950)).as_deref(), Ok(expected), "{text}");
+            assert_eq!(to_iso(text, order, DateOrder::DayFirst, Some(1950)).as_deref(), Ok(expected), "{text}");
         }
         for text in ["12/18/2026", "02-03-2026 10:00"] {
-            assert!(to_iso(text, None, Order::DayFirst, None).unwrap_err().contains("--dates"), "{text}");
+            assert!(to_iso(text, None, DateOrder::DayFirst, None).unwrap_err().contains("--dates"), "{text}");
         }
-        assert!(to_iso("12/18/26", month, Order::DayFirst, None).unwrap_err().contains("--years-from"));
+        assert!(to_iso("12/18/26", month, DateOrder::DayFirst, None).unwrap_err().contains("--years-from"));
     }
 }

@@ -2,7 +2,7 @@
 
 /// The mark before the fraction of a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Mark {
+pub enum DecimalMark {
     /// 1.234,50
     Comma,
     /// 1,234.50
@@ -11,17 +11,17 @@ pub enum Mark {
 
 /// A value of `--decimal`: the mark of one field, or of all.
 #[derive(Clone, Debug)]
-pub(super) struct Choice {
+pub(super) struct DecimalOption {
     pub(super) field: Option<String>,
-    pub(super) mark: Mark,
+    pub(super) mark: DecimalMark,
 }
 
-impl std::str::FromStr for Choice {
+impl std::str::FromStr for DecimalOption {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (field, mark) = text.rsplit_once('=').map_or((None, text), |(field, mark)| (Some(field), mark));
-        let mark = <Mark as clap::ValueEnum>::from_str(mark, true);
+        let mark = <DecimalMark as clap::ValueEnum>::from_str(mark, true);
         let mark = mark.map_err(|_| "expected comma, point, FIELD=comma or FIELD=point")?;
         Ok(Self { field: field.map(|field| field.to_lowercase().replace(' ', "_")), mark })
     }
@@ -34,41 +34,41 @@ const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
 /// Removes thousands separators, and makes the decimal mark a point. Any other text is returned unchanged. `mark` is
 /// that of the column; without it, `1,234` and `1.234` are errors.
-pub(super) fn plain(text: &str, mark: Option<Mark>) -> Result<String, String> {
-    match (read(text, Mark::Comma), read(text, Mark::Point), mark) {
+pub(super) fn normalise(text: &str, mark: Option<DecimalMark>) -> Result<String, String> {
+    match (parse_with_mark(text, DecimalMark::Comma), parse_with_mark(text, DecimalMark::Point), mark) {
         (Some(comma), Some(point), None) if comma != point => Err(format!(
             "'{text}' can mean two numbers: --decimal comma or --decimal point says which is before fractions, \
                  and --decimal FIELD=point says it for one column"
         )),
-        (Some(number), _, Some(Mark::Comma) | None) | (_, Some(number), _) => Ok(number),
+        (Some(number), _, Some(DecimalMark::Comma) | None) | (_, Some(number), _) => Ok(number),
         _ => Ok(text.to_owned()),
     }
 }
 
 /// Returns the decimal mark of a text that is a number with only one of the two.
-pub(super) fn proven(text: &str) -> Option<Mark> {
-    match (read(text, Mark::Comma), read(text, Mark::Point)) {
-        (Some(_), None) => Some(Mark::Comma),
-        (None, Some(_)) => Some(Mark::Point),
+pub(super) fn detect_mark(text: &str) -> Option<DecimalMark> {
+    match (parse_with_mark(text, DecimalMark::Comma), parse_with_mark(text, DecimalMark::Point)) {
+        (Some(_), None) => Some(DecimalMark::Comma),
+        (None, Some(_)) => Some(DecimalMark::Point),
         _ => None,
     }
 }
 
 /// Returns the comma or the point of a text that can mean two numbers, such as `1.234`.
-pub(super) fn unclear(text: &str) -> Option<Mark> {
-    let is_unclear = read(text, Mark::Comma)? != read(text, Mark::Point)?;
-    is_unclear.then(|| if text.contains(',') { Mark::Comma } else { Mark::Point })
+pub(super) fn ambiguous_mark(text: &str) -> Option<DecimalMark> {
+    let is_ambiguous = parse_with_mark(text, DecimalMark::Comma)? != parse_with_mark(text, DecimalMark::Point)?;
+    is_ambiguous.then(|| if text.contains(',') { DecimalMark::Comma } else { DecimalMark::Point })
 }
 
 /// Whether a number such as `15.000` is ambiguous and ends with a zero, as thousands often do and floats never.
-pub(super) fn is_round(text: &str) -> bool {
-    text.ends_with('0') && unclear(text).is_some()
+pub(super) fn looks_like_thousands(text: &str) -> bool {
+    text.ends_with('0') && ambiguous_mark(text).is_some()
 }
 
 /// Whether a whole number looks like a long one that a program has rounded, such as `4.41135E+11`. Round amounts such
 /// as `1E+3` and `2.5E+6` do not.
 pub(super) fn is_shortened(text: &str) -> bool {
-    scientific(text).is_some_and(|(places, exponent)| {
+    parse_scientific(text).is_some_and(|(places, exponent)| {
         places < exponent && (places >= 1 && exponent >= 11 || places >= 2 && exponent >= 6)
     })
 }
@@ -76,31 +76,31 @@ pub(super) fn is_shortened(text: &str) -> bool {
 /// The same for a text or a key. Only the notation of spreadsheets and pandas counts, since `1E5` may be a name.
 pub(super) fn is_shortened_text(text: &str) -> bool {
     (text.contains("E+") || text.contains("e+"))
-        && scientific(text).is_some_and(|(places, exponent)| places <= exponent && exponent >= 6)
+        && parse_scientific(text).is_some_and(|(places, exponent)| places <= exponent && exponent >= 6)
 }
 
-pub(super) fn lost_digits(text: &str) -> String {
+pub(super) fn lost_digits_message(text: &str) -> String {
     format!("'{}' has lost digits: format the column as text in the spreadsheet, and save the file again", text.trim())
 }
 
 /// Returns the number of decimal places and the positive exponent of a number in scientific notation.
-fn scientific(text: &str) -> Option<(usize, usize)> {
+fn parse_scientific(text: &str) -> Option<(usize, usize)> {
     let (number, exponent) = text.trim().trim_start_matches(['-', '+']).split_once(['e', 'E'])?;
     let (whole, fraction) = number.split_once(['.', ',']).unwrap_or((number, ""));
     let is_number = whole.len() == 1 && whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
     is_number.then_some((fraction.len(), exponent.parse::<usize>().ok()?))
 }
 
-fn read(text: &str, mark: Mark) -> Option<String> {
+fn parse_with_mark(text: &str, mark: DecimalMark) -> Option<String> {
     if let Some(unsigned) = text.strip_prefix(MINUS_SIGNS).filter(|rest| !rest.starts_with(MINUS_SIGNS)) {
-        return read(&format!("-{unsigned}"), mark);
+        return parse_with_mark(&format!("-{unsigned}"), mark);
     }
     let unsigned = text.trim_start_matches(['-', '+']);
-    let (decimal, grouping) = if mark == Mark::Comma { (',', '.') } else { ('.', ',') };
+    let (decimal, grouping) = if mark == DecimalMark::Comma { (',', '.') } else { ('.', ',') };
     let (whole, fraction) = unsigned.split_once(decimal).map_or((unsigned, None), |(whole, rest)| (whole, Some(rest)));
-    let found = whole.chars().find(|letter| *letter == grouping || GROUP_SEPARATORS.contains(letter));
-    let whole = match found {
-        Some(found) if is_grouped(whole, found) => whole.replace(found, ""),
+    let separator = whole.chars().find(|c| *c == grouping || GROUP_SEPARATORS.contains(c));
+    let whole = match separator {
+        Some(separator) if is_grouped(whole, separator) => whole.replace(separator, ""),
         Some(_) => return None,
         None => whole.to_owned(),
     };
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_their_country_writes_them() {
+    fn local_number_formats_are_normalised() {
         for (text, expected) in [
             ("1234.5", "1234.5"),
             ("12,50", "12.50"),
@@ -143,12 +143,12 @@ mod tests {
             ("NaN", "NaN"),
             ("", ""),
         ] {
-            assert_eq!(plain(text, None).as_deref(), Ok(expected), "{text}");
+            assert_eq!(normalise(text, None).as_deref(), Ok(expected), "{text}");
         }
-        assert!(plain("1.234", None).unwrap_err().contains("--decimal"));
-        assert!(plain("1,234", None).unwrap_err().contains("--decimal"));
-        assert_eq!(plain("1,234", Some(Mark::Comma)).as_deref(), Ok("1.234"));
-        assert_eq!(plain("1,234", Some(Mark::Point)).as_deref(), Ok("1234"));
-        assert_eq!(plain("1.234", Some(Mark::Comma)).as_deref(), Ok("1234"));
+        assert!(normalise("1.234", None).unwrap_err().contains("--decimal"));
+        assert!(normalise("1,234", None).unwrap_err().contains("--decimal"));
+        assert_eq!(normalise("1,234", Some(DecimalMark::Comma)).as_deref(), Ok("1.234"));
+        assert_eq!(normalise("1,234", Some(DecimalMark::Point)).as_deref(), Ok("1234"));
+        assert_eq!(normalise("1.234", Some(DecimalMark::Comma)).as_deref(), Ok("1234"));
     }
 }

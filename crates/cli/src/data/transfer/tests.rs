@@ -1,12 +1,12 @@
 //! Tests with whole files: an import reads each row correctly or refuses it, and an export round-trips.
 
-use super::convert::Cells;
-use super::export::{Format, Writer};
-use super::input::Input;
-use super::lines::Layout;
-use super::progress::Mode;
-use super::rows::{Checked, RowReader};
-use super::times::{Length, Repeated, Unit};
+use super::convert::ParseOptions;
+use super::export::{ExportWriter, FileFormat};
+use super::input::InputFile;
+use super::lines::ColumnLayout;
+use super::progress::ImportMode;
+use super::rows::{RowReader, RowResult};
+use super::times::{DurationUnit, RepeatedTime, TimeUnit};
 use anyhow::Result;
 use indicatif::ProgressBar;
 use jiff::tz::TimeZone;
@@ -40,20 +40,30 @@ fn fields(kinds: &[(&str, Kind)]) -> Vec<Field> {
     kinds.iter().map(|&(name, kind)| Field { name: name.into(), kind, ..Field::default() }).collect()
 }
 
-fn import(file: &[u8], layout: Layout<'_>, cells: &Cells, sheet: Option<&str>) -> Result<Vec<Checked>> {
-    let saved = tempfile::NamedTempFile::new()?;
+fn import(
+    file: &[u8],
+    layout: ColumnLayout<'_>,
+    options: &ParseOptions,
+    sheet: Option<&str>,
+) -> Result<Vec<RowResult>> {
+    let temp_file = tempfile::NamedTempFile::new()?;
     let bar = ProgressBar::hidden();
-    std::fs::write(&saved, file)?;
-    let reader =
-        RowReader::new(Input::new(saved.path(), layout.key, None, sheet)?, layout, cells, Mode::Replace, &bar)?;
-    let rows: Vec<Checked> = reader.open(&bar)?.collect::<Result<_>>()?;
+    std::fs::write(&temp_file, file)?;
+    let reader = RowReader::new(
+        InputFile::new(temp_file.path(), layout.key, None, sheet)?,
+        layout,
+        options,
+        ImportMode::Replace,
+        &bar,
+    )?;
+    let rows: Vec<RowResult> = reader.open(&bar)?.collect::<Result<_>>()?;
     Ok(rows)
 }
 
 /// Returns each row as `KEY FIELD=JSON…`, or as `line N, COLUMN: REASON`.
-fn shown(file: &[u8], key: &str, cells: &Cells, sheet: Option<&str>) -> Result<Vec<String>> {
+fn import_as_text(file: &[u8], key: &str, options: &ParseOptions, sheet: Option<&str>) -> Result<Vec<String>> {
     let fields = fields(&FIELDS);
-    let show = |row: Checked| match row {
+    let show = |row: RowResult| match row {
         Ok(row) => fields.iter().fold(row.key.clone(), |text, field| match row.fields.get(&field.name) {
             Some(json) => {
                 format!("{text} {}={}", field.name, Value::from_json(field.kind, json).unwrap().to_text_json())
@@ -62,14 +72,14 @@ fn shown(file: &[u8], key: &str, cells: &Cells, sheet: Option<&str>) -> Result<V
         }),
         Err(refused) => format!("line {}, {}: {}", refused[0].line, refused[0].column, refused[0].reason),
     };
-    let rows = import(file, Layout { key, fields: &fields, ..Layout::default() }, cells, sheet)?;
+    let rows = import(file, ColumnLayout { key, fields: &fields, ..ColumnLayout::default() }, options, sheet)?;
     Ok(rows.into_iter().map(show).collect())
 }
 
 /// Imports a file and compares its rows. An `expected` row with `…` gives a prefix and a substring.
 #[track_caller]
-fn check(file: impl AsRef<[u8]>, cells: &Cells, expected: &[&str]) {
-    let rows = shown(file.as_ref(), "key", cells, None).unwrap();
+fn check(file: impl AsRef<[u8]>, options: &ParseOptions, expected: &[&str]) {
+    let rows = import_as_text(file.as_ref(), "key", options, None).unwrap();
     let matches = |(row, expected): (&String, &&str)| match expected.split_once('…') {
         Some((start, part)) => row.starts_with(start) && row.contains(part),
         None => row == expected,
@@ -77,38 +87,43 @@ fn check(file: impl AsRef<[u8]>, cells: &Cells, expected: &[&str]) {
     assert!(rows.len() == expected.len() && rows.iter().zip(expected).all(matches), "{rows:#?}");
 }
 
-fn in_zone(name: &str) -> Cells {
-    Cells { zone: Some(TimeZone::get(name).unwrap()), ..Cells::default() }
+fn in_zone(name: &str) -> ParseOptions {
+    ParseOptions { zone: Some(TimeZone::get(name).unwrap()), ..ParseOptions::default() }
 }
 
-fn decimal(choices: &[&str]) -> Cells {
-    Cells { decimal: choices.iter().map(|choice| choice.parse().unwrap()).collect(), ..Cells::default() }
+fn with_decimal(choices: &[&str]) -> ParseOptions {
+    ParseOptions { decimal: choices.iter().map(|choice| choice.parse().unwrap()).collect(), ..ParseOptions::default() }
 }
 
 /// Returns the warnings about a file, and the fields of its rows.
-fn read_in(mode: Mode, file: impl AsRef<[u8]>, fields: &[Field], cells: &Cells) -> (Vec<String>, Json) {
-    let saved = tempfile::NamedTempFile::new().unwrap();
+fn import_in_mode(
+    mode: ImportMode,
+    file: impl AsRef<[u8]>,
+    fields: &[Field],
+    options: &ParseOptions,
+) -> (Vec<String>, Json) {
+    let temp_file = tempfile::NamedTempFile::new().unwrap();
     let bar = ProgressBar::hidden();
-    std::fs::write(&saved, file).unwrap();
-    let layout = Layout { key: "key", fields, ..Layout::default() };
-    let input = Input::new(saved.path(), "key", None, None).unwrap();
-    let reader = RowReader::new(input, layout, cells, mode, &bar).unwrap();
-    let shown = |row: Checked| row.map_or_else(|refused| json!(refused[0].reason), |row| json!(row.fields));
-    let rows = reader.open(&bar).unwrap().map(|row| shown(row.unwrap())).collect();
-    ([&reader.survey.assumptions[..], &reader.input.remarks].concat(), rows)
+    std::fs::write(&temp_file, file).unwrap();
+    let layout = ColumnLayout { key: "key", fields, ..ColumnLayout::default() };
+    let input = InputFile::new(temp_file.path(), "key", None, None).unwrap();
+    let reader = RowReader::new(input, layout, options, mode, &bar).unwrap();
+    let to_json = |row: RowResult| row.map_or_else(|refused| json!(refused[0].reason), |row| json!(row.fields));
+    let rows = reader.open(&bar).unwrap().map(|row| to_json(row.unwrap())).collect();
+    ([&reader.survey.warnings[..], &reader.input.warnings].concat(), rows)
 }
 
-fn assumptions(file: impl AsRef<[u8]>) -> String {
-    read_in(Mode::Replace, file, &fields(&FIELDS), &Cells::default()).0.join("\n")
+fn import_warnings(file: impl AsRef<[u8]>) -> String {
+    import_in_mode(ImportMode::Replace, file, &fields(&FIELDS), &ParseOptions::default()).0.join("\n")
 }
 
 fn fixture(name: &str) -> Vec<u8> {
     std::fs::read(format!("tests/tables/{name}")).unwrap()
 }
 
-fn export(format: Format, fields: &[Field], records: &[(String, Map<String, Json>)], is_guarded: bool) -> Vec<u8> {
+fn export(format: FileFormat, fields: &[Field], records: &[(String, Map<String, Json>)], is_guarded: bool) -> Vec<u8> {
     let mut file = Vec::new();
-    let mut writer = Writer::new(format, &mut file, fields, is_guarded).unwrap();
+    let mut writer = ExportWriter::new(format, &mut file, fields, is_guarded).unwrap();
     for (key, values) in records {
         writer.push(fields, key.clone(), values.clone()).unwrap();
     }
@@ -119,148 +134,164 @@ fn export(format: Format, fields: &[Field], records: &[(String, Map<String, Json
 /// Returns a Parquet file with one column beside the keys 1, 2, ….
 fn parquet(name: &str, kind: Kind, values: &[Json]) -> Vec<u8> {
     let record =
-        |(at, value): (usize, &Json)| ((at + 1).to_string(), Map::from_iter([(name.to_owned(), value.clone())]));
+        |(index, value): (usize, &Json)| ((index + 1).to_string(), Map::from_iter([(name.to_owned(), value.clone())]));
     let records: Vec<(String, Map<String, Json>)> = values.iter().enumerate().map(record).collect();
-    export(Format::Parquet, &fields(&[(name, kind)]), &records, true)
+    export(FileFormat::Parquet, &fields(&[(name, kind)]), &records, true)
 }
 
 #[test]
-fn csv_and_json_give_the_same_records_and_name_what_is_wrong() {
-    let none = Cells::default();
+fn csv_and_json_agree_and_report_errors() {
+    let defaults = ParseOptions::default();
     let ann = r#"7 calls="40" first_name="Ann""#;
     let sheet = "KEY;First Name;CALLS;\n7;Ann;40;\n8;Bob;old;\n;Eve;1;\n";
-    check(sheet, &none, &[ann, "line 3, calls…whole number", "line 4, key…1 to 512"]);
+    check(sheet, &defaults, &[ann, "line 3, calls…whole number", "line 4, key…1 to 512"]);
     let objects = "{\"key\":7,\"first_name\":\"Ann\",\"calls\":\"40\"}\n{\"x\":1}\nno\n{\"key\":1,\"key\":2}\n";
-    check(objects, &none, &[ann, "line 2, x…no such field", "line 3, all…no JSON", "line 4, key…twice"]);
-    check("key,calls\ntotal,1\nTotal,1\n", &none, &[r#"total calls="1""#, "line 3, key…sum"]);
-    check(r#"{"key":89441000301234567890,"name":"SIM"}"#, &none, &[r#"89441000301234567890 name="SIM""#]);
-    assert!(shown(b"key,name,Name\n1,a,b\n", "key", &none, None).unwrap_err().to_string().contains("repeats"));
+    check(objects, &defaults, &[ann, "line 2, x…no such field", "line 3, all…no JSON", "line 4, key…twice"]);
+    check("key,calls\ntotal,1\nTotal,1\n", &defaults, &[r#"total calls="1""#, "line 3, key…sum"]);
+    check(r#"{"key":89441000301234567890,"name":"SIM"}"#, &defaults, &[r#"89441000301234567890 name="SIM""#]);
+    assert!(
+        import_as_text(b"key,name,Name\n1,a,b\n", "key", &defaults, None).unwrap_err().to_string().contains("repeats")
+    );
 }
 
 #[test]
-fn no_cell_is_dropped() {
-    let none = Cells::default();
+fn no_cell_is_silently_dropped() {
+    let defaults = ParseOptions::default();
     let extra = "key,name,city\n1,Smith, John,Leeds\n2,Smith, John,\n3,Ann,Bern\n";
-    check(extra, &none, &["line 2, column 4…no column", "line 3, all…more cells", r#"3 name="Ann" city="Bern""#]);
-    check("key,name\n1,Ann,\n2,Bob,\n", &none, &[r#"1 name="Ann""#, r#"2 name="Bob""#]);
+    check(extra, &defaults, &["line 2, column 4…no column", "line 3, all…more cells", r#"3 name="Ann" city="Bern""#]);
+    check("key,name\n1,Ann,\n2,Bob,\n", &defaults, &[r#"1 name="Ann""#, r#"2 name="Bob""#]);
     let open = "key,name,city\n1,\"Ann,Bern\n2,Bob,Lyon\n3,\"Eve\",Delft\n4,Max,Basel\n";
-    check(open, &none, &["line 2, all…up to line 4", r#"4 name="Max" city="Basel""#]);
+    check(open, &defaults, &["line 2, all…up to line 4", r#"4 name="Max" city="Basel""#]);
     let empty = "key,name,city\n1,\"\",Bern\n2,,\n";
-    check(empty, &none, &[r#"1 name="" city="Bern""#, "2 name=null city=null"]);
+    check(empty, &defaults, &[r#"1 name="" city="Bern""#, "2 name=null city=null"]);
     for header in ["key,name,city", "\"key\",\"name\",\"city\""] {
-        check(format!("{header}\n\"1\",\"\",\"Bern\"\n"), &none, &[r#"1 city="Bern""#]);
+        check(format!("{header}\n\"1\",\"\",\"Bern\"\n"), &defaults, &[r#"1 city="Bern""#]);
     }
 }
 
 #[test]
-fn the_whole_column_decides_its_numbers_and_dates() {
-    let none = Cells::default();
+fn whole_column_decides_number_and_date_format() {
+    let defaults = ParseOptions::default();
     let thousands = "key;price;calls\n1;2.500;15.000\n2;1.234,50;7\n";
     let second = r#"2 price="1234.50" calls="7""#;
-    check(thousands, &none, &["line 2, calls…--decimal", second]);
-    check(thousands, &decimal(&["calls=comma"]), &[r#"1 price="2500" calls="15000""#, second]);
-    check("key;price\n1;2.500\n2;7\n", &none, &["line 2, price…--decimal", r#"2 price="7""#]);
-    check("key,calls\n1,15.000\n", &none, &["line 2, calls…--decimal"]);
-    check("key,price\n1,1.125\n", &none, &[r#"1 price="1.125""#]);
-    check("key,day\n1,05/12/2026\n2,12/18/2026\n", &none, &[r#"1 day="2026-05-12""#, r#"2 day="2026-12-18""#]);
-    check("key,day\n1,05/12/2026\n", &none, &["line 2, day…--dates"]);
+    check(thousands, &defaults, &["line 2, calls…--decimal", second]);
+    check(thousands, &with_decimal(&["calls=comma"]), &[r#"1 price="2500" calls="15000""#, second]);
+    check("key;price\n1;2.500\n2;7\n", &defaults, &["line 2, price…--decimal", r#"2 price="7""#]);
+    check("key,calls\n1,15.000\n", &defaults, &["line 2, calls…--decimal"]);
+    check("key,price\n1,1.125\n", &defaults, &[r#"1 price="1.125""#]);
+    check("key,day\n1,05/12/2026\n2,12/18/2026\n", &defaults, &[r#"1 day="2026-05-12""#, r#"2 day="2026-12-18""#]);
+    check("key,day\n1,05/12/2026\n", &defaults, &["line 2, day…--dates"]);
 }
 
 #[test]
-fn other_columns_make_no_thousands_and_an_assumed_mark_is_told() {
-    let none = Cells::default();
+fn decimal_mark_is_per_column_and_guesses_warn() {
+    let defaults = ParseOptions::default();
     let mixed = "key;ratio;price\n1;1,50;47.376\n";
-    check(mixed, &none, &["line 2, price…--decimal"]);
-    check(mixed, &decimal(&["price=point", "comma"]), &[r#"1 price="47.376"…ratio="#]);
-    check("key,price\n1,\"1,234\"\n", &none, &["line 2, price…--decimal"]);
+    check(mixed, &defaults, &["line 2, price…--decimal"]);
+    check(mixed, &with_decimal(&["price=point", "comma"]), &[r#"1 price="47.376"…ratio="#]);
+    check("key,price\n1,\"1,234\"\n", &defaults, &["line 2, price…--decimal"]);
     for file in ["key\tprice\n1\t1.125\n", "key,price\n1,1.125\n"] {
-        check(file, &none, &[r#"1 price="1.125""#]);
-        assert!(assumptions(file).contains("--decimal price=comma"));
+        check(file, &defaults, &[r#"1 price="1.125""#]);
+        assert!(import_warnings(file).contains("--decimal price=comma"));
     }
-    assert_eq!(assumptions("key,price\n1,1.125\n2,1.5\n"), "");
-    assert!(shown(mixed.as_bytes(), "key", &decimal(&["prize=point"]), None).is_err());
+    assert_eq!(import_warnings("key,price\n1,1.125\n2,1.5\n"), "");
+    assert!(import_as_text(mixed.as_bytes(), "key", &with_decimal(&["prize=point"]), None).is_err());
 }
 
 #[test]
-fn a_short_row_is_read_only_if_its_last_cells_are_left_out() {
-    let none = Cells::default();
+fn short_row_may_omit_only_trailing_cells() {
+    let defaults = ParseOptions::default();
     let start = "key,name,city,first_name\n1,Ann,Bern,4411\n";
     let ann = r#"1 name="Ann" city="Bern" first_name="4411""#;
-    check(format!("{start}2,Bob,Lyon\n"), &none, &[ann, r#"2 name="Bob" city="Lyon""#]);
-    check(format!("{start}2,Lyon\n"), &none, &[ann, r#"2 name="Lyon""#]);
-    assert!(assumptions(format!("{start}2,Lyon\n")).contains("first on line 3, are taken to lack their last cells"));
-    let allowed = Cells { short_rows: true, ..Cells::default() };
+    check(format!("{start}2,Bob,Lyon\n"), &defaults, &[ann, r#"2 name="Bob" city="Lyon""#]);
+    check(format!("{start}2,Lyon\n"), &defaults, &[ann, r#"2 name="Lyon""#]);
+    assert!(
+        import_warnings(format!("{start}2,Lyon\n")).contains("first on line 3, are taken to lack their last cells")
+    );
+    let allowed = ParseOptions { short_rows: true, ..ParseOptions::default() };
     check(format!("{start}2,4412\n"), &allowed, &[ann, r#"2 name="4412""#]);
-    check(format!("{start}2,Bob,4412\n"), &none, &[ann, "line 3, all…later column"]);
-    check(format!("{start}2,Bob,Be"), &none, &[ann, "line 3, all…cut off"]);
-    check(format!("{start}2,Bob\n3,Cy,,\n"), &none, &[ann, "line 3, all…fewer cells", r#"3 name="Cy""#]);
+    check(format!("{start}2,Bob,4412\n"), &defaults, &[ann, "line 3, all…later column"]);
+    check(format!("{start}2,Bob,Be"), &defaults, &[ann, "line 3, all…cut off"]);
+    check(format!("{start}2,Bob\n3,Cy,,\n"), &defaults, &[ann, "line 3, all…fewer cells", r#"3 name="Cy""#]);
 }
 
 #[test]
 fn decimals_and_floats_lose_no_digits() {
     let file = "key;price;ratio\n1;4,41135E+11;1\n2;1;9007199254740993\n3;2,5E+6;4,41135E+11\n";
     let rows = ["line 2, price…lost digits", "line 3, ratio…rounded", r#"3 price="2500000" ratio=441135000000.0"#];
-    check(file, &Cells::default(), &rows);
-    check(r#"{"key": "1", "ratio": 9007199254740993}"#, &Cells::default(), &["line 1, ratio…rounded"]);
+    check(file, &ParseOptions::default(), &rows);
+    check(r#"{"key": "1", "ratio": 9007199254740993}"#, &ParseOptions::default(), &["line 1, ratio…rounded"]);
 }
 
 #[test]
-fn numbers_that_a_spreadsheet_shortened_are_refused() {
+fn rounded_scientific_numbers_are_refused() {
     let file = "key,calls,name\n1,4.41135E+11,a\n2,1,4.41135E+11\n8.9441E+19,1,a\n4,1E+3,1E5\n";
     let lost = ["line 2, calls…lost digits", "line 3, name…lost digits", "line 4, key…lost digits"];
-    check(file, &Cells::default(), &[lost[0], lost[1], lost[2], r#"4 calls="1000" name="1E5""#]);
+    check(file, &ParseOptions::default(), &[lost[0], lost[1], lost[2], r#"4 calls="1000" name="1E5""#]);
     let records = [("4E+11".to_owned(), Map::from_iter([("name".to_owned(), json!("4.4E+11"))]))];
-    let exported = export(Format::Csv, &fields(&[("name", Kind::Text)]), &records, true);
-    check(exported, &Cells::default(), &[r#"4E+11 name="4.4E+11""#]);
+    let exported = export(FileFormat::Csv, &fields(&[("name", Kind::Text)]), &records, true);
+    check(exported, &ParseOptions::default(), &[r#"4E+11 name="4.4E+11""#]);
 }
 
 #[test]
-fn a_repeated_header_is_skipped_and_another_one_ends_the_import() {
-    let none = Cells::default();
+fn repeated_header_is_skipped_different_header_fails() {
+    let defaults = ParseOptions::default();
     for header in ["key,name", "\u{feff}\"Key\",\"Name\""] {
-        check(format!("{header}\n1,Ann\n{header}\nkey,Bob\n"), &none, &[r#"1 name="Ann""#, r#"key name="Bob""#]);
+        check(format!("{header}\n1,Ann\n{header}\nkey,Bob\n"), &defaults, &[r#"1 name="Ann""#, r#"key name="Bob""#]);
     }
     for header in ["key,city,name", "key,name,note", "key,note,name,city"] {
         let file = format!("key,name,city\n1,Ann,Bern\n{header}\n");
-        assert!(shown(file.as_bytes(), "key", &none, None).unwrap_err().to_string().contains("line 3 is a header"));
+        assert!(
+            import_as_text(file.as_bytes(), "key", &defaults, None)
+                .unwrap_err()
+                .to_string()
+                .contains("line 3 is a header")
+        );
     }
     let records = [("key".to_owned(), Map::from_iter([("name".to_owned(), json!("name"))]))];
-    check(export(Format::Csv, &fields(&[("name", Kind::Text)]), &records, true), &none, &[r#"key name="name""#]);
+    check(
+        export(FileFormat::Csv, &fields(&[("name", Kind::Text)]), &records, true),
+        &defaults,
+        &[r#"key name="name""#],
+    );
 }
 
 #[test]
-fn texts_that_a_program_changed_are_restored_or_refused() {
-    let none = Cells::default();
+fn mangled_texts_are_restored_or_refused() {
+    let defaults = ParseOptions::default();
     let formulas = "key,name,calls\n=\"01\",\"=\"\"0113\"\"\",=\"7\"\n2,=\"\",1\n";
-    check(formulas, &none, &[r#"01 calls="7" name="0113""#, r#"2 calls="1""#]);
+    check(formulas, &defaults, &[r#"01 calls="7" name="0113""#, r#"2 calls="1""#]);
     let floats = "key,name\n4411349.0,441134960001.0\n2.0,112.0\n";
-    check(floats, &none, &[r#"4411349 name="441134960001""#, r#"2 name="112""#]);
-    check("key,name\n250.0,1.0\n250.1,12.0\n", &none, &[r#"250.0 name="1.0""#, r#"250.1 name="12.0""#]);
+    check(floats, &defaults, &[r#"4411349 name="441134960001""#, r#"2 name="112""#]);
+    check("key,name\n250.0,1.0\n250.1,12.0\n", &defaults, &[r#"250.0 name="1.0""#, r#"250.1 name="12.0""#]);
     for cell in ["\"4,41135E+11\"", "8.944100030123457e+19", "9944100030123456.0", "1067.0", "#NAME?", "nan"] {
         let file = format!("key,name\n1,{cell}\n{cell},a\n");
         let text = cell.trim_matches('"');
-        check(&file, &none, &["line 2, name…--keep-texts", "line 3, key…--keep-texts"]);
-        let kept = Cells { keep_texts: true, ..Cells::default() };
-        check(&file, &kept, &[&format!("1 name=\"{text}\""), &format!("{text} name=\"a\"")]);
+        check(&file, &defaults, &["line 2, name…--keep-texts", "line 3, key…--keep-texts"]);
+        let keep_texts = ParseOptions { keep_texts: true, ..ParseOptions::default() };
+        check(&file, &keep_texts, &[&format!("1 name=\"{text}\""), &format!("{text} name=\"a\"")]);
     }
 }
 
 #[test]
-fn an_empty_cell_removes_a_value_in_a_merge_only_on_request() {
+fn merge_clears_empty_cells_only_on_request() {
     let fields = fields(&FIELDS);
-    let cells = Cells { null: vec!["\\N".into()], ..Cells::default() };
+    let options = ParseOptions { null: vec!["\\N".into()], ..ParseOptions::default() };
     let file = "key,name,calls\n1,Ann,\n2,\\N,\\N\n";
-    assert_eq!(read_in(Mode::Merge, file, &fields, &cells), (Vec::new(), json!([{"name": "Ann"}, {}])));
+    assert_eq!(import_in_mode(ImportMode::Merge, file, &fields, &options), (Vec::new(), json!([{"name": "Ann"}, {}])));
     let cleared = json!([{"name": "Ann", "calls": null}, {"name": null, "calls": null}]);
-    assert_eq!(read_in(Mode::Clear, file, &fields, &cells).1, cleared);
+    assert_eq!(import_in_mode(ImportMode::Clear, file, &fields, &options).1, cleared);
     let objects = "{\"key\":1,\"name\":null}\n{\"key\":2,\"city\":\"Bern\"}\n";
-    assert_eq!(read_in(Mode::Clear, objects, &fields, &cells).1, json!([{"name": null}, {"city": "Bern"}]));
+    assert_eq!(
+        import_in_mode(ImportMode::Clear, objects, &fields, &options).1,
+        json!([{"name": null}, {"city": "Bern"}])
+    );
 }
 
 #[test]
-fn cells_that_probably_mean_something_else_get_a_remark() {
+fn suspicious_cells_cause_warning() {
     let fields = fields(&[("phone", Kind::Text), ("zip", Kind::Text), ("note", Kind::Text)]);
-    let remarks = |file: &str| read_in(Mode::Merge, file, &fields, &Cells::default()).0;
+    let warnings = |file: &str| import_in_mode(ImportMode::Merge, file, &fields, &ParseOptions::default()).0;
     for (file, expected) in [
         ("key,note\n1,a\n2,\\N\n3,NULL\n", "note: '\\N' on line 3 and 1 more may stand for no value"),
         ("key,note\n1,MÃ¼ller\n", "note: 'MÃ¼ller' on line 2 may have been read in a wrong encoding"),
@@ -271,18 +302,20 @@ fn cells_that_probably_mean_something_else_get_a_remark() {
         ("key,note\n0123,a\n124,b\n", "key: '124' on line 3 may have lost a leading 0"),
         ("key,note\r\n1,4411349.0\r\n", "note: '4411349.0' on line 2 may have lost a leading 0"),
     ] {
-        assert!(matches!(&remarks(file)[..], [remark] if remark.starts_with(expected)), "{:?}", remarks(file));
+        assert!(matches!(&warnings(file)[..], [warning] if warning.starts_with(expected)), "{:?}", warnings(file));
     }
     let plain = "key,phone,zip,note\n999,02079460101,8001,SÃO\n1000,201,3011,Null\n";
-    assert_eq!(remarks(plain), [""; 0]);
-    let (_, rows) = read_in(Mode::Merge, "key,phone\n1,2079460101.0\n", &fields, &Cells::default());
+    assert_eq!(warnings(plain), [""; 0]);
+    let (_, rows) = import_in_mode(ImportMode::Merge, "key,phone\n1,2079460101.0\n", &fields, &ParseOptions::default());
     assert!(rows[0].as_str().unwrap().contains("--keep-texts"), "{rows}");
 }
 
 #[test]
-fn an_earlier_export_is_known_by_its_form() {
+fn legacy_export_is_detected() {
     let fields = fields(&[("note", Kind::Text), ("rate", Kind::Decimal), ("added", Kind::Int)]);
-    let read = |file: &str, old_export| read_in(Mode::Merge, file, &fields, &Cells { old_export, ..Cells::default() });
+    let read = |file: &str, old_export| {
+        import_in_mode(ImportMode::Merge, file, &fields, &ParseOptions { old_export, ..ParseOptions::default() })
+    };
     let file = "key,note,rate\n1,nan,1.250\n20260115,20260115.0,\n20260115.0,\"'=1;'-' is no\",\n";
     let written = json!([{"note": "nan", "rate": "1.250"}, {"note": "20260115.0"}, {"note": "=1;'-' is no"}]);
     let (warnings, rows) = read(file, None);
@@ -300,10 +333,10 @@ fn an_earlier_export_is_known_by_its_form() {
 }
 
 #[test]
-fn a_file_that_may_be_an_earlier_export_gets_a_warning() {
+fn possible_legacy_export_causes_warning() {
     let mut fields = fields(&[("note", Kind::Text), ("city", Kind::Text)]);
     fields[1].default = Some(json!("Bern"));
-    for (file, usual, old) in [
+    for (file, by_default, as_legacy) in [
         ("key,note,city\n1,\"a;'-b\",c\n", json!({"note": "a;-b", "city": "c"}), json!({"note": "a;'-b", "city": "c"})),
         ("key,note\n1,4411349.0\n", json!({"note": "4411349"}), json!({"note": "4411349.0"})),
         (
@@ -313,130 +346,141 @@ fn a_file_that_may_be_an_earlier_export_gets_a_warning() {
         ),
         ("key,note,city\n1,a,\n", json!({"note": "a"}), json!({"note": "a", "city": null})),
     ] {
-        let (warnings, rows) = read_in(Mode::Replace, file, &fields, &Cells::default());
-        assert!(rows[0] == usual && warnings.concat().ends_with("give --old-export"), "{rows} {warnings:?}");
-        let stated = Cells { old_export: Some(true), ..Cells::default() };
-        assert_eq!(read_in(Mode::Replace, file, &fields, &stated).1[0], old);
+        let (warnings, rows) = import_in_mode(ImportMode::Replace, file, &fields, &ParseOptions::default());
+        assert!(rows[0] == by_default && warnings.concat().ends_with("give --old-export"), "{rows} {warnings:?}");
+        let explicit = ParseOptions { old_export: Some(true), ..ParseOptions::default() };
+        assert_eq!(import_in_mode(ImportMode::Replace, file, &fields, &explicit).1[0], as_legacy);
     }
     let fields = &fields[..1];
     let values = Map::from_iter([("note".to_owned(), json!("a;-b"))]);
-    let exported = export(Format::Csv, fields, &[("1".to_owned(), values.clone())], true);
-    assert_eq!(read_in(Mode::Replace, exported, fields, &Cells::default()), (Vec::new(), json!([values])));
+    let exported = export(FileFormat::Csv, fields, &[("1".to_owned(), values.clone())], true);
+    assert_eq!(
+        import_in_mode(ImportMode::Replace, exported, fields, &ParseOptions::default()),
+        (Vec::new(), json!([values]))
+    );
 }
 
 #[test]
-fn hidden_rows_and_columns_get_a_remark() {
+fn hidden_rows_and_columns_cause_warning() {
     let expected = "the column 'city' is hidden in the sheet, but is read\n\
                     row 3 and 1 more are hidden or filtered out, but read: delete rows that are not meant";
-    assert_eq!(assumptions(fixture("filtered.xlsx")), expected);
+    assert_eq!(import_warnings(fixture("filtered.xlsx")), expected);
 }
 
 #[test]
 fn cells_of_other_locales_are_read() {
     let file = "key;active;price;at\n1;WAHR;−3,20;2026-12-01 09:30:00 +0100\n2;FAŁSZ;–1;1.12.2026 09:30 GMT-05:00\n";
     let first = r#"1 active=true price="-3.20" at="2026-12-01T08:30:00.000Z""#;
-    check(file, &Cells::default(), &[first, r#"2 active=false price="-1" at="2026-12-01T14:30:00.000Z""#]);
+    check(file, &ParseOptions::default(), &[first, r#"2 active=false price="-1" at="2026-12-01T14:30:00.000Z""#]);
 }
 
 #[test]
-fn a_column_that_looks_like_thousands_needs_its_mark() {
-    let none = Cells::default();
+fn apparent_thousands_require_decimal_option() {
+    let defaults = ParseOptions::default();
     let file = "key,price\n1,15.000\n2,1.125\n";
-    check(file, &none, &["line 2, price…--decimal", "line 3, price…--decimal"]);
-    check(file, &decimal(&["comma"]), &[r#"1 price="15000""#, r#"2 price="1125""#]);
+    check(file, &defaults, &["line 2, price…--decimal", "line 3, price…--decimal"]);
+    check(file, &with_decimal(&["comma"]), &[r#"1 price="15000""#, r#"2 price="1125""#]);
     let records = [("1".to_owned(), Map::from_iter([("price".to_owned(), json!("15.000"))]))];
-    for format in [Format::Csv, Format::Ndjson] {
-        check(export(format, &fields(&[("price", Kind::Decimal)]), &records, true), &none, &[r#"1 price="15.000""#]);
+    for format in [FileFormat::Csv, FileFormat::Ndjson] {
+        check(
+            export(format, &fields(&[("price", Kind::Decimal)]), &records, true),
+            &defaults,
+            &[r#"1 price="15.000""#],
+        );
     }
 }
 
 #[test]
-fn durations_in_lists_need_their_unit() {
+fn durations_in_lists_require_matching_unit() {
     let file = fixture("waits.parquet");
-    let unit = |durations| Cells { durations, ..Cells::default() };
+    let unit = |durations| ParseOptions { durations, ..ParseOptions::default() };
     check(&file, &unit(None), &["line 1, tags…--durations"]);
-    check(&file, &unit(Some(Length::Seconds)), &["line 1, tags…--durations milliseconds"]);
-    check(&file, &unit(Some(Length::Milliseconds)), &[r#"a tags=[{"wait":95000}]"#]);
+    check(&file, &unit(Some(DurationUnit::Seconds)), &["line 1, tags…--durations milliseconds"]);
+    check(&file, &unit(Some(DurationUnit::Milliseconds)), &[r#"a tags=[{"wait":95000}]"#]);
 }
 
 #[test]
-fn an_exported_null_does_not_become_the_default() {
+fn exported_null_does_not_become_default() {
     let mut fields = fields(&[("name", Kind::Text), ("city", Kind::Text)]);
     fields[1].default = Some(json!("Bern"));
     let values = Map::from_iter([("name".to_owned(), json!("Ann")), ("city".to_owned(), Json::Null)]);
-    let layout = Layout { key: "key", fields: &fields, ..Layout::default() };
-    let first = |file: &[u8]| import(file, layout, &Cells::default(), None).unwrap().remove(0).unwrap().fields;
-    for format in [Format::Csv, Format::Ndjson, Format::Parquet] {
+    let layout = ColumnLayout { key: "key", fields: &fields, ..ColumnLayout::default() };
+    let first = |file: &[u8]| import(file, layout, &ParseOptions::default(), None).unwrap().remove(0).unwrap().fields;
+    for format in [FileFormat::Csv, FileFormat::Ndjson, FileFormat::Parquet] {
         assert_eq!(first(&export(format, &fields, &[("1".to_owned(), values.clone())], true)), values);
     }
     assert!(!first(b"key,name,city\n1,Ann,\n").contains_key("city"));
 }
 
 #[test]
-fn no_formula_follows_a_semicolon() {
+fn export_guards_formulas_after_semicolons() {
     let values = Map::from_iter([("name".to_owned(), json!("a;=1+1;b")), ("tags".to_owned(), json!([";=1"]))]);
     let file =
-        export(Format::Csv, &fields(&[("name", Kind::Text), ("tags", Kind::List)]), &[("k".into(), values)], true);
+        export(FileFormat::Csv, &fields(&[("name", Kind::Text), ("tags", Kind::List)]), &[("k".into(), values)], true);
     assert_eq!(file, b"key,name,tags\n\"k\",\"a;'=1+1;b\",\"[\"\"\\u003b=1\"\"]\"\n");
 }
 
 #[test]
-fn the_column_decides_for_milliseconds_and_a_duration_needs_a_unit() {
-    let none = Cells::default();
+fn milliseconds_are_inferred_but_durations_need_unit() {
+    let defaults = ParseOptions::default();
     let first = r#"1 at="2026-12-18T01:00:00.000Z""#;
     let early = [first, r#"2 at="1970-01-01T00:00:00.000Z""#, r#"3 at="1970-01-02T00:00:00.000Z""#];
-    check(r#"[{"key":1,"at":1797555600000},{"key":2,"at":0},{"key":3,"at":86400000}]"#, &none, &early);
-    check("key,at\n1,1797555600000\n2,1797555600\n", &none, &[first, "line 3, at…--times"]);
-    check(fixture("durations.parquet"), &none, &["line 1, calls…--durations"]);
-    check(fixture("durations.parquet"), &Cells { durations: Some(Length::Seconds), ..none }, &[r#"a calls="95""#]);
+    check(r#"[{"key":1,"at":1797555600000},{"key":2,"at":0},{"key":3,"at":86400000}]"#, &defaults, &early);
+    check("key,at\n1,1797555600000\n2,1797555600\n", &defaults, &[first, "line 3, at…--times"]);
+    check(fixture("durations.parquet"), &defaults, &["line 1, calls…--durations"]);
+    check(
+        fixture("durations.parquet"),
+        &ParseOptions { durations: Some(DurationUnit::Seconds), ..defaults },
+        &[r#"a calls="95""#],
+    );
 }
 
 #[test]
-fn merged_cells_and_formulas_that_were_never_calculated_are_refused() {
+fn merged_cells_and_uncalculated_formulas_are_refused() {
     let expected = [r#"a name="+4411" city="Bern""#, "line 3, city…merged", "line 4, name…no saved value"];
-    check(fixture("report.xlsx"), &Cells::default(), &expected);
+    check(fixture("report.xlsx"), &ParseOptions::default(), &expected);
 }
 
 #[test]
-fn times_are_not_guessed() {
+fn ambiguous_times_are_refused() {
     let utc = in_zone("UTC");
     let london = in_zone("Europe/London");
     for (number, unit, time) in [
-        ("1797555600", Unit::Seconds, "01:00"),
-        ("1797555600000000", Unit::Microseconds, "01:00"),
-        ("46374.5", Unit::Spreadsheet, "12:00"),
-        ("20261218134500", Unit::Digits, "13:45"),
+        ("1797555600", TimeUnit::Seconds, "01:00"),
+        ("1797555600000000", TimeUnit::Microseconds, "01:00"),
+        ("46374.5", TimeUnit::Spreadsheet, "12:00"),
+        ("20261218134500", TimeUnit::Digits, "13:45"),
     ] {
         let file = format!("key,at\n1,{number}\n");
         let expected = format!("1 at=\"2026-12-18T{time}:00.000Z\"");
         check(&file, &utc, &["line 2, at…--times"]);
-        check(&file, &Cells { times: Some(unit), ..utc.clone() }, &[expected.as_str()]);
+        check(&file, &ParseOptions { times: Some(unit), ..utc.clone() }, &[expected.as_str()]);
     }
     let file = "key,at\n1,2026-10-25 01:30:00\n2,2026-03-29 01:30:00\n";
     check(file, &london, &["line 2, at…twice", "line 3, at…does not exist"]);
-    let earlier = Cells { repeated_times: Some(Repeated::Earlier), ..london };
+    let earlier = ParseOptions { repeated_times: Some(RepeatedTime::Earlier), ..london };
     check(file, &earlier, &[r#"1 at="2026-10-25T00:30:00.000Z""#, "line 3, at…does not exist"]);
 }
 
 #[test]
 fn typed_numbers_keep_their_values() {
-    let comma = decimal(&["comma"]);
+    let comma = with_decimal(&["comma"]);
     check(parquet("price", Kind::Decimal, &[json!("1.125")]), &comma, &[r#"1 price="1.125""#]);
     let phones = parquet("name", Kind::Float, &[json!(441_134_960_000.0), json!(8.9e19)]);
     check(phones, &comma, &[r#"1 name="441134960000""#, "line 2, name…lost digits"]);
 }
 
 #[test]
-fn a_footer_that_counts_no_rows_hides_none() {
+fn parquet_rows_are_read_despite_zero_count() {
     let mut file = parquet("calls", Kind::Int, &[json!(5), json!(6)]);
     // In Thrift: the number 2, and the beginning of the list of row groups.
-    let at = file.windows(4).position(|bytes| bytes == [0x16, 4, 0x19, 0x1c]).unwrap();
-    file[at + 1] = 0;
-    check(file, &Cells::default(), &[r#"1 calls="5""#, r#"2 calls="6""#]);
+    let index = file.windows(4).position(|bytes| bytes == [0x16, 4, 0x19, 0x1c]).unwrap();
+    file[index + 1] = 0;
+    check(file, &ParseOptions::default(), &[r#"1 calls="5""#, r#"2 calls="6""#]);
 }
 
 #[test]
-fn workbooks_and_packed_files_are_known_by_their_content() {
+fn workbooks_and_gzip_are_detected_by_content() {
     let utc = in_zone("UTC");
     let book = fixture("contacts.xlsx");
     let expected = [
@@ -446,14 +490,14 @@ fn workbooks_and_packed_files_are_known_by_their_content() {
         "line 6, price…no saved value",
     ];
     check(&book, &utc, &expected);
-    assert_eq!(shown(&book, "key", &utc, Some("old")).unwrap(), [r#"a name="Bob""#]);
-    assert!(shown(&book, "key", &utc, Some("x")).unwrap_err().to_string().contains("Notes, Contacts, Old"));
+    assert_eq!(import_as_text(&book, "key", &utc, Some("old")).unwrap(), [r#"a name="Bob""#]);
+    assert!(import_as_text(&book, "key", &utc, Some("x")).unwrap_err().to_string().contains("Notes, Contacts, Old"));
     check(fixture("contacts.csv.gz"), &utc, &[r#"1 name="Müller""#]);
 }
 
 #[test]
-fn tables_of_other_programs_give_the_same_records_as_their_csv() {
-    let records = |name: &str| shown(&fixture(name), "id", &in_zone("UTC"), None).unwrap();
+fn third_party_parquet_matches_its_csv() {
+    let records = |name: &str| import_as_text(&fixture(name), "id", &in_zone("UTC"), None).unwrap();
     for (table, sheet) in [
         ("pandas.parquet", "pandas.csv"),
         ("duckdb.parquet", "duckdb.csv"),
@@ -469,15 +513,16 @@ fn tables_of_other_programs_give_the_same_records_as_their_csv() {
 }
 
 #[test]
-fn csv_guards_formulas_unless_that_is_switched_off() {
+fn csv_guards_formulas_unless_disabled() {
     let records = [("k".to_owned(), Map::from_iter([("name".to_owned(), json!("+4411"))]))];
-    let csv =
-        |is_guarded| export(Format::Csv, &fields(&[("name", Kind::Text), ("at", Kind::Time)]), &records, is_guarded);
+    let csv = |is_guarded| {
+        export(FileFormat::Csv, &fields(&[("name", Kind::Text), ("at", Kind::Time)]), &records, is_guarded)
+    };
     assert_eq!(csv(true), b"key,name,at\nk,'+4411,\n");
     assert_eq!(csv(false), b"key,name,at\nk,+4411,\n");
 }
 
-const ALL: [(&str, Kind); 11] = [
+const ALL_KINDS: [(&str, Kind); 11] = [
     ("bool", Kind::Bool),
     ("int", Kind::Int),
     ("float", Kind::Float),
@@ -490,9 +535,9 @@ const ALL: [(&str, Kind); 11] = [
     ("map", Kind::Map),
     ("key", Kind::Text),
 ];
-const TEXT: &str = "['=+@au1\",;|#\\t\\r\\n \\x{308}\\x{feff}\\x{a0}ü😀-]{0,5}";
+const TEXT_PATTERN: &str = "['=+@au1\",;|#\\t\\r\\n \\x{308}\\x{feff}\\x{a0}ü😀-]{0,5}";
 
-fn value(kind: Kind) -> BoxedStrategy<Value> {
+fn arbitrary_value(kind: Kind) -> BoxedStrategy<Value> {
     match kind {
         Kind::Bool => any::<bool>().prop_map(Value::Bool).boxed(),
         Kind::Int => any::<i64>().prop_map(Value::Int).boxed(),
@@ -501,66 +546,66 @@ fn value(kind: Kind) -> BoxedStrategy<Value> {
             prop_oneof![finite, Just(1.125)].prop_map(Value::Float).boxed()
         }
         Kind::Text => {
-            prop_oneof![3 => TEXT, 1 => "[1-9]{1,9}\\.0|4[.,]4E\\+11|#N/A|=\"0\""].prop_map(Value::Text).boxed()
+            prop_oneof![3 => TEXT_PATTERN, 1 => "[1-9]{1,9}\\.0|4[.,]4E\\+11|#N/A|=\"0\""].prop_map(Value::Text).boxed()
         }
         Kind::Bytes => prop::collection::vec(any::<u8>(), 0..4).prop_map(Value::Bytes).boxed(),
         Kind::Time => (-70_000_000_000_000_i64..300_000_000_000_000).prop_map(Value::Time).boxed(),
         Kind::Date => (-719_528_i32..2_932_896).prop_map(Value::Date).boxed(),
         Kind::Decimal => "-?[0-9]{1,20}(\\.[05]{1,18})?".prop_map(|text| Value::Decimal(text.parse().unwrap())).boxed(),
-        Kind::List => {
-            (TEXT, -1e9_f64..1e9).prop_map(|(text, number)| Value::List(json!([text, number]).to_string())).boxed()
-        }
-        Kind::Map => TEXT.prop_map(|text| Value::Map(json!({"a": [text, null]}).to_string())).boxed(),
+        Kind::List => (TEXT_PATTERN, -1e9_f64..1e9)
+            .prop_map(|(text, number)| Value::List(json!([text, number]).to_string()))
+            .boxed(),
+        Kind::Map => TEXT_PATTERN.prop_map(|text| Value::Map(json!({"a": [text, null]}).to_string())).boxed(),
     }
 }
 
-fn record() -> impl Strategy<Value = (String, Vec<Option<Value>>)> {
-    let key = prop_oneof![TEXT, "total|Sum|key|[1-9]{1,9}\\.0"]
+fn arbitrary_record() -> impl Strategy<Value = (String, Vec<Option<Value>>)> {
+    let key = prop_oneof![TEXT_PATTERN, "total|Sum|key|[1-9]{1,9}\\.0"]
         .prop_map(|key: String| if key.is_empty() { "k".to_owned() } else { key });
-    let values: Vec<_> = ALL.iter().map(|(_, kind)| prop::option::of(value(*kind))).collect();
-    (key, prop_oneof![4 => values, 1 => Just(vec![None::<Value>; ALL.len()])])
+    let values: Vec<_> = ALL_KINDS.iter().map(|(_, kind)| prop::option::of(arbitrary_value(*kind))).collect();
+    (key, prop_oneof![4 => values, 1 => Just(vec![None::<Value>; ALL_KINDS.len()])])
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
     #[test]
-    fn an_export_comes_back_equal(records in prop::collection::vec(record(), 1..4), has_key: bool, is_guarded: bool) {
-        let fields = fields(&ALL[..ALL.len() - usize::from(!has_key)]);
+    fn export_round_trips_through_import(records in prop::collection::vec(arbitrary_record(), 1..4), has_key: bool, is_guarded: bool) {
+        let fields = fields(&ALL_KINDS[..ALL_KINDS.len() - usize::from(!has_key)]);
         let json = |value: &Option<Value>| value.as_ref().map_or(Json::Null, Value::to_text_json);
-        let named = |values: &[Option<Value>]| -> Map<String, Json> {
+        let to_map = |values: &[Option<Value>]| -> Map<String, Json> {
             fields.iter().zip(values).map(|(field, value)| (field.name.clone(), json(value))).collect()
         };
-        let records: Vec<_> = records.iter().map(|(key, values)| (key.clone(), named(values))).collect();
-        let layout = Layout { key: "key", fields: &fields, ..Layout::default() };
-        let cells = Cells { no_formula_guard: !is_guarded, ..Cells::default() };
-        for format in [Format::Csv, Format::Ndjson, Format::Parquet] {
-            let rows = import(&export(format, &fields, &records, is_guarded), layout, &cells, None).unwrap();
-            let found: Vec<_> = rows.into_iter().map(|row| {
+        let records: Vec<_> = records.iter().map(|(key, values)| (key.clone(), to_map(values))).collect();
+        let layout = ColumnLayout { key: "key", fields: &fields, ..ColumnLayout::default() };
+        let options = ParseOptions { no_formula_guard: !is_guarded, ..ParseOptions::default() };
+        for format in [FileFormat::Csv, FileFormat::Ndjson, FileFormat::Parquet] {
+            let rows = import(&export(format, &fields, &records, is_guarded), layout, &options, None).unwrap();
+            let imported: Vec<_> = rows.into_iter().map(|row| {
                 let row = row.unwrap();
                 let value = |field: &Field| Some(Value::from_json(field.kind, row.fields.get(&field.name)?).unwrap());
                 let values: Vec<Option<Value>> = fields.iter().map(value).collect();
-                (row.key.clone(), named(&values))
+                (row.key.clone(), to_map(&values))
             }).collect();
-            prop_assert_eq!(&found, &records);
+            prop_assert_eq!(&imported, &records);
         }
     }
 }
 
 #[test]
-fn parquet_refuses_a_masked_number() {
+fn parquet_export_rejects_masked_number() {
     let fields: [Field; 1] = serde_json::from_value(json!([{"name": "card", "kind": "int"}])).unwrap();
-    let mut writer = Writer::new(Format::Parquet, Vec::new(), &fields, true).unwrap();
+    let mut writer = ExportWriter::new(FileFormat::Parquet, Vec::new(), &fields, true).unwrap();
     let refused = writer.push(&fields, "k".into(), Map::from_iter([("card".into(), json!("[masked card]"))]));
     assert!(refused.unwrap_err().to_string().contains("export CSV"));
 }
 
 #[test]
-fn a_file_without_a_header_gets_its_columns_by_name_and_the_same_keys_when_it_has_grown() {
+fn headerless_file_gets_stable_generated_keys() {
     let fields = fields(&FIELDS);
     let read = |file: &str, names: &str| {
         let names: Vec<String> = names.split(',').map(str::to_owned).collect();
-        let layout = Layout { key: "key", fields: &fields, names: &names, ..Layout::default() };
-        let rows = import(file.as_bytes(), layout, &Cells::default(), None).unwrap();
+        let layout = ColumnLayout { key: "key", fields: &fields, column_names: &names, ..ColumnLayout::default() };
+        let rows = import(file.as_bytes(), layout, &ParseOptions::default(), None).unwrap();
         rows.into_iter().map(|row| row.map(|row| (row.key, Json::from(row.fields)))).collect::<Vec<_>>()
     };
     let first = "\"\",\"\"\"Ann; B\"\" <030>\",7\n";
@@ -572,7 +617,8 @@ fn a_file_without_a_header_gets_its_columns_by_name_and_the_same_keys_when_it_ha
     let keyed = [Ok(("k1".to_owned(), json!({"name": "Ann, B"})))];
     assert_eq!(read("name\tkey\nAnn, B\tk1\n", "name,key"), keyed);
     assert_eq!(read("Ann,7,surplus\n", "name,calls")[0].as_ref().unwrap_err()[0].column, "column 3");
-    let layout = Layout { key: "key", fields: &fields, names: &["name".into()], ..Layout::default() };
-    let error = import(br#"{"name":"Ann"}"#, layout, &Cells::default(), None).unwrap_err();
+    let layout =
+        ColumnLayout { key: "key", fields: &fields, column_names: &["name".into()], ..ColumnLayout::default() };
+    let error = import(br#"{"name":"Ann"}"#, layout, &ParseOptions::default(), None).unwrap_err();
     assert!(error.to_string().contains("the file is JSON"), "{error}");
 }

@@ -1,15 +1,15 @@
 //! Texts and keys that a spreadsheet or pandas has converted to numbers or errors. They are restored only if the
 //! original is certain.
 
-use super::numbers::{is_shortened_text, lost_digits};
+use super::numbers::{is_shortened_text, lost_digits_message};
 
 /// The errors of spreadsheets in English and German, and the missing values of pandas.
-const NO_VALUES: [&str; 16] = [
+const ERROR_MARKERS: [&str; 16] = [
     "#N/A", "#NAME?", "#VALUE!", "#REF!", "#DIV/0!", "#NUM!", "#NULL!", "#ERROR!", "#NV", "#WERT!", "#BEZUG!",
     "#ZAHL!", "nan", "NaN", "NaT", "<NA>",
 ];
 /// Words in the names of columns with telephone numbers.
-const TELEPHONES: [&str; 10] =
+const TELEPHONE_WORDS: [&str; 10] =
     ["phone", "telephone", "tel", "telefon", "mobile", "fax", "msisdn", "caller", "callee", "did"];
 /// The number of digits up to which `12.0` is taken for a version or a grade.
 const VERSION_DIGITS_MAX: usize = 2;
@@ -18,7 +18,7 @@ const WHOLE_DIGITS: std::ops::RangeInclusive<usize> = 7..=15;
 
 /// The evidence that a column of whole numbers became floats, as pandas makes them if one is missing.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Floats {
+pub(super) struct FloatEvidence {
     /// The most digits before `.0`.
     digits_max: usize,
     /// Whether a number has another fraction.
@@ -27,13 +27,13 @@ pub(super) struct Floats {
     is_telephone: bool,
 }
 
-impl Floats {
-    pub(super) fn of_column(self, name: &str) -> Self {
+impl FloatEvidence {
+    pub(super) fn for_column(self, name: &str) -> Self {
         Self { is_telephone: is_telephone(name), ..self }
     }
 
     pub(super) fn add(&mut self, text: &str) {
-        match parts(text) {
+        match split_decimal(text) {
             Some((whole, "0")) => self.digits_max = self.digits_max.max(whole.len()),
             other => self.has_fractions |= other.is_some(),
         }
@@ -41,13 +41,13 @@ impl Floats {
 }
 
 /// Returns the original text, or the reason why it cannot be restored.
-pub(super) fn restored(text: &str, column: Floats) -> Result<&str, String> {
+pub(super) fn restore_text(text: &str, column: FloatEvidence) -> Result<&str, String> {
     let cell = text.trim();
-    let reason = match parts(cell) {
-        _ if NO_VALUES.contains(&cell) || is_placeholder(cell) => {
+    let reason = match split_decimal(cell) {
+        _ if ERROR_MARKERS.contains(&cell) || is_placeholder(cell) => {
             format!("'{cell}' stands for an error or a missing value: correct or empty the cell")
         }
-        _ if is_shortened_text(cell) => lost_digits(cell),
+        _ if is_shortened_text(cell) => lost_digits_message(cell),
         Some((whole, "0"))
             if (!column.has_fractions || whole.len() >= *WHOLE_DIGITS.start())
                 && column.digits_max > VERSION_DIGITS_MAX =>
@@ -71,23 +71,23 @@ fn is_placeholder(cell: &str) -> bool {
         || cell.strip_prefix("Err:").is_some_and(|code| matches!(code.parse(), Ok(500..600_u16)))
 }
 
-/// Whether [`restored`] changes or refuses a text in some column.
+/// Whether [`restore_text`] changes or refuses a text in some column.
 pub(super) fn is_suspect(text: &str) -> bool {
-    restored(text, Floats { digits_max: usize::MAX, ..Floats::default() }) != Ok(text)
+    restore_text(text, FloatEvidence { digits_max: usize::MAX, ..FloatEvidence::default() }) != Ok(text)
 }
 
 /// Whether the name of a column says that it has telephone numbers.
 pub(super) fn is_telephone(name: &str) -> bool {
-    name.eq_ignore_ascii_case("number") || has_word(name, &TELEPHONES)
+    name.eq_ignore_ascii_case("number") || has_word(name, &TELEPHONE_WORDS)
 }
 
 pub(super) fn has_word(name: &str, words: &[&str]) -> bool {
-    let is_known = |word: &str| words.iter().any(|known| known.eq_ignore_ascii_case(word));
-    name.split(|letter: char| !letter.is_alphabetic()).any(is_known)
+    let is_known = |word: &str| words.iter().any(|candidate| candidate.eq_ignore_ascii_case(word));
+    name.split(|c: char| !c.is_alphabetic()).any(is_known)
 }
 
 /// Returns the digits before and after the point of a number.
-fn parts(text: &str) -> Option<(&str, &str)> {
+fn split_decimal(text: &str) -> Option<(&str, &str)> {
     let (whole, fraction) = text.strip_prefix('-').unwrap_or(text).split_once('.')?;
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     (is_number(whole) && is_number(fraction) && (whole == "0" || !whole.starts_with('0'))).then_some((whole, fraction))
@@ -98,9 +98,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fraction_in_the_column_lets_no_damaged_cell_pass() {
-        let is_refused =
-            |text| restored(text, Floats { digits_max: 12, has_fractions: true, is_telephone: false }).is_err();
+    fn damaged_cells_are_refused_despite_other_fractions() {
+        let is_refused = |text| {
+            restore_text(text, FloatEvidence { digits_max: 12, has_fractions: true, is_telephone: false }).is_err()
+        };
         assert_eq!(
             ["441134960001.0", "########", "Err:502", "2.0", "##"].map(is_refused),
             [true, true, true, false, false]

@@ -9,13 +9,13 @@ use model::Decimal;
 /// The number 1 in the scale of [`Decimal::sort_key`].
 const ONE: i128 = 10_i128.pow(model::decimal::SCALE_MAX as u32);
 /// Day 0 of spreadsheets, for days after February 1900.
-const DAY_ZERO: DateTime = DateTime::constant(1899, 12, 30, 0, 0, 0, 0);
+const SPREADSHEET_EPOCH: DateTime = DateTime::constant(1899, 12, 30, 0, 0, 0, 0);
 /// The milliseconds of 1973 to 2286, which are no plausible time in another unit.
-const CLEAR_MS: std::ops::Range<i128> = 100_000_000_000..10_000_000_000_000;
+const UNAMBIGUOUS_MS: std::ops::Range<i128> = 100_000_000_000..10_000_000_000_000;
 
 /// The meaning of a number in a column of times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Unit {
+pub enum TimeUnit {
     /// 1797555600, since 1970 UTC
     Seconds,
     /// 1797555600000
@@ -32,7 +32,7 @@ pub enum Unit {
 
 /// The unit in which a field holds durations. Its value is the number of decimal places of a second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Length {
+pub enum DurationUnit {
     Seconds = 0,
     Milliseconds = 3,
     Microseconds = 6,
@@ -41,34 +41,34 @@ pub enum Length {
 
 /// The evidence that the numbers of a column give about their unit.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct TimeUnitEvidence {
     /// Whether one is a plausible time only in milliseconds.
     has_milliseconds: bool,
     /// Whether one is a time of these decades in another unit.
     has_other_unit: bool,
-    has_doubtful: bool,
+    has_ambiguous: bool,
 }
 
-impl Counts {
+impl TimeUnitEvidence {
     pub(super) fn add(&mut self, text: &str) {
         let Ok(number) = text.parse::<Decimal>().map(Decimal::sort_key) else { return };
         let whole = number / ONE;
-        let is_doubtful = is_doubtful(text);
+        let is_ambiguous = is_ambiguous(text);
         // Such small numbers are neither days of spreadsheets nor seconds of the years 1989 to 2103.
         let is_early = number % ONE == 0
             && whole.abs() < 10_000_000_000
             && !(20_000..60_000).contains(&whole)
             && !(600_000_000..4_200_000_000).contains(&whole)
-            && digits(text).is_none();
-        self.has_milliseconds |= CLEAR_MS.contains(&whole) && !is_doubtful;
-        self.has_other_unit |= is_doubtful && !is_early;
-        self.has_doubtful |= is_doubtful;
+            && parse_digits(text).is_none();
+        self.has_milliseconds |= UNAMBIGUOUS_MS.contains(&whole) && !is_ambiguous;
+        self.has_other_unit |= is_ambiguous && !is_early;
+        self.has_ambiguous |= is_ambiguous;
     }
 }
 
 /// One of the two instants of a local time in the hour in which clocks go back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Repeated {
+pub enum RepeatedTime {
     /// Before the clocks go back.
     Earlier,
     /// After it.
@@ -76,48 +76,52 @@ pub enum Repeated {
 }
 
 /// Whether a text is a number that is more likely a time in another unit than in milliseconds, the unit of the API.
-fn is_doubtful(text: &str) -> bool {
+fn is_ambiguous(text: &str) -> bool {
     let Ok(number) = text.parse::<Decimal>().map(Decimal::sort_key) else { return false };
     let whole = number / ONE;
     // These are the years 1989 to 2103 in microseconds and in nanoseconds.
     let is_finer =
         [whole, whole / 1_000].iter().any(|count| (600_000_000_000_000..4_200_000_000_000_000).contains(count));
-    number % ONE != 0 || (10_000..10_000_000_000).contains(&whole.abs()) || is_finer || digits(text).is_some()
+    number % ONE != 0 || (10_000..10_000_000_000).contains(&whole.abs()) || is_finer || parse_digits(text).is_some()
 }
 
 /// Rewrites a number as milliseconds or as a local time; `None` if the text is no number.
-pub(super) fn from_number(text: &str, unit: Option<Unit>, column: Counts) -> Result<Option<String>, String> {
+pub(super) fn from_number(
+    text: &str,
+    unit: Option<TimeUnit>,
+    column: TimeUnitEvidence,
+) -> Result<Option<String>, String> {
     let Ok(number) = text.replace(',', ".").parse::<Decimal>().map(Decimal::sort_key) else { return Ok(None) };
-    let is_doubted = column.has_doubtful && !CLEAR_MS.contains(&(number / ONE)) || text.contains(',');
+    let is_column_ambiguous = column.has_ambiguous && !UNAMBIGUOUS_MS.contains(&(number / ONE)) || text.contains(',');
     let unit = match unit {
         Some(unit) => unit,
         // ISO 8601 has this form of a date.
-        None if text.len() == "20261218".len() && digits(text).is_some() => Unit::Digits,
-        None if column.has_milliseconds && !column.has_other_unit && !text.contains(',') => Unit::Milliseconds,
-        None if is_doubted || is_doubtful(text) => {
+        None if text.len() == "20261218".len() && parse_digits(text).is_some() => TimeUnit::Digits,
+        None if column.has_milliseconds && !column.has_other_unit && !text.contains(',') => TimeUnit::Milliseconds,
+        None if is_column_ambiguous || is_ambiguous(text) => {
             return Err(format!("'{text}': --times says how such numbers count time, for example --times seconds"));
         }
-        None => Unit::Milliseconds,
+        None => TimeUnit::Milliseconds,
     };
-    let counted = |per_ms: i128| Some(number.div_euclid(per_ms).to_string());
+    let to_ms = |per_ms: i128| Some(number.div_euclid(per_ms).to_string());
     let time = match unit {
-        Unit::Seconds => counted(ONE / 1_000),
-        Unit::Milliseconds => counted(ONE),
-        Unit::Microseconds => counted(ONE * 1_000),
-        Unit::Nanoseconds => counted(ONE * 1_000_000),
-        Unit::Spreadsheet => serial(number).map(|local| local.to_string()),
-        Unit::Digits => digits(text).map(|local| local.to_string()),
+        TimeUnit::Seconds => to_ms(ONE / 1_000),
+        TimeUnit::Milliseconds => to_ms(ONE),
+        TimeUnit::Microseconds => to_ms(ONE * 1_000),
+        TimeUnit::Nanoseconds => to_ms(ONE * 1_000_000),
+        TimeUnit::Spreadsheet => from_spreadsheet_serial(number).map(|local| local.to_string()),
+        TimeUnit::Digits => parse_digits(text).map(|local| local.to_string()),
     };
     time.map(Some).ok_or_else(|| format!("'{text}' is not a time of the kind that --times names"))
 }
 
 /// Converts a duration, which counts 10 to the power of `-digits` seconds, to the unit of `--durations`.
-pub(super) fn duration(count: &str, digits: Option<i32>, unit: Option<Length>) -> Result<String, String> {
+pub(super) fn convert_duration(count: &str, digits: Option<i32>, unit: Option<DurationUnit>) -> Result<String, String> {
     let unit = unit.ok_or("it is a duration: --durations names the unit to store, for example --durations seconds")?;
     let digits = digits.ok_or("its durations have different units: store them as numbers in the file")?;
     if count.starts_with(['[', '{']) {
-        let own = ["seconds", "milliseconds", "microseconds", "nanoseconds"][digits as usize / 3];
-        let reason = || format!("durations in lists and maps keep the unit of the file: give --durations {own}");
+        let file_unit = ["seconds", "milliseconds", "microseconds", "nanoseconds"][digits as usize / 3];
+        let reason = || format!("durations in lists and maps keep the unit of the file: give --durations {file_unit}");
         return (unit as i32 == digits).then(|| count.to_owned()).ok_or_else(reason);
     }
     let number = format!("{count}e{}", unit as i32 - digits).parse::<Decimal>();
@@ -125,13 +129,13 @@ pub(super) fn duration(count: &str, digits: Option<i32>, unit: Option<Length>) -
     Ok(if number.contains('.') { number.trim_end_matches('0').trim_end_matches('.').to_owned() } else { number })
 }
 
-fn serial(days: i128) -> Option<DateTime> {
+fn from_spreadsheet_serial(days: i128) -> Option<DateTime> {
     let since_ms = days.checked_mul(86_400_000).filter(|_| days >= 61 * ONE)?.checked_add(ONE / 2)? / ONE;
-    DAY_ZERO.checked_add(SignedDuration::from_millis(i64::try_from(since_ms).ok()?)).ok()
+    SPREADSHEET_EPOCH.checked_add(SignedDuration::from_millis(i64::try_from(since_ms).ok()?)).ok()
 }
 
 /// Parses `YYYYMMDD`, `YYYYMMDDhhmm` or `YYYYMMDDhhmmss`.
-fn digits(text: &str) -> Option<DateTime> {
+fn parse_digits(text: &str) -> Option<DateTime> {
     if ![8, 12, 14].contains(&text.len()) || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
@@ -140,7 +144,7 @@ fn digits(text: &str) -> Option<DateTime> {
 }
 
 /// Converts a local time to UTC. Any other text is returned unchanged.
-pub(super) fn to_utc(text: &str, zone: Option<&TimeZone>, repeated: Option<Repeated>) -> Result<String, String> {
+pub(super) fn to_utc(text: &str, zone: Option<&TimeZone>, repeated: Option<RepeatedTime>) -> Result<String, String> {
     let Ok(local) = text.parse::<DateTime>() else { return Ok(text.to_owned()) };
     if text.parse::<i64>().is_ok() || Pieces::parse(text).is_ok_and(|pieces| pieces.offset().is_some()) {
         return Ok(text.to_owned());
@@ -148,8 +152,8 @@ pub(super) fn to_utc(text: &str, zone: Option<&TimeZone>, repeated: Option<Repea
     let Some(zone) = zone else {
         return Err(format!("'{text}' has no zone; --zone names that of all such times, for example --zone UTC"));
     };
-    let found = zone.to_ambiguous_timestamp(local);
-    let timestamp = match (found.offset(), repeated) {
+    let candidates = zone.to_ambiguous_timestamp(local);
+    let timestamp = match (candidates.offset(), repeated) {
         (AmbiguousOffset::Gap { .. }, _) => {
             return Err(format!("'{text}' does not exist in this zone, whose clocks go forward then: check --zone"));
         }
@@ -158,8 +162,8 @@ pub(super) fn to_utc(text: &str, zone: Option<&TimeZone>, repeated: Option<Repea
                 "'{text}' occurs twice, as the clocks go back: add its offset, or --repeated-times earlier or later"
             ));
         }
-        (_, Some(Repeated::Later)) => found.later(),
-        _ => found.earlier(),
+        (_, Some(RepeatedTime::Later)) => candidates.later(),
+        _ => candidates.earlier(),
     };
     timestamp.map(|timestamp| timestamp.to_string()).map_err(|error| format!("'{text}': {error}"))
 }

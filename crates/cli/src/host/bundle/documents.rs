@@ -49,33 +49,34 @@ pub(super) const RESPONSES: [(&str, &str, &str); 4] = [
 
 /// Returns the members of a document that a list allows.
 pub(super) fn filter(document: &Value, allowed: &str) -> Value {
-    inside(document, &allowed.split_whitespace().collect::<Vec<_>>())
+    filter_value(document, &allowed.split_whitespace().collect::<Vec<_>>())
 }
 
 /// Filters an object, or each one of an array, by paths that begin with its members.
-fn inside(value: &Value, paths: &[&str]) -> Value {
+fn filter_value(value: &Value, paths: &[&str]) -> Value {
     match value {
-        Value::Array(items) => items.iter().map(|item| inside(item, paths)).collect(),
+        Value::Array(items) => items.iter().map(|item| filter_value(item, paths)).collect(),
         Value::Object(members) => {
-            let kept = members.iter().filter_map(|(name, value)| Some((name.clone(), member(name, value, paths)?)));
-            Value::Object(kept.collect::<Map<_, _>>())
+            let filtered =
+                members.iter().filter_map(|(name, value)| Some((name.clone(), filter_member(name, value, paths)?)));
+            Value::Object(filtered.collect::<Map<_, _>>())
         }
         _ => Value::Null,
     }
 }
 
-fn member(name: &str, value: &Value, paths: &[&str]) -> Option<Value> {
-    let endings: Vec<&str> = paths.iter().filter_map(|path| path.strip_prefix(name)).collect();
-    let below: Vec<&str> = endings.iter().filter_map(|ending| ending.strip_prefix('.')).collect();
+fn filter_member(name: &str, value: &Value, paths: &[&str]) -> Option<Value> {
+    let suffixes: Vec<&str> = paths.iter().filter_map(|path| path.strip_prefix(name)).collect();
+    let nested: Vec<&str> = suffixes.iter().filter_map(|ending| ending.strip_prefix('.')).collect();
     let is_number = value.is_number() || value.is_boolean();
-    if (is_number && paths.contains(&"*")) || (endings.contains(&"") && is_flat(value)) {
+    if (is_number && paths.contains(&"*")) || (suffixes.contains(&"") && is_flat(value)) {
         Some(value.clone())
-    } else if endings.contains(&"?") {
+    } else if suffixes.contains(&"?") {
         (!value.is_null()).then(|| "(set)".into())
-    } else if endings.contains(&"^") {
+    } else if suffixes.contains(&"^") {
         value.as_str()?.split(' ').next().map(Value::from)
     } else {
-        (!below.is_empty()).then(|| inside(value, &below))
+        (!nested.is_empty()).then(|| filter_value(value, &nested))
     }
 }
 
@@ -94,7 +95,7 @@ mod tests {
             "node": "eu-1", "no": "marked", "number": 1, "url": "marked", "unset": null, "odd": {"node": "marked"},
             "stuck": [{"what": "change 5 (marked)", "why": "marked", "since_ms": 7, "deeper": {"count": 8}}, "marked"],
         });
-        let kept = json!({"node": "eu-1", "url": "(set)", "stuck": [{"what": "change", "since_ms": 7}, null]});
-        assert_eq!(filter(&document, "node url? unset? odd stuck.* stuck.what^"), kept);
+        let expected = json!({"node": "eu-1", "url": "(set)", "stuck": [{"what": "change", "since_ms": 7}, null]});
+        assert_eq!(filter(&document, "node url? unset? odd stuck.* stuck.what^"), expected);
     }
 }

@@ -17,11 +17,11 @@ const CLUSTER_MEMBERS: &str = "* timestamp level target message group node name 
 
 /// Returns the allowed parts of the end of a log.
 pub(super) fn read(path: &Path) -> Result<String> {
-    let tail = tail(path).with_context(|| path.display().to_string())?;
-    Ok(String::from_utf8_lossy(&tail).lines().filter_map(allowed).map(|line| format!("{line}\n")).collect())
+    let tail = read_tail(path).with_context(|| path.display().to_string())?;
+    Ok(String::from_utf8_lossy(&tail).lines().filter_map(filter_line).map(|line| format!("{line}\n")).collect())
 }
 
-fn tail(path: &Path) -> std::io::Result<Vec<u8>> {
+fn read_tail(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut file = std::fs::File::open(path)?;
     let mut bytes = Vec::new();
     // A pipe has no size, and cannot seek.
@@ -32,21 +32,21 @@ fn tail(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn allowed(line: &str) -> Option<Value> {
-    let Ok(entry) = serde_json::from_str::<Value>(line) else { return panic_place(line) };
+fn filter_line(line: &str) -> Option<Value> {
+    let Ok(entry) = serde_json::from_str::<Value>(line) else { return panic_location(line) };
     let target = entry["target"].as_str().filter(|target| is_made_of(target, "_:") && entry["level"].is_string())?;
     let is_about_cluster = CLUSTER_MODULES.iter().any(|module| target.starts_with(module));
     Some(filter(&entry, if is_about_cluster { CLUSTER_MEMBERS } else { MEMBERS }))
 }
 
 /// Returns the source location of a panic, whose message is in the next line.
-fn panic_place(line: &str) -> Option<Value> {
-    let (_, place) = line.strip_prefix("thread ")?.split_once(" panicked at ")?;
-    (place.contains(".rs:") && is_made_of(place, "_:/.-")).then(|| json!({"level": "PANIC", "target": place}))
+fn panic_location(line: &str) -> Option<Value> {
+    let (_, location) = line.strip_prefix("thread ")?.split_once(" panicked at ")?;
+    (location.contains(".rs:") && is_made_of(location, "_:/.-")).then(|| json!({"level": "PANIC", "target": location}))
 }
 
-fn is_made_of(text: &str, signs: &str) -> bool {
-    text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
+fn is_made_of(text: &str, symbols: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphanumeric() || symbols.contains(c))
 }
 
 #[cfg(test)]
@@ -54,13 +54,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_keeps_its_place_and_loses_its_texts() {
+    fn log_line_keeps_location_and_drops_texts() {
         let line = r#"{"level": "WARN", "target": "iam::a", "line_number": 7, "message": "marked", "name": "marked"}"#;
-        assert_eq!(allowed(line), Some(json!({"level": "WARN", "target": "iam::a", "line_number": 7})));
-        let panic = allowed("thread 'marked' (7) panicked at crates/a/src/b.rs:1:2:");
+        assert_eq!(filter_line(line), Some(json!({"level": "WARN", "target": "iam::a", "line_number": 7})));
+        let panic = filter_line("thread 'marked' (7) panicked at crates/a/src/b.rs:1:2:");
         assert_eq!(panic, Some(json!({"level": "PANIC", "target": "crates/a/src/b.rs:1:2:"})));
         for foreign in ["marked", "41790000000", r#"{"phone": 41790000000}"#, "thread 'a' panicked at marked"] {
-            assert_eq!(allowed(foreign), None, "{foreign}");
+            assert_eq!(filter_line(foreign), None, "{foreign}");
         }
     }
 }

@@ -14,12 +14,12 @@ pub(super) fn measure(data: &Path) -> Result<Value> {
     std::fs::read_dir(data).with_context(|| data.display().to_string())?;
     let groups = (0..GROUPS_MAX).map(|group| format!("spaces/data-{group}"));
     let parts = PARTS.into_iter().map(str::to_owned).chain(groups).filter(|part| data.join(part).is_dir());
-    let mut sizes: Map<String, Value> = parts.map(|part| (part.clone(), total(&data.join(part)))).collect();
-    sizes.insert("total".into(), total(data));
+    let mut sizes: Map<String, Value> = parts.map(|part| (part.clone(), folder_size(&data.join(part)))).collect();
+    sizes.insert("total".into(), folder_size(data));
     Ok(Value::Object(sizes))
 }
 
-fn total(folder: &Path) -> Value {
+fn folder_size(folder: &Path) -> Value {
     let mut files = 0_u64;
     let mut bytes = 0_u64;
     let mut folders = vec![folder.to_owned()];
@@ -27,8 +27,8 @@ fn total(folder: &Path) -> Value {
         // A running node removes files and folders meanwhile.
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             match entry.metadata() {
-                Ok(found) if found.is_dir() => folders.push(entry.path()),
-                Ok(found) => (files, bytes) = (files + 1, bytes + found.len()),
+                Ok(metadata) if metadata.is_dir() => folders.push(entry.path()),
+                Ok(metadata) => (files, bytes) = (files + 1, bytes + metadata.len()),
                 Err(_) => {}
             }
         }

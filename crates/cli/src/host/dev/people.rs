@@ -1,6 +1,6 @@
 //! The people of `holdfast dev`, and their first login.
 
-use crate::accounts::grants::grant;
+use crate::accounts::grants::parse_grant;
 use crate::connection::Client;
 use crate::host::init;
 use anyhow::Context as _;
@@ -13,26 +13,26 @@ use std::time::Duration;
 use store::types::NewTenant;
 
 pub(super) const OPERATOR: &str = "ada";
-pub(super) const USER: &str = "dev";
+pub(super) const DEVELOPER: &str = "dev";
 /// The analyst's login. The analyst sees the alerts and incidents of all tenants, and none of their records.
 pub(super) const ANALYST: &str = "ines";
 pub(super) const AGENT: &str = "amira";
 pub(super) const AUDITOR: &str = "aurel";
 /// The administrator of the second customer, who only writes its samples.
-pub(super) const NEIGHBOUR: &str = "birch-bea";
+pub(super) const SECOND_ADMIN: &str = "birch-bea";
 /// The initial password of new users. It is replaced before anybody else learns of the account.
-pub(super) const FIRST_PASSWORD: &str = "Quiet-Harbour-Lamp-71";
+pub(super) const INITIAL_PASSWORD: &str = "Quiet-Harbour-Lamp-71";
 
 /// Replaces a new user's initial password, with two one-time codes if it has a second factor. Returns the new password
 /// and a session.
-pub(super) async fn own_password(
+pub(super) async fn replace_initial_password(
     client: &Client,
     login: &str,
     codes: Option<[String; 2]>,
 ) -> anyhow::Result<(String, Client)> {
     let (first, totp) = codes.map(|[first, second]| (first, second)).unzip();
-    let session = client.login(login, FIRST_PASSWORD, first.as_deref()).await?;
-    change_password(&session, login, FIRST_PASSWORD, totp).await
+    let session = client.login(login, INITIAL_PASSWORD, first.as_deref()).await?;
+    change_password(&session, login, INITIAL_PASSWORD, totp).await
 }
 
 /// Replaces a password by a generated one, and returns that and a new session.
@@ -47,19 +47,19 @@ pub(super) async fn change_password(
     let prepare = |request: Request| request.json(&change).header("prefer", "return=representation");
     let changed: PasswordChangeResponse = session.send(Method::PUT, "/v1/me/password", prepare).await?.read()?;
     let new = changed.session.with_context(|| format!("{login} has no session after the change of the password"))?;
-    Ok((password, session.with(&new.token)))
+    Ok((password, session.with_token(&new.token)))
 }
 
 pub(super) fn new_user(login: &str, person: &str, tenant: Option<&str>, roles: &str) -> NewUser {
-    let grants = roles.split(' ').map(|role| grant(role.into(), &[])).collect();
+    let grants = roles.split(' ').map(|role| parse_grant(role.into(), &[])).collect();
     let login = login.into();
     let person = person.into();
     let tenant = tenant.map(Into::into);
-    NewUser { login, person, tenant, password: FIRST_PASSWORD.into(), grants, change: None }
+    NewUser { login, person, tenant, password: INITIAL_PASSWORD.into(), grants, change: None }
 }
 
 /// Creates a tenant with one person who has all roles. Returns her password, her TOTP secret and her session.
-pub(super) async fn found(
+pub(super) async fn create_tenant_with_admin(
     operator: &Client,
     tenant: &str,
     login: &str,
@@ -73,22 +73,22 @@ pub(super) async fn found(
     let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next());
     let totp = totp.context("the TOTP URI has no secret")?;
     // The code of the next time step is left for the console.
-    let [first, second, _] = codes(totp).await?;
-    let (password, session) = own_password(operator, login, Some([first, second])).await?;
+    let [first, second, _] = totp_codes(totp).await?;
+    let (password, session) = replace_initial_password(operator, login, Some([first, second])).await?;
     Ok((password, totp.to_owned(), session))
 }
 
 /// Returns the TOTP codes of the previous, current and next time step. The server accepts each once, in this order.
 /// Just before the end of a step it waits for the next one, because the first code would expire before it is used.
-pub(super) async fn codes(secret: &str) -> anyhow::Result<[String; 3]> {
+pub(super) async fn totp_codes(secret: &str) -> anyhow::Result<[String; 3]> {
     const MARGIN_MS: u64 = 3_000;
     let secret = TotpSecret::from_base32(secret).context("not a base32 secret")?;
     let step_ms = STEP_SECONDS * 1_000;
     let clock = SystemClock::new();
-    let left_ms = step_ms - clock.wall_ms() % step_ms;
-    if left_ms < MARGIN_MS {
-        tokio::time::sleep(Duration::from_millis(left_ms)).await;
+    let remaining_ms = step_ms - clock.wall_ms() % step_ms;
+    if remaining_ms < MARGIN_MS {
+        tokio::time::sleep(Duration::from_millis(remaining_ms)).await;
     }
     let now_ms = clock.wall_ms();
-    Ok([now_ms - step_ms, now_ms, now_ms + step_ms].map(|at| secret.code(at)))
+    Ok([now_ms - step_ms, now_ms, now_ms + step_ms].map(|time_ms| secret.code(time_ms)))
 }

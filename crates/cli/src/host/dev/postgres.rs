@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 /// Opens the port after that of S3, or else any free one, unless the configuration names one. Returns its address.
-pub(super) fn listen(config: &mut Config, metrics_port: u16) -> Result<SocketAddr> {
+pub(super) fn configure_listener(config: &mut Config, metrics_port: u16) -> Result<SocketAddr> {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let listen = match config.postgres {
         Some(postgres) => postgres.listen,

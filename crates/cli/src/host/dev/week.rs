@@ -17,36 +17,37 @@ const HOUR_S: u64 = 3_600;
 /// A week, less the time by which detection could take its first events for too old.
 const SPAN_S: u64 = 167 * HOUR_S;
 /// The states of the latest calls, which have not ended.
-const LIVE: [&str; 3] = ["ringing", "answered", "answered"];
-const REQUESTS_AT_ONCE: usize = 4;
-const EVENTS_AT_ONCE: usize = 1_000;
+const LIVE_CALL_STATES: [&str; 3] = ["ringing", "answered", "answered"];
+const CONCURRENCY: usize = 4;
+const BATCH_EVENTS: usize = 1_000;
 
-pub(super) struct Week {
-    life: Vec<CompanyEvent>,
+pub(super) struct SampleWeek {
+    events: Vec<CompanyEvent>,
     now_s: u64,
 }
 
-impl Week {
-    pub fn until(now_ms: u64) -> Self {
+impl SampleWeek {
+    pub fn ending_at(now_ms: u64) -> Self {
         let now_s = now_ms / 1_000;
         let planted = [
             scenarios::erasure(now_s - 26 * HOUR_S),
             scenarios::toll_fraud(now_s - HOUR_S / 2, 0),
             scenarios::break_in(now_s - 60),
         ];
-        let mut life = [COMPANY.activity(now_s - SPAN_S..now_s), planted.concat()].concat();
-        life.sort_by_key(|one| one.at_s);
-        Self { life, now_s }
+        let mut events = [COMPANY.activity(now_s - SPAN_S..now_s), planted.concat()].concat();
+        events.sort_by_key(|event| event.at_s);
+        Self { events, now_s }
     }
 
-    fn of(&self, tenant: &'static str) -> impl Iterator<Item = &CompanyEvent> {
-        self.life.iter().filter(move |one| one.tenant == tenant)
+    fn tenant_events(&self, tenant: &'static str) -> impl Iterator<Item = &CompanyEvent> {
+        self.events.iter().filter(move |event| event.tenant == tenant)
     }
 
     /// Returns a customer's calls with their keys, oldest first.
     fn calls(&self, tenant: &'static str) -> Vec<(String, &PhoneCall)> {
-        let calls =
-            self.of(tenant).filter_map(|one| if let CompanyAction::Call(call) = &one.act { Some(call) } else { None });
+        let calls = self
+            .tenant_events(tenant)
+            .filter_map(|event| if let CompanyAction::Call(call) = &event.act { Some(call) } else { None });
         (1..).zip(calls).map(|(number, call)| (format!("call-{number:04}"), call)).collect()
     }
 
@@ -62,21 +63,22 @@ impl Week {
         let put = |table, key: &str, fields| json!({"op": "put", "table": table, "key": key, "fields": fields});
         let calls = self.calls(tenant);
         let callers = BTreeMap::from_iter(calls.iter().map(|(_, call)| (&call.caller.key, &call.caller)));
-        let callers =
-            callers.iter().map(|(key, one)| put("callers", key, json!({"name": one.name, "phones": one.phones})));
+        let callers = callers
+            .iter()
+            .map(|(key, caller)| put("callers", key, json!({"name": caller.name, "phones": caller.phones})));
         // The calls refer to them.
         transact(admin, tenant, &Vec::from_iter(callers)).await?;
         let mut operations = Vec::new();
         for (age, (key, call)) in (0..).zip(calls.iter().rev()) {
             let mut fields = json!({"at": call.start_s * 1_000, "caller": call.caller.name, "phones": call.caller.phones,
                 "subject": call.caller.key, "queue": call.queue, "agent": call.agent, "state": "missed"});
-            if let Some(state) = LIVE.get(age as usize) {
+            if let Some(state) = LIVE_CALL_STATES.get(age as usize) {
                 let agent = (age > 0).then(|| COMPANY.staff(self.now_s).swap_remove(age as usize).name);
                 let at_ms = (self.now_s - 20 * (age + 1)) * 1_000;
                 [fields["state"], fields["at"], fields["agent"]] = [json!(state), json!(at_ms), json!(agent)];
             } else if call.agent.is_some() {
                 [fields["state"], fields["seconds"], fields["recording"]] =
-                    [json!("ended"), json!(call.seconds), json!(recording(key))];
+                    [json!("ended"), json!(call.seconds), json!(recording_name(key))];
             }
             operations.push(put(TABLE, key, fields));
         }
@@ -85,9 +87,10 @@ impl Week {
 
     /// Uploads a customer's recordings, the latest first.
     pub async fn upload_recordings(&self, agent: &Client, tenant: &'static str) -> Result<()> {
-        let ended = self.calls(tenant).into_iter().rev().skip(LIVE.len()).filter(|(_, call)| call.agent.is_some());
+        let ended =
+            self.calls(tenant).into_iter().rev().skip(LIVE_CALL_STATES.len()).filter(|(_, call)| call.agent.is_some());
         let uploads = ended.map(|(key, call)| {
-            json!({"name": recording(&key), "content": model::Value::Bytes(call.queue.recording().into()).to_json(),
+            json!({"name": recording_name(&key), "content": model::Value::Bytes(call.queue.recording().into()).to_json(),
                 "content_type": "audio/wav", "metadata": {"subject": call.caller.key}})
         });
         post_all(agent, &format!("/v1/tenants/{tenant}/buckets/{BUCKET}/recordings"), uploads).await
@@ -96,34 +99,34 @@ impl Week {
     /// Sends the logs of a tenant's machines in their order, and the logins to the agents' desktop.
     pub async fn send_events(&self, analyst: &Client, tenant: &'static str) -> Result<()> {
         let mut events = Vec::new();
-        for CompanyEvent { at_s, act, .. } in self.of(tenant) {
+        for CompanyEvent { at_s, act, .. } in self.tenant_events(tenant) {
             match act {
                 CompanyAction::Log { line } => events.push(json!({"message": line})),
-                CompanyAction::Login { agent, typos } => events.extend((0..=*typos).rev().map(|left| {
-                    json!({"class_uid": 3002, "activity_id": 1, "status_id": if left > 0 { 2 } else { 1 },
-                        "time": (at_s - 5 * left) * 1_000, "user": {"name": agent}, "src_endpoint": {"ip": OFFICE},
+                CompanyAction::Login { agent, typos } => events.extend((0..=*typos).rev().map(|remaining| {
+                    json!({"class_uid": 3002, "activity_id": 1, "status_id": if remaining > 0 { 2 } else { 1 },
+                        "time": (at_s - 5 * remaining) * 1_000, "user": {"name": agent}, "src_endpoint": {"ip": OFFICE},
                         "service": {"name": "desktop"}})
                 })),
                 _ => {}
             }
         }
-        for some in events.chunks(EVENTS_AT_ONCE) {
-            analyst.post("/v1/events?source=samples", &some).await?;
+        for batch in events.chunks(BATCH_EVENTS) {
+            analyst.post("/v1/events?source=samples", &batch).await?;
         }
         Ok(())
     }
 }
 
-fn recording(key: &str) -> String {
+fn recording_name(key: &str) -> String {
     format!("calls/{key}.wav")
 }
 
 async fn transact(client: &Client, tenant: &str, operations: &[Value]) -> Result<()> {
-    let transactions = operations.chunks(TRANSACTION_OPERATIONS_MAX).map(|some| json!({"operations": some}));
+    let transactions = operations.chunks(TRANSACTION_OPERATIONS_MAX).map(|batch| json!({"operations": batch}));
     post_all(client, &format!("/v1/tenants/{tenant}/transactions"), transactions).await
 }
 
 async fn post_all(client: &Client, path: &str, bodies: impl Iterator<Item = Value>) -> Result<()> {
     let post = async |body: Value| client.post(path, &body).await.map(drop);
-    stream::iter(bodies).map(Ok).try_for_each_concurrent(REQUESTS_AT_ONCE, post).await
+    stream::iter(bodies).map(Ok).try_for_each_concurrent(CONCURRENCY, post).await
 }

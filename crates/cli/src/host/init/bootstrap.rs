@@ -26,7 +26,7 @@ pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyh
 }
 
 /// Creates the first online authority, and signs it while the key of the offline one is at hand.
-pub(super) fn online_authority(
+pub(super) fn create_online_authority(
     offline: &CertificateAuthority,
     now_ms: u64,
     entropy: &dyn Entropy,

@@ -7,11 +7,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 /// The number of ports of each node in the cluster's description: for other nodes, for clients, and for metrics.
-pub(super) const PORTS: u16 = 3;
+pub(super) const PORTS_PER_NODE: u16 = 3;
 /// The maximum size of the file in bytes. A thousand nodes take a tenth of it.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The default parent of the data folders.
-pub(super) const DATA: &str = "/var/lib/holdfast";
+pub(super) const DEFAULT_DATA_PARENT: &str = "/var/lib/holdfast";
 
 /// The addresses at which others reach a node.
 pub(super) struct Endpoints {
@@ -20,22 +20,22 @@ pub(super) struct Endpoints {
     pub metrics: Address,
 }
 
-pub(super) struct Member {
+pub(super) struct NodeSpec {
     pub name: String,
     pub zone: Option<String>,
     pub endpoints: Endpoints,
     /// The names and addresses in the API's certificate.
     pub names: Vec<Host>,
     /// The addresses to listen on for nodes, clients and metrics, if they differ from `endpoints`.
-    pub listen: [Option<SocketAddr>; PORTS as usize],
+    pub listen: [Option<SocketAddr>; PORTS_PER_NODE as usize],
     /// The port of the S3 endpoint, which is only in the node's own configuration.
     pub s3_port: u16,
     pub data: PathBuf,
 }
 
-impl Member {
+impl NodeSpec {
     /// Returns the address on which the S3 endpoint listens: the API's, with its own port.
-    pub fn s3(&self) -> SocketAddr {
+    pub fn s3_address(&self) -> SocketAddr {
         let api = self.listen[1].or_else(|| self.endpoints.api.socket_address());
         SocketAddr::new(api.map_or(Ipv6Addr::UNSPECIFIED.into(), |api| api.ip()), self.s3_port)
     }
@@ -43,20 +43,20 @@ impl Member {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document {
-    regions: Vec<Region>,
+struct MachinesFile {
+    regions: Vec<RegionEntry>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Region {
+struct RegionEntry {
     name: String,
-    nodes: Vec<Machine>,
+    nodes: Vec<MachineEntry>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Machine {
+struct MachineEntry {
     /// The address for the other nodes.
     address: Host,
     /// The node's name; by default the region's name and a number.
@@ -73,24 +73,24 @@ struct Machine {
 }
 
 /// Reads the file. Returns the regions in order, each with its nodes.
-pub(super) fn read(path: &Path, base_port: u16) -> anyhow::Result<Vec<(String, Vec<Member>)>> {
-    let wrong = |why: String| anyhow::anyhow!("{}: {why}", path.display());
-    parse(&read_text(path)?, base_port).map_err(wrong)
+pub(super) fn read(path: &Path, base_port: u16) -> anyhow::Result<Vec<(String, Vec<NodeSpec>)>> {
+    let with_path = |reason: String| anyhow::anyhow!("{}: {reason}", path.display());
+    parse(&read_text(path)?, base_port).map_err(with_path)
 }
 
 /// Reads a hand-written text file of limited size, in UTF-8 or UTF-16.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {
-    let wrong = |why: String| anyhow::anyhow!("{}: {why}", path.display());
-    let size_bytes = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
+    let with_path = |reason: String| anyhow::anyhow!("{}: {reason}", path.display());
+    let size_bytes = std::fs::metadata(path).map_err(|error| with_path(error.to_string()))?.len();
     if size_bytes > FILE_BYTES_MAX {
-        return Err(wrong(format!("{size_bytes} bytes; a description has at most {FILE_BYTES_MAX}")));
+        return Err(with_path(format!("{size_bytes} bytes; a description has at most {FILE_BYTES_MAX}")));
     }
-    let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    text(bytes).map_err(wrong)
+    let bytes = std::fs::read(path).map_err(|error| with_path(error.to_string()))?;
+    decode_text(bytes).map_err(with_path)
 }
 
 /// Decodes a text file as editors save it: UTF-8 with or without a byte order mark, or UTF-16 with one.
-fn text(bytes: Vec<u8>) -> Result<String, String> {
+fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
         String::from_utf16(&units).map_err(|_| "this is not text".to_owned())
@@ -103,16 +103,16 @@ fn text(bytes: Vec<u8>) -> Result<String, String> {
     }
 }
 
-fn parse(text: &str, base_port: u16) -> Result<Vec<(String, Vec<Member>)>, String> {
-    let document: Document = toml::from_str(text).map_err(|error| error.to_string())?;
+fn parse(text: &str, base_port: u16) -> Result<Vec<(String, Vec<NodeSpec>)>, String> {
+    let document: MachinesFile = toml::from_str(text).map_err(|error| error.to_string())?;
     let mut owners: BTreeMap<Address, String> = BTreeMap::new();
     let count: usize = document.regions.iter().map(|region| region.nodes.len()).sum();
-    let mut regions: Vec<(String, Vec<Member>)> = Vec::new();
+    let mut regions: Vec<(String, Vec<NodeSpec>)> = Vec::new();
     for region in document.regions {
         let mut members = Vec::new();
         for (number, machine) in (1..).zip(region.nodes) {
             let name = machine.name.clone().unwrap_or_else(|| format!("{}-{number}", region.name));
-            let member = member(name, machine, base_port, count > 1)?;
+            let member = node_spec(name, machine, base_port, count > 1)?;
             let endpoints = &member.endpoints;
             for address in [&endpoints.link, &endpoints.api, &endpoints.metrics] {
                 if let Some(other) = owners.insert(address.clone(), member.name.clone()) {
@@ -130,7 +130,7 @@ fn parse(text: &str, base_port: u16) -> Result<Vec<(String, Vec<Member>)>, Strin
 }
 
 /// Returns a node's fourth port, or the next free one: the nodes of one machine may be described three ports apart.
-fn take_s3_port(member: &Member, owners: &mut BTreeMap<Address, String>) -> Result<u16, String> {
+fn take_s3_port(member: &NodeSpec, owners: &mut BTreeMap<Address, String>) -> Result<u16, String> {
     let Endpoints { link, api, .. } = &member.endpoints;
     let addresses = |port: u16| [link, api].map(|address| Address { host: address.host.clone(), port });
     let is_free = |port: &u16| addresses(*port).iter().all(|address| !owners.contains_key(address));
@@ -139,14 +139,17 @@ fn take_s3_port(member: &Member, owners: &mut BTreeMap<Address, String>) -> Resu
     Ok(port)
 }
 
-fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Result<Member, String> {
+fn node_spec(name: String, machine: MachineEntry, base_port: u16, has_peers: bool) -> Result<NodeSpec, String> {
     // The name is also the name of a folder.
     if model::schema::check_name(&name).is_err() {
         return Err(format!("node name '{name}' must be lower-case letters, digits, '_' or '-'"));
     }
-    let first = machine.port.unwrap_or(base_port);
-    if first == 0 || first > u16::MAX - PORTS {
-        return Err(format!("{name}: port {first}: {} ports are needed from there on, and 0 is none", PORTS + 1));
+    let first_port = machine.port.unwrap_or(base_port);
+    if first_port == 0 || first_port > u16::MAX - PORTS_PER_NODE {
+        return Err(format!(
+            "{name}: port {first_port}: {} ports are needed from there on, and 0 is none",
+            PORTS_PER_NODE + 1
+        ));
     }
     for host in std::iter::once(&machine.address).chain(&machine.clients) {
         if matches!(host, Host::Ip(ip) if ip.is_unspecified()) {
@@ -162,12 +165,12 @@ fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Re
     if is_local && has_peers {
         return Err(format!("{name}: other machines cannot reach {}", machine.address));
     }
-    let at = |host: &Host, port: u16| Address { host: host.clone(), port };
+    let to_address = |host: &Host, port: u16| Address { host: host.clone(), port };
     let clients = if machine.clients.is_empty() { vec![machine.address.clone()] } else { machine.clients };
     let endpoints = Endpoints {
-        link: at(&machine.address, first),
-        api: at(&clients[0], first + 1),
-        metrics: at(&machine.address, first + 2),
+        link: to_address(&machine.address, first_port),
+        api: to_address(&clients[0], first_port + 1),
+        metrics: to_address(&machine.address, first_port + 2),
     };
     // If clients use another address than nodes do, the API listens on all addresses.
     let api = match (machine.listen, clients.as_slice()) {
@@ -179,26 +182,27 @@ fn member(name: String, machine: Machine, base_port: u16, has_peers: bool) -> Re
         (None, _) => Some(Ipv6Addr::UNSPECIFIED.into()),
     };
     let socket = |ip: Option<IpAddr>, port: u16| ip.map(|ip| SocketAddr::new(ip, port));
-    let listen = [socket(machine.listen, first), socket(api, first + 1), socket(machine.listen, first + 2)];
-    let data = machine.data.unwrap_or_else(|| Path::new(DATA).join(&name));
+    let listen =
+        [socket(machine.listen, first_port), socket(api, first_port + 1), socket(machine.listen, first_port + 2)];
+    let data = machine.data.unwrap_or_else(|| Path::new(DEFAULT_DATA_PARENT).join(&name));
     // Clients may also connect from the machine itself, or over the nodes' network.
     let mut names = clients;
     if !names.contains(&machine.address) {
         names.push(machine.address);
     }
-    Ok(Member { name, zone: machine.zone, endpoints, names, listen, s3_port: first + PORTS, data })
+    Ok(NodeSpec { name, zone: machine.zone, endpoints, names, listen, s3_port: first_port + PORTS_PER_NODE, data })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn refused(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         parse(text, 7400).map(|_| ()).unwrap_err()
     }
 
     #[test]
-    fn machines_are_read_with_the_addresses_that_others_see() {
+    fn machines_file_yields_public_addresses() {
         let text = "[[regions]]\r\nname = \"eu\"\r\nnodes = [{ address = \"10.1.0.11\", clients = [\"EU.example.com\", \"203.0.113.11\"] },\r\n\
                     { address = \"eu-b.internal\", name = \"b\", listen = \"0.0.0.0\", port = 9000 }]\r\n";
         let regions = parse(text, 7400).unwrap();
@@ -219,29 +223,29 @@ mod tests {
     }
 
     #[test]
-    fn the_port_of_s3_is_the_fourth_unless_another_node_has_it() {
+    fn s3_port_is_fourth_unless_taken() {
         let text = "[[regions]]\nname = 'eu'\nnodes = [{ address = '10.1.0.11' }, \
                     { address = '10.1.0.11', port = 7403 }, { address = 'eu-3.internal' }]";
         let regions = parse(text, 7400).unwrap();
-        let found: Vec<String> = regions[0].1.iter().map(|member| member.s3().to_string()).collect();
-        assert_eq!(found, ["10.1.0.11:7406", "10.1.0.11:7407", "[::]:7403"]);
+        let addresses: Vec<String> = regions[0].1.iter().map(|member| member.s3_address().to_string()).collect();
+        assert_eq!(addresses, ["10.1.0.11:7406", "10.1.0.11:7407", "[::]:7403"]);
     }
 
     #[test]
-    fn the_file_is_read_as_editors_save_it() {
+    fn utf8_and_utf16_files_decode() {
         let plain = "[[regions]]\nname = \"eu\"\nnodes = [{ address = \"10.1.0.11\" }]\n";
-        let wide: Vec<u8> = "\u{feff}".chars().chain(plain.chars()).flat_map(|c| (c as u16).to_le_bytes()).collect();
-        let marked = [b"\xef\xbb\xbf", plain.as_bytes()].concat();
-        for bytes in [plain.as_bytes().to_vec(), marked, wide] {
-            assert_eq!(text(bytes).unwrap(), plain);
+        let utf16: Vec<u8> = "\u{feff}".chars().chain(plain.chars()).flat_map(|c| (c as u16).to_le_bytes()).collect();
+        let with_bom = [b"\xef\xbb\xbf", plain.as_bytes()].concat();
+        for bytes in [plain.as_bytes().to_vec(), with_bom, utf16] {
+            assert_eq!(decode_text(bytes).unwrap(), plain);
         }
-        assert!(text(vec![0xff, 0xfe, 0x00, 0xd8]).is_err());
+        assert!(decode_text(vec![0xff, 0xfe, 0x00, 0xd8]).is_err());
     }
 
     #[test]
-    fn a_mistake_is_named() {
+    fn invalid_machines_report_reason() {
         let region = |nodes: &str| format!("[[regions]]\nname = \"eu\"\nnodes = [{nodes}]\n");
-        for (nodes, says) in [
+        for (nodes, expected) in [
             (
                 "{ address = \"10.1.0.11\" }, { address = \"10.1.0.11\" }",
                 "eu-1 and eu-2 have the same address, 10.1.0.11:7400",
@@ -253,8 +257,8 @@ mod tests {
             ("{ address = \"10.1.0.11\", ports = 1 }", "unknown field `ports`"),
             ("{ address = \"10.1.0.11\", port = 65534 }", "4 ports are needed"),
         ] {
-            assert!(refused(&region(nodes)).contains(says), "{nodes}: {}", refused(&region(nodes)));
+            assert!(parse_error(&region(nodes)).contains(expected), "{nodes}: {}", parse_error(&region(nodes)));
         }
-        assert!(refused("").contains("regions"), "{}", refused(""));
+        assert!(parse_error("").contains("regions"), "{}", parse_error(""));
     }
 }

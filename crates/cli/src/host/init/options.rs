@@ -30,7 +30,7 @@ Examples:
 /// The arguments of `holdfast init`.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Init {
+pub struct InitArgs {
     /// The folder to write to. It must be empty or not exist yet.
     pub(super) folder: PathBuf,
     /// The cluster's name, which is part of every certificate.
@@ -95,9 +95,9 @@ pub struct Init {
     pub(super) json: bool,
 }
 
-impl Init {
+impl InitArgs {
     /// Returns the arguments for a cluster of one node on this machine.
-    pub fn single(folder: &Path, base_port: u16) -> Self {
+    pub fn single_node(folder: &Path, base_port: u16) -> Self {
         Self {
             folder: folder.to_owned(),
             name: "dev".into(),

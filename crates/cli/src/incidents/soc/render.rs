@@ -1,9 +1,9 @@
 //! Draws the state. Pure: the output depends only on the state, the time and the size of the terminal.
 
-use super::list::{self, colour, due};
-use super::state::{Events, Open, State, Tab, Typing};
-use crate::incidents::view::{is_open, note};
-use crate::terminal::show::{self, plain, short, text, time};
+use super::list::{self, deadline_span, severity_style};
+use super::state::{InputKind, OpenIncident, SocState, SurroundingEvents, Tab};
+use crate::incidents::view::{format_note, is_open};
+use crate::terminal::show::{self, format_time, sanitise, short_id, to_text};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Stylize as _};
@@ -12,7 +12,7 @@ use ratatui::widgets::{Block, Paragraph, Wrap};
 use siem::types::{EntityGraph, IncidentStatus, IncidentSummary, IncidentView, Severity, Timeline, TimelineEntry};
 
 /// The help screen: each key with its explanation.
-const KEYS: [(&str, &str); 19] = [
+const HELP_KEYS: [(&str, &str); 19] = [
     ("↑ ↓ j k", "choose, or scroll"),
     ("Enter", "open the incident"),
     ("Esc", "back; in the list, drop the filter"),
@@ -34,38 +34,39 @@ const KEYS: [(&str, &str); 19] = [
     ("q", "quit"),
 ];
 /// The width of the longest risk bar, in cells.
-const BAR_MAX: u64 = 20;
+const BAR_WIDTH_MAX: u64 = 20;
 
 /// Draws the whole screen.
-pub fn draw(frame: &mut Frame<'_>, state: &State, now_ms: u64) {
+pub fn draw(frame: &mut Frame<'_>, state: &SocState, now_ms: u64) {
     let [head, body, foot] =
         Layout::vertical([Constraint::Length(1), Constraint::Min(3), Constraint::Length(1)]).areas(frame.area());
     frame.render_widget(header(state, now_ms), head);
     match &state.open {
         _ if state.shows_help => frame.render_widget(help(), body),
-        Some(open) => detail(frame, body, state, open, now_ms),
+        Some(open) => draw_detail(frame, body, state, open, now_ms),
         None => list::draw(frame, body, state, now_ms),
     }
     frame.render_widget(footer(state), foot);
 }
 
-fn header(state: &State, now_ms: u64) -> Paragraph<'_> {
-    let count = |is: &dyn Fn(&IncidentSummary) -> bool| {
-        state.list.iter().filter(|one| is(one)).map(|one| 1 + one.alike.len()).sum::<usize>()
+fn header(state: &SocState, now_ms: u64) -> Paragraph<'_> {
+    let count = |predicate: &dyn Fn(&IncidentSummary) -> bool| {
+        state.list.iter().filter(|incident| predicate(incident)).map(|incident| 1 + incident.alike.len()).sum::<usize>()
     };
-    let incidents = state.total + state.list.iter().map(|one| one.alike.len() as u64).sum::<u64>();
-    let critical = count(&|one| one.severity == Severity::Critical);
-    let overdue = count(&|one| one.due_ms.is_some_and(|due_ms| due_ms < now_ms));
-    let unseen = count(&|one| one.acknowledged_by.is_none() && one.status == IncidentStatus::New);
-    let warn = |count: usize, what: &str| {
-        let span = Span::raw(format!("  {count} {what}"));
+    let incidents = state.total + state.list.iter().map(|incident| incident.alike.len() as u64).sum::<u64>();
+    let critical = count(&|incident| incident.severity == Severity::Critical);
+    let overdue = count(&|incident| incident.due_ms.is_some_and(|due_ms| due_ms < now_ms));
+    let unacknowledged =
+        count(&|incident| incident.acknowledged_by.is_none() && incident.status == IncidentStatus::New);
+    let warn = |count: usize, label: &str| {
+        let span = Span::raw(format!("  {count} {label}"));
         if count > 0 { span.fg(Color::LightRed).bold() } else { span }
     };
     Paragraph::new(Line::from(vec![
         Span::raw("holdfast soc").bold(),
-        Span::raw(format!("  {incidents} incidents: {}", plain(&state.terms()))),
+        Span::raw(format!("  {incidents} incidents: {}", sanitise(&state.describe_filters()))),
         warn(critical, "critical"),
-        warn(unseen, "unacknowledged"),
+        warn(unacknowledged, "unacknowledged"),
         warn(overdue, "overdue"),
         match &state.error {
             Some(_) if state.updated_ms > 0 => {
@@ -77,62 +78,76 @@ fn header(state: &State, now_ms: u64) -> Paragraph<'_> {
     ]))
 }
 
-fn footer(state: &State) -> Paragraph<'_> {
-    match &state.typing {
+fn footer(state: &SocState) -> Paragraph<'_> {
+    match &state.input {
         Some((typing, typed)) => {
             let label = match typing {
-                Typing::Filter => "filter",
-                Typing::Assignee => "assign to",
-                Typing::Comment => "comment",
-                Typing::Merge => "merge into it",
-                Typing::Mute => "mute: duration and reason",
-                Typing::Cause => "close: root cause",
-                Typing::Actions { .. } => "close: actions taken",
+                InputKind::Filter => "filter",
+                InputKind::Assignee => "assign to",
+                InputKind::Comment => "comment",
+                InputKind::Merge => "merge into it",
+                InputKind::Mute => "mute: duration and reason",
+                InputKind::Cause => "close: root cause",
+                InputKind::Actions { .. } => "close: actions taken",
             };
-            Paragraph::new(Line::from(vec![Span::raw(format!("{label}> ")).bold(), plain(typed).into(), "▏".into()]))
+            Paragraph::new(Line::from(vec![Span::raw(format!("{label}> ")).bold(), sanitise(typed).into(), "▏".into()]))
         }
         None => match &state.error {
-            Some(error) => Paragraph::new(plain(error)).fg(Color::LightRed),
-            None => Paragraph::new(plain(&state.message)).dim(),
+            Some(error) => Paragraph::new(sanitise(error)).fg(Color::LightRed),
+            None => Paragraph::new(sanitise(&state.message)).dim(),
         },
     }
 }
 
 fn help() -> Paragraph<'static> {
-    let line = |(key, what): (&'static str, &'static str)| {
-        Line::from(vec![Span::raw(format!("{key:>9}  ")).bold(), Span::raw(what)])
+    let line = |(key, label): (&'static str, &'static str)| {
+        Line::from(vec![Span::raw(format!("{key:>9}  ")).bold(), Span::raw(label)])
     };
-    Paragraph::new(KEYS.map(line).to_vec()).block(Block::bordered().title(" keys "))
+    Paragraph::new(HELP_KEYS.map(line).to_vec()).block(Block::bordered().title(" keys "))
 }
 
-fn detail(frame: &mut Frame<'_>, area: Rect, state: &State, open: &Open, now_ms: u64) {
+fn draw_detail(frame: &mut Frame<'_>, area: Rect, state: &SocState, open: &OpenIncident, now_ms: u64) {
     let Some(incident) = &open.incident else {
         frame.render_widget(Paragraph::new("loading …").block(Block::bordered()), area);
         return;
     };
     let [top, rest] = Layout::vertical([Constraint::Length(5), Constraint::Min(3)]).areas(area);
-    let one = &incident.summary;
-    let values = show::cells![one.status, one.severity, one.priority, one.risk, one.assignee, one.tenant];
-    let named = ["status", "severity", "priority", "risk", "assignee", "tenant"].into_iter().zip(values);
-    let words = named
-        .flat_map(|(name, value)| [format!("{name} ").dim(), Span::styled(plain(&value), colour(&value)), "  ".into()]);
-    let mut times = vec![Span::raw(format!("opened {}  last event {}  ", time(one.opened_ms), time(one.last_ms)))];
-    if one.due_ms.is_some() {
-        times.extend([Span::raw("deadline "), due(one.due_ms, now_ms), Span::raw("  ")]);
+    let summary = &incident.summary;
+    let values = show::cells![
+        summary.status,
+        summary.severity,
+        summary.priority,
+        summary.risk,
+        summary.assignee,
+        summary.tenant
+    ];
+    let labelled = ["status", "severity", "priority", "risk", "assignee", "tenant"].into_iter().zip(values);
+    let words = labelled.flat_map(|(name, value)| {
+        [format!("{name} ").dim(), Span::styled(sanitise(&value), severity_style(&value)), "  ".into()]
+    });
+    let mut times = vec![Span::raw(format!(
+        "opened {}  last event {}  ",
+        format_time(summary.opened_ms),
+        format_time(summary.last_ms)
+    ))];
+    if summary.due_ms.is_some() {
+        times.extend([Span::raw("deadline "), deadline_span(summary.due_ms, now_ms), Span::raw("  ")]);
     }
-    times.extend(one.quiet_until_ms.map(|until_ms| format!("muted until {}", time(until_ms)).fg(Color::Yellow)));
-    let acknowledged = match &one.acknowledged_by {
-        Some(login) => Line::from(format!("acknowledged by {}", plain(login))),
+    times.extend(
+        summary.quiet_until_ms.map(|until_ms| format!("muted until {}", format_time(until_ms)).fg(Color::Yellow)),
+    );
+    let acknowledged = match &summary.acknowledged_by {
+        Some(login) => Line::from(format!("acknowledged by {}", sanitise(login))),
         None => Line::from("not acknowledged").fg(Color::LightRed),
     };
-    let title = format!(" {} {} ", short(&one.id), plain(&one.title));
+    let title = format!(" {} {} ", short_id(&summary.id), sanitise(&summary.title));
     let lines = vec![words.collect(), Line::from(times), acknowledged];
     frame.render_widget(Paragraph::new(lines).block(Block::bordered().title(title)), top);
     let (name, lines) = match state.tab {
-        Tab::Timeline => (" timeline │ entities │ facts │ events ", open.timeline.as_ref().map(timeline)),
-        Tab::Entities => (" entities │ facts │ events │ timeline ", Some(entities(&incident.graph))),
-        Tab::Facts => (" facts │ events │ timeline │ entities ", Some(facts(incident, now_ms))),
-        Tab::Events => (" events │ timeline │ entities │ facts ", open.events.as_ref().map(events)),
+        Tab::Timeline => (" timeline │ entities │ facts │ events ", open.timeline.as_ref().map(timeline_lines)),
+        Tab::Entities => (" entities │ facts │ events │ timeline ", Some(entity_lines(&incident.graph))),
+        Tab::Facts => (" facts │ events │ timeline │ entities ", Some(fact_lines(incident, now_ms))),
+        Tab::Events => (" events │ timeline │ entities │ facts ", open.events.as_ref().map(event_lines)),
     };
     let body = Paragraph::new(lines.unwrap_or_else(|| vec!["loading …".into()]));
     frame.render_widget(
@@ -141,78 +156,87 @@ fn detail(frame: &mut Frame<'_>, area: Rect, state: &State, open: &Open, now_ms:
     );
 }
 
-fn timeline(timeline: &Timeline) -> Vec<Line<'static>> {
-    let line = |moment: &TimelineEntry| {
-        let (time_ms, kind, description) = match moment {
+fn timeline_lines(timeline: &Timeline) -> Vec<Line<'static>> {
+    let line = |item: &TimelineEntry| {
+        let (time_ms, kind, description) = match item {
             TimelineEntry::Event { time_ms, text, entities, .. } => {
-                (time_ms, "event  ".dim(), show::event(text, entities))
+                (time_ms, "event  ".dim(), show::format_event(text, entities))
             }
-            TimelineEntry::Alert { time_ms, title, severity, .. } => {
-                (time_ms, Span::styled("alert  ", colour(&text(severity))), format!("{title} [{}]", text(severity)))
+            TimelineEntry::Alert { time_ms, title, severity, .. } => (
+                time_ms,
+                Span::styled("alert  ", severity_style(&to_text(severity))),
+                format!("{title} [{}]", to_text(severity)),
+            ),
+            TimelineEntry::Act { time_ms, note: entry, .. } => {
+                (time_ms, "action ".fg(Color::Green), format_note(entry))
             }
-            TimelineEntry::Act { time_ms, note: one, .. } => (time_ms, "action ".fg(Color::Green), note(one)),
         };
-        Line::from(vec![format!("{}  ", time(*time_ms)).dim(), kind, plain(&description).into()])
+        Line::from(vec![format!("{}  ", format_time(*time_ms)).dim(), kind, sanitise(&description).into()])
     };
     let more = (timeline.left_out > 0).then(|| format!("and {} more events", timeline.left_out).into());
     timeline.moments.iter().map(line).chain(more).collect()
 }
 
 /// Formats all events around the incident that concern its entities, whether a rule matched them or not.
-fn events(found: &Events) -> Vec<Line<'static>> {
+fn event_lines(events: &SurroundingEvents) -> Vec<Line<'static>> {
     let mut lines = Vec::new();
-    for row in &found.rows {
-        let parts = ["operation", "user_name", "src_address", "host"].map(|column| text(&row[column]));
+    for row in &events.rows {
+        let parts = ["operation", "user_name", "src_address", "host"].map(|column| to_text(&row[column]));
         let parts: Vec<String> =
-            parts.into_iter().chain([show::message(row)]).filter(|part| !part.is_empty()).collect();
-        lines
-            .push(Line::from(vec![format!("{}  ", plain(&text(&row["time"]))).dim(), plain(&parts.join("  ")).into()]));
+            parts.into_iter().chain([show::event_message(row)]).filter(|part| !part.is_empty()).collect();
+        lines.push(Line::from(vec![
+            format!("{}  ", sanitise(&to_text(&row["time"]))).dim(),
+            sanitise(&parts.join("  ")).into(),
+        ]));
     }
     if lines.is_empty() {
         lines.push(Line::from("nothing was found"));
     }
-    lines.extend(found.notes.iter().map(|note| Line::from(plain(note)).dim()));
+    lines.extend(events.notes.iter().map(|note| Line::from(sanitise(note)).dim()));
     lines
 }
 
 /// Formats each entity with its risk, and below it the entities that share alerts with it.
-fn entities(graph: &EntityGraph) -> Vec<Line<'static>> {
-    let most = graph.entities.iter().map(|one| one.risk).max().unwrap_or(0).max(1);
+fn entity_lines(graph: &EntityGraph) -> Vec<Line<'static>> {
+    let risk_max = graph.entities.iter().map(|entity| entity.risk).max().unwrap_or(0).max(1);
     let mut lines = Vec::new();
-    for one in &graph.entities {
-        let name = format!("{}:{}", one.kind, one.name);
-        let bar = "█".repeat(usize::try_from(one.risk * BAR_MAX / most).unwrap_or_default());
-        let counts = format!("  {} events  {} alerts  risk {} ", one.events, one.alerts, one.risk);
-        lines.push(Line::from(vec![plain(&name).bold(), counts.into(), bar.fg(Color::Yellow)]));
+    for entity in &graph.entities {
+        let name = format!("{}:{}", entity.kind, entity.name);
+        let bar = "█".repeat(usize::try_from(entity.risk * BAR_WIDTH_MAX / risk_max).unwrap_or_default());
+        let counts = format!("  {} events  {} alerts  risk {} ", entity.events, entity.alerts, entity.risk);
+        lines.push(Line::from(vec![sanitise(&name).bold(), counts.into(), bar.fg(Color::Yellow)]));
         for edge in graph.edges.iter().filter(|edge| edge.one == name || edge.other == name) {
             let other = if edge.one == name { &edge.other } else { &edge.one };
-            lines.push(Line::from(format!("  ├─ {} ×{}", plain(other), edge.alerts)).dim());
+            lines.push(Line::from(format!("  ├─ {} ×{}", sanitise(other), edge.alerts)).dim());
         }
     }
     lines
 }
 
-fn facts(incident: &IncidentView, now_ms: u64) -> Vec<Line<'static>> {
+fn fact_lines(incident: &IncidentView, now_ms: u64) -> Vec<Line<'static>> {
     let attack = &incident.attack;
     let risk = &incident.risk_parts;
     let title = |name: &'static str| Line::from(name).bold();
-    let item = |text: &str| Line::from(format!("  {}", plain(text)));
+    let item = |text: &str| Line::from(format!("  {}", sanitise(text)));
     let tactics = format!("version {}  {}", attack.version, attack.tactics.join(", "));
     let mut lines = vec![title("ATT&CK"), item(&tactics), item(&attack.techniques.join(", ")), title("Risk")];
     // The API gives thousandths of a point.
     lines.extend(risk.rules.iter().map(|(rule, points)| item(&format!("{:>7.1}  {rule}", *points as f64 / 1_000.0))));
     lines.push(item(&format!("level {}, assets {}, {}", risk.level, risk.criticality, risk.tactics.join(", "))));
     lines.extend(incident.clocks.first().map(|_| title("Deadlines")));
-    for one in &incident.clocks {
-        let left = if is_open(one) { due(Some(one.due_ms), now_ms) } else { plain(&text(&one.reference)).into() };
-        lines.push(item(&format!("{} for {}: {}  ", text(&one.clock), one.subject, one.state)) + left);
+    for entry in &incident.clocks {
+        let remaining = if is_open(entry) {
+            deadline_span(Some(entry.due_ms), now_ms)
+        } else {
+            sanitise(&to_text(&entry.reference)).into()
+        };
+        lines.push(item(&format!("{} for {}: {}  ", to_text(&entry.clock), entry.subject, entry.state)) + remaining);
     }
     lines.push(title("Alerts"));
     lines.extend(
-        incident
-            .alerts
-            .iter()
-            .map(|one| item(&format!("{}  {} [{}]", time(one.time_ms), one.title, text(&one.severity)))),
+        incident.alerts.iter().map(|entry| {
+            item(&format!("{}  {} [{}]", format_time(entry.time_ms), entry.title, to_text(&entry.severity)))
+        }),
     );
     if let Some(post_mortem) = &incident.post_mortem {
         lines.push(title("Post-mortem"));
@@ -224,22 +248,22 @@ fn facts(incident: &IncidentView, now_ms: u64) -> Vec<Line<'static>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::of;
+    use crate::sample::from_partial;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
     use serde_json::json;
 
     const NOW_MS: u64 = 1_795_467_600_000;
 
-    fn drawn(state: &State, width: u16, height: u16) -> String {
+    fn render(state: &SocState, width: u16, height: u16) -> String {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
         terminal.draw(|frame| draw(frame, state, NOW_MS)).unwrap();
         terminal.backend().to_string()
     }
 
-    fn state() -> State {
-        let mut state = State::new("ann".into());
-        let one = |id: &str, severity: &str, title: &str| {
+    fn sample_state() -> SocState {
+        let mut state = SocState::new("ann".into());
+        let incident = |id: &str, severity: &str, title: &str| {
             json!({
                 "id": id, "severity": severity, "priority": "high", "risk": 120, "status": "new", "tenant": "acme",
                 "title": title, "alert_count": 3, "last_ms": NOW_MS - 65_000, "assignee": null,
@@ -251,14 +275,15 @@ mod tests {
                 "due_ms": NOW_MS + 3_600_000, "acknowledged_by": null, "quiet_until_ms": null,
             })
         };
-        let list = [one("aaaaaaaa11", "critical", "Door\u{1b}[2J forced"), one("bbbbbbbb22", "low", "Log wiped")];
-        state.set_list(of(json!({"total": 2, "incidents": list})));
+        let list =
+            [incident("aaaaaaaa11", "critical", "Door\u{1b}[2J forced"), incident("bbbbbbbb22", "low", "Log wiped")];
+        state.set_list(from_partial(json!({"total": 2, "incidents": list})));
         state
     }
 
     #[test]
-    fn the_list_shows_severities_entities_and_deadlines() {
-        let screen = drawn(&state(), 160, 8);
+    fn list_shows_severities_entities_and_deadlines() {
+        let screen = render(&sample_state(), 160, 8);
         let expected = [
             "4 incidents: open, by priority",
             "3 critical",
@@ -270,24 +295,24 @@ mod tests {
             "root +1",
             "203.0.113.9",
         ];
-        for expect in expected {
-            assert!(screen.contains(expect), "{expect}\n{screen}");
+        for part in expected {
+            assert!(screen.contains(part), "{part}\n{screen}");
         }
         assert!(screen.contains("Door [2J forced"), "control characters must be removed\n{screen}");
     }
 
     #[test]
-    fn a_narrow_terminal_says_less_but_all_of_it() {
-        let screen = drawn(&state(), 80, 8);
-        for expect in ["severity", "critical", "title", "Door [2J forced", "user", "root +1", "203.0.113.9"] {
-            assert!(screen.contains(expect), "{expect}\n{screen}");
+    fn narrow_terminal_drops_least_useful_columns() {
+        let screen = render(&sample_state(), 80, 8);
+        for part in ["severity", "critical", "title", "Door [2J forced", "user", "root +1", "203.0.113.9"] {
+            assert!(screen.contains(part), "{part}\n{screen}");
         }
         assert!(!screen.contains("tenant") && !screen.contains("assignee"), "empty columns must be hidden\n{screen}");
     }
 
     #[test]
-    fn one_incident_shows_its_timeline_its_entities_and_its_facts() {
-        let mut state = state();
+    fn detail_tabs_show_their_content() {
+        let mut state = sample_state();
         let incident = json!({
             "id": "aaaaaaaa11", "title": "Door forced", "status": "new", "severity": "critical", "risk": 120,
             "graph": {
@@ -305,42 +330,42 @@ mod tests {
             {"kind": "alert", "time_ms": NOW_MS, "title": "Door forced", "severity": "high"},
             {"kind": "act", "time_ms": NOW_MS, "note": {"actor": "ann", "act": "commented", "text": "seen"}},
         ]});
-        let events = Events {
+        let events = SurroundingEvents {
             rows: vec![json!({"time": "2026", "user_name": "ann", "message": "curl\u{1b}"})],
             notes: vec!["left out".into()],
         };
-        state.open = Some(Open {
+        state.open = Some(OpenIncident {
             id: "aaaaaaaa11".into(),
-            incident: Some(of(incident)),
-            timeline: Some(of(timeline)),
+            incident: Some(from_partial(incident)),
+            timeline: Some(from_partial(timeline)),
             events: Some(events),
         });
-        let parts = [
+        let tabs = [
             (Tab::Timeline, ["crowbar", "Door forced [high]", "ann commented seen", "and 2 more events"]),
             (Tab::Entities, ["user:ann", "risk 90 ████", "├─ address:10.0.0.1 ×1", "├─ user:ann ×1"]),
             (Tab::Facts, ["T1110", "30.0  r1", "CNIL: overdue", "OVERDUE 5s"]),
             (Tab::Events, ["2026", "ann  curl", "left out", "events │"]),
         ];
-        for (part, expected) in parts {
-            state.tab = part;
-            let screen = drawn(&state, 120, 24);
-            for expect in expected {
-                assert!(screen.contains(expect), "{expect}\n{screen}");
+        for (tab, expected) in tabs {
+            state.tab = tab;
+            let screen = render(&state, 120, 24);
+            for part in expected {
+                assert!(screen.contains(part), "{part}\n{screen}");
             }
         }
     }
 
     #[test]
     fn any_size_is_drawn_without_panic() {
-        let mut state = state();
-        for open in [None, Some(Open::default())] {
+        let mut state = sample_state();
+        for open in [None, Some(OpenIncident::default())] {
             state.open = open;
             for (width, height) in [(1, 1), (3, 5), (40, 4), (300, 80)] {
-                drawn(&state, width, height);
+                render(&state, width, height);
             }
         }
         state.open = None;
         state.shows_help = true;
-        assert!(drawn(&state, 80, 20).contains("acknowledge"));
+        assert!(render(&state, 80, 20).contains("acknowledge"));
     }
 }

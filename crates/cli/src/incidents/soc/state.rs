@@ -3,8 +3,8 @@
 //! [`SocState::handle_key`] gives a key to the first active mode: text `input`, a y/n prompt (`unconfirmed`), the help
 //! screen, or else the list or the `open` incident. The caller executes the returned [`KeyEffect`].
 
-use crate::connection::query;
-use crate::terminal::show::{now_ms, parse_span, short, text};
+use crate::connection::with_query;
+use crate::terminal::show::{now_ms, parse_span, short_id, to_text};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::{Value, json};
 use siem::types::{
@@ -13,17 +13,17 @@ use siem::types::{
 };
 
 /// The maximum number of rows in the list.
-pub const SHOWN_MAX: usize = 200;
+pub const ROWS_MAX: usize = 200;
 /// The filters by status that the key `o` steps through.
 const STATUSES: [&str; 4] = ["open", "new", "in_progress,on_hold", "resolved,closed"];
 /// The orders that the key `t` steps through.
 const SORTS: [&str; 6] = ["priority", "severity", "risk", "newest", "updated", "due"];
 /// The maximum length of typed text, in characters.
-const TYPED_MAX: usize = 2_000;
+const INPUT_CHARACTERS_MAX: usize = 2_000;
 
 /// The kind of text that is being typed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Typing {
+pub enum InputKind {
     /// The filter of the list.
     Filter,
     /// The login of the new assignee.
@@ -57,29 +57,29 @@ pub enum Tab {
 
 /// The incident that is open in the detail view, with the data that was last fetched.
 #[derive(Default)]
-pub struct Open {
+pub struct OpenIncident {
     pub id: String,
     /// The incident as the API returns it; `None` until it is fetched.
     pub incident: Option<IncidentView>,
     /// The timeline; `None` until it is fetched.
     pub timeline: Option<Timeline>,
     /// The events around the incident; `None` until they are fetched.
-    pub events: Option<Events>,
+    pub events: Option<SurroundingEvents>,
 }
 
 /// The rows of a search, and its notes about events that were left out.
-pub struct Events {
+pub struct SurroundingEvents {
     pub rows: Vec<Value>,
     pub notes: Vec<String>,
 }
 
 /// Returns the ids of a row. The list combines similar (`alike`) incidents into one row.
-fn ids(row: &IncidentSummary) -> impl Iterator<Item = &String> {
+fn row_ids(row: &IncidentSummary) -> impl Iterator<Item = &String> {
     std::iter::once(&row.id).chain(&row.alike)
 }
 
 #[derive(Default)]
-pub struct State {
+pub struct SocState {
     /// The login of the user, to assign incidents to.
     pub login: String,
     /// The incidents as the API lists them.
@@ -91,23 +91,23 @@ pub struct State {
     /// Whether a response has arrived for the current filter and order. Only the first one selects an incident.
     is_loaded: bool,
     /// The incident that the typed text is for, in the state that it had when typing started.
-    subject: Option<Subject>,
+    target: Option<ActionTarget>,
     /// An action on a row of several incidents, until the user says whether it is for all of them.
-    unconfirmed: Option<Action>,
+    unconfirmed: Option<IncidentAction>,
     /// The first incident of the last action, and the words that explain it if that incident leaves the list.
     last_outcome: Option<(String, &'static str)>,
     /// The index of the filter by status in [`STATUSES`].
-    status: usize,
+    status_index: usize,
     /// The index of the order in [`SORTS`].
-    sort: usize,
+    sort_index: usize,
     /// The text that incidents must contain.
     pub filter: String,
-    pub open: Option<Open>,
+    pub open: Option<OpenIncident>,
     pub tab: Tab,
     /// The number of lines that the open incident is scrolled by.
     pub scroll: u16,
     /// The kind of text that is being typed, and the text so far.
-    pub typing: Option<(Typing, String)>,
+    pub input: Option<(InputKind, String)>,
     /// The text of the status line, such as the result of the last action.
     pub message: String,
     /// The time of the last successful response.
@@ -119,7 +119,7 @@ pub struct State {
 
 /// The incident that an action is for, in the state that the user saw.
 #[derive(Clone, Debug, PartialEq)]
-struct Subject {
+struct ActionTarget {
     id: String,
     /// The entity tag, if the incident was fetched in full.
     etag: Option<String>,
@@ -129,7 +129,7 @@ struct Subject {
 
 /// A POST to `/v1/incidents/{id}/{verb}` for each of `ids`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Action {
+pub struct IncidentAction {
     pub ids: Vec<String>,
     pub verb: &'static str,
     pub body: Value,
@@ -139,54 +139,54 @@ pub struct Action {
 
 /// The work that a key leaves to the event loop.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Effect {
+pub enum KeyEffect {
     /// Only a redraw.
     Nothing,
     Quit,
     /// A refresh of the list and the open incident.
-    Read,
-    Action(Action),
+    Refresh,
+    Action(IncidentAction),
 }
 
-impl State {
+impl SocState {
     pub fn new(login: String) -> Self {
         Self { login, message: "? explains the keys".into(), ..Self::default() }
     }
 
     /// Returns the path and query of the list.
     pub fn list_path(&self) -> String {
-        let status = STATUSES[self.status];
-        let sort = SORTS[self.sort];
-        let path = format!("/v1/incidents?limit={SHOWN_MAX}&alike=true&status={status}&sort={sort}");
-        query(&path, [("text", Some(self.filter.clone()).filter(|filter| !filter.is_empty()))])
+        let status = STATUSES[self.status_index];
+        let sort = SORTS[self.sort_index];
+        let path = format!("/v1/incidents?limit={ROWS_MAX}&alike=true&status={status}&sort={sort}");
+        with_query(&path, [("text", Some(self.filter.clone()).filter(|filter| !filter.is_empty()))])
     }
 
     /// Describes the filters and the order in words.
-    pub fn terms(&self) -> String {
+    pub fn describe_filters(&self) -> String {
         let filter = if self.filter.is_empty() { String::new() } else { format!(", with '{}'", self.filter) };
-        format!("{}, by {}{filter}", STATUSES[self.status], SORTS[self.sort])
+        format!("{}, by {}{filter}", STATUSES[self.status_index], SORTS[self.sort_index])
     }
 
     /// Replaces the list with a response.
-    pub fn set_list(&mut self, found: IncidentList) {
-        self.list = found.incidents;
-        self.total = found.total;
+    pub fn set_list(&mut self, response: IncidentList) {
+        self.list = response.incidents;
+        self.total = response.total;
         // The first response selects the first row. In a later one, the selected incident may have left the list.
         if !std::mem::replace(&mut self.is_loaded, true) {
-            self.selected = self.list.first().map(|one| one.id.clone());
-        } else if self.row().is_none()
-            && let Some(gone) = self.selected.take()
+            self.selected = self.list.first().map(|incident| incident.id.clone());
+        } else if self.selected_row().is_none()
+            && let Some(previous) = self.selected.take()
         {
             // The selection is cleared, so that the next key does not affect the incident that took its place.
-            self.message = match self.last_outcome.take_if(|(id, _)| *id == gone) {
-                Some((_, done)) => format!("{} is {done}; o shows closed incidents", short(&gone)),
+            self.message = match self.last_outcome.take_if(|(id, _)| *id == previous) {
+                Some((_, outcome)) => format!("{} is {outcome}; o shows closed incidents", short_id(&previous)),
                 None => "the chosen incident is not in this list any more: somebody else worked on it".into(),
             };
         }
     }
 
     /// Records that an action has succeeded.
-    pub fn record_success(&mut self, action: &Action) {
+    pub fn record_success(&mut self, action: &IncidentAction) {
         let outcome = match (action.verb, action.body["status"].as_str()) {
             ("close", _) => "closed",
             ("merge", _) => "merged",
@@ -194,65 +194,65 @@ impl State {
             _ => "not in this list any more",
         };
         self.last_outcome = action.ids.first().map(|id| (id.clone(), outcome));
-        let of = if action.ids.len() > 1 { format!(" to {} incidents", action.ids.len()) } else { String::new() };
-        self.message = format!("{}: done{of}", action.verb);
+        let scope = if action.ids.len() > 1 { format!(" to {} incidents", action.ids.len()) } else { String::new() };
+        self.message = format!("{}: done{scope}", action.verb);
     }
 
     /// Returns the index of the row that contains the selected incident.
-    pub fn row(&self) -> Option<usize> {
+    pub fn selected_row(&self) -> Option<usize> {
         let selected = self.selected.as_deref()?;
-        self.list.iter().position(|row| ids(row).any(|id| id == selected))
+        self.list.iter().position(|row| row_ids(row).any(|id| id == selected))
     }
 
     /// Starts over after the filter or the order has changed.
-    fn reload_list(&mut self) -> Effect {
+    fn reload_list(&mut self) -> KeyEffect {
         self.is_loaded = false;
         self.message.clear();
-        Effect::Read
+        KeyEffect::Refresh
     }
 
     /// Handles a key. The last argument of [`Self::act`] says whether the action is conditional on the entity tag.
-    pub fn press(&mut self, key: KeyEvent) -> Effect {
+    pub fn handle_key(&mut self, key: KeyEvent) -> KeyEffect {
         if key.modifiers.contains(KeyModifiers::CONTROL) && matches!(key.code, KeyCode::Char('c' | 'd')) {
-            return Effect::Quit;
+            return KeyEffect::Quit;
         }
-        if let Some((typing, typed)) = self.typing.take() {
-            return self.edit_text(typing, typed, key.code);
+        if let Some((kind, typed)) = self.input.take() {
+            return self.edit_text(kind, typed, key.code);
         }
         if let Some(mut unconfirmed) = self.unconfirmed.take() {
             match key.code {
-                KeyCode::Char('y') => return Effect::Action(unconfirmed),
+                KeyCode::Char('y') => return KeyEffect::Action(unconfirmed),
                 KeyCode::Char('n') => {
                     unconfirmed.ids.truncate(1);
-                    return Effect::Action(unconfirmed);
+                    return KeyEffect::Action(unconfirmed);
                 }
                 _ => self.message = "nothing is done".into(),
             }
-            return Effect::Nothing;
+            return KeyEffect::Nothing;
         }
         if std::mem::take(&mut self.shows_help) {
-            return Effect::Nothing;
+            return KeyEffect::Nothing;
         }
         match key.code {
-            KeyCode::Char('q') => return Effect::Quit,
+            KeyCode::Char('q') => return KeyEffect::Quit,
             KeyCode::Char('?') => self.shows_help = true,
-            KeyCode::Char('r') => return Effect::Read,
-            KeyCode::Char('/') => self.typing = Some((Typing::Filter, self.filter.clone())),
+            KeyCode::Char('r') => return KeyEffect::Refresh,
+            KeyCode::Char('/') => self.input = Some((InputKind::Filter, self.filter.clone())),
             KeyCode::Char('o') if self.open.is_none() => {
-                self.status = (self.status + 1) % STATUSES.len();
+                self.status_index = (self.status_index + 1) % STATUSES.len();
                 return self.reload_list();
             }
             KeyCode::Char('t') if self.open.is_none() => {
-                self.sort = (self.sort + 1) % SORTS.len();
+                self.sort_index = (self.sort_index + 1) % SORTS.len();
                 return self.reload_list();
             }
             KeyCode::Char('a') => return self.act("acknowledge", json!({}), false),
             KeyCode::Char('m') => return self.act("assign", json!(Assign { assignee: self.login.clone() }), true),
-            KeyCode::Char('s') => self.begin_typing(Typing::Assignee),
-            KeyCode::Char('c') => self.begin_typing(Typing::Comment),
-            KeyCode::Char('x') => self.begin_typing(Typing::Cause),
-            KeyCode::Char('g') => self.begin_typing(Typing::Merge),
-            KeyCode::Char('z') => self.begin_typing(Typing::Mute),
+            KeyCode::Char('s') => self.start_input(InputKind::Assignee),
+            KeyCode::Char('c') => self.start_input(InputKind::Comment),
+            KeyCode::Char('x') => self.start_input(InputKind::Cause),
+            KeyCode::Char('g') => self.start_input(InputKind::Merge),
+            KeyCode::Char('z') => self.start_input(InputKind::Mute),
             KeyCode::Char('i') => return self.set_status(IncidentStatus::InProgress),
             KeyCode::Char('h') => return self.set_status(IncidentStatus::OnHold),
             KeyCode::Char('d') => return self.set_status(IncidentStatus::Resolved),
@@ -263,24 +263,24 @@ impl State {
             KeyCode::Char('e') if self.open.is_some() => {
                 self.tab = Tab::Events;
                 self.scroll = 0;
-                return Effect::Read;
+                return KeyEffect::Refresh;
             }
             KeyCode::Tab | KeyCode::Right => self.switch_tab(true),
             KeyCode::BackTab | KeyCode::Left => self.switch_tab(false),
-            KeyCode::Down | KeyCode::Char('j') => self.step(1),
-            KeyCode::Up | KeyCode::Char('k') => self.step(-1),
-            KeyCode::PageDown => self.step(20),
-            KeyCode::PageUp => self.step(-20),
-            KeyCode::Home => self.step(isize::MIN / 2),
-            KeyCode::End => self.step(isize::MAX / 2),
+            KeyCode::Down | KeyCode::Char('j') => self.move_by(1),
+            KeyCode::Up | KeyCode::Char('k') => self.move_by(-1),
+            KeyCode::PageDown => self.move_by(20),
+            KeyCode::PageUp => self.move_by(-20),
+            KeyCode::Home => self.move_by(isize::MIN / 2),
+            KeyCode::End => self.move_by(isize::MAX / 2),
             KeyCode::Enter if self.open.is_none() => {
-                if self.row().is_none() {
-                    self.step(0);
+                if self.selected_row().is_none() {
+                    self.move_by(0);
                 }
                 if let Some(id) = self.selected.clone() {
-                    self.open = Some(Open { id, ..Open::default() });
+                    self.open = Some(OpenIncident { id, ..OpenIncident::default() });
                     self.scroll = 0;
-                    return Effect::Read;
+                    return KeyEffect::Refresh;
                 }
             }
             KeyCode::Esc if self.open.is_some() => self.open = None,
@@ -292,47 +292,47 @@ impl State {
         }
         // The events are searched only once their tab is shown.
         if self.tab == Tab::Events && self.open.as_ref().is_some_and(|open| open.events.is_none()) {
-            return Effect::Read;
+            return KeyEffect::Refresh;
         }
-        Effect::Nothing
+        KeyEffect::Nothing
     }
 
     /// Returns the incident that an action is for: the open one, else the selected one with the others in its row.
-    fn subject(&self) -> Option<Subject> {
+    fn current_target(&self) -> Option<ActionTarget> {
         if let Some(open) = &self.open {
-            let etag = open.incident.as_ref().map(|incident| text(&incident.etag));
-            return Some(Subject { id: open.id.clone(), etag, alike: Vec::new() });
+            let etag = open.incident.as_ref().map(|incident| to_text(&incident.etag));
+            return Some(ActionTarget { id: open.id.clone(), etag, alike: Vec::new() });
         }
         let id = self.selected.clone()?;
-        let row = &self.list[self.row()?];
-        let all = ids(row).cloned();
-        let alike = all.filter(|other| *other != id).collect();
-        Some(Subject { id, etag: None, alike })
+        let row = &self.list[self.selected_row()?];
+        let row_members = row_ids(row).cloned();
+        let alike = row_members.filter(|other| *other != id).collect();
+        Some(ActionTarget { id, etag: None, alike })
     }
 
-    fn begin_typing(&mut self, typing: Typing) {
-        self.subject = self.subject();
-        if self.subject.is_some() {
-            self.typing = Some((typing, String::new()));
+    fn start_input(&mut self, kind: InputKind) {
+        self.target = self.current_target();
+        if self.target.is_some() {
+            self.input = Some((kind, String::new()));
         }
     }
 
     /// Returns an action on the subject, or asks for confirmation if its row has several incidents. With
     /// `is_conditional`, the incident must still have the entity tag that the user saw, if it was fetched in full.
-    fn act(&mut self, verb: &'static str, body: Value, is_conditional: bool) -> Effect {
-        let Some(subject) = self.subject.take().or_else(|| self.subject()) else { return Effect::Nothing };
-        let count = subject.alike.len() + 1;
-        let ids = std::iter::once(subject.id).chain(subject.alike).collect();
-        let action = Action { ids, verb, body, etag: subject.etag.filter(|_| is_conditional) };
+    fn act(&mut self, verb: &'static str, body: Value, is_conditional: bool) -> KeyEffect {
+        let Some(target) = self.target.take().or_else(|| self.current_target()) else { return KeyEffect::Nothing };
+        let count = target.alike.len() + 1;
+        let ids = std::iter::once(target.id).chain(target.alike).collect();
+        let action = IncidentAction { ids, verb, body, etag: target.etag.filter(|_| is_conditional) };
         if count == 1 {
-            return Effect::Action(action);
+            return KeyEffect::Action(action);
         }
         self.message = format!("{} for all {count} of this row? y: all, n: only the first, Esc: nothing", action.verb);
         self.unconfirmed = Some(action);
-        Effect::Nothing
+        KeyEffect::Nothing
     }
 
-    fn set_status(&mut self, status: IncidentStatus) -> Effect {
+    fn set_status(&mut self, status: IncidentStatus) -> KeyEffect {
         self.act("status", json!(SetStatus { status, why: None }), false)
     }
 
@@ -344,88 +344,89 @@ impl State {
     }
 
     /// Moves the selection in the list, or scrolls the open incident.
-    fn step(&mut self, by: isize) {
+    fn move_by(&mut self, delta: isize) {
         if self.open.is_some() {
-            let to = isize::from(i16::try_from(self.scroll).unwrap_or(i16::MAX)).saturating_add(by);
-            self.scroll = u16::try_from(to.clamp(0, isize::from(i16::MAX))).unwrap_or(0);
+            let position = isize::from(i16::try_from(self.scroll).unwrap_or(i16::MAX)).saturating_add(delta);
+            self.scroll = u16::try_from(position.clamp(0, isize::from(i16::MAX))).unwrap_or(0);
             return;
         }
         let last = self.list.len().saturating_sub(1);
-        let to = self.row().map_or(0, |index| index.saturating_add_signed(by)).min(last);
-        self.selected = self.list.get(to).map(|one| one.id.clone());
+        let position = self.selected_row().map_or(0, |index| index.saturating_add_signed(delta)).min(last);
+        self.selected = self.list.get(position).map(|incident| incident.id.clone());
     }
 
-    fn edit_text(&mut self, typing: Typing, mut typed: String, code: KeyCode) -> Effect {
+    fn edit_text(&mut self, kind: InputKind, mut typed: String, code: KeyCode) -> KeyEffect {
         match code {
             KeyCode::Esc => {
-                self.subject = None;
-                return Effect::Nothing;
+                self.target = None;
+                return KeyEffect::Nothing;
             }
-            KeyCode::Enter => return self.submit_text(typing, typed.trim().to_owned()),
+            KeyCode::Enter => return self.submit_text(kind, typed.trim().to_owned()),
             KeyCode::Backspace => drop(typed.pop()),
-            KeyCode::Char(character) if typed.chars().count() < TYPED_MAX => typed.push(character),
+            KeyCode::Char(character) if typed.chars().count() < INPUT_CHARACTERS_MAX => typed.push(character),
             _ => {}
         }
-        self.typing = Some((typing, typed));
-        Effect::Nothing
+        self.input = Some((kind, typed));
+        KeyEffect::Nothing
     }
 
-    fn submit_text(&mut self, typing: Typing, typed: String) -> Effect {
-        match typing {
-            Typing::Filter => {
+    fn submit_text(&mut self, kind: InputKind, typed: String) -> KeyEffect {
+        match kind {
+            InputKind::Filter => {
                 self.filter = typed;
                 self.open = None;
                 self.reload_list()
             }
             _ if typed.is_empty() => {
-                self.subject = None;
+                self.target = None;
                 self.message = "nothing was typed, nothing is done".into();
-                Effect::Nothing
+                KeyEffect::Nothing
             }
-            Typing::Assignee => self.act("assign", json!(Assign { assignee: typed }), true),
-            Typing::Comment => self.act("comments", json!(Comment { text: typed }), false),
-            Typing::Merge => self.merge(&typed),
-            Typing::Mute => self.mute(&typed),
-            Typing::Cause => {
-                self.typing = Some((Typing::Actions { cause: typed }, String::new()));
-                Effect::Nothing
+            InputKind::Assignee => self.act("assign", json!(Assign { assignee: typed }), true),
+            InputKind::Comment => self.act("comments", json!(Comment { text: typed }), false),
+            InputKind::Merge => self.merge(&typed),
+            InputKind::Mute => self.mute(&typed),
+            InputKind::Cause => {
+                self.input = Some((InputKind::Actions { cause: typed }, String::new()));
+                KeyEffect::Nothing
             }
-            Typing::Actions { cause } => {
+            InputKind::Actions { cause } => {
                 self.act("close", json!(Close { cause: Some(cause), actions: Some(typed), verdict: None }), true)
             }
         }
     }
 
     /// Merges another incident of the list into this one, given by the beginning of its id.
-    fn merge(&mut self, typed: &str) -> Effect {
-        let found: Vec<String> = self.list.iter().flat_map(ids).filter(|id| id.starts_with(typed)).cloned().collect();
-        match found.len() {
+    fn merge(&mut self, typed: &str) -> KeyEffect {
+        let matches: Vec<String> =
+            self.list.iter().flat_map(row_ids).filter(|id| id.starts_with(typed)).cloned().collect();
+        match matches.len() {
             1 => {
-                if let Some(subject) = &mut self.subject {
-                    subject.alike.clear();
+                if let Some(target) = &mut self.target {
+                    target.alike.clear();
                 }
-                self.act("merge", json!(Merge { incidents: found, why: None }), false)
+                self.act("merge", json!(Merge { incidents: matches, why: None }), false)
             }
             _ => {
-                self.subject = None;
+                self.target = None;
                 self.message = format!("{typed} begins no incident of the list, or more than one");
-                Effect::Nothing
+                KeyEffect::Nothing
             }
         }
     }
 
     /// Mutes the incident. The text is the duration and the reason: `2h a drill`.
-    fn mute(&mut self, typed: &str) -> Effect {
-        let (span, why) = typed.split_once(char::is_whitespace).unwrap_or((typed, ""));
+    fn mute(&mut self, typed: &str) -> KeyEffect {
+        let (span, reason) = typed.split_once(char::is_whitespace).unwrap_or((typed, ""));
         match parse_span(span) {
-            Ok(span_ms) if !why.trim().is_empty() => {
+            Ok(span_ms) if !reason.trim().is_empty() => {
                 let until_ms = now_ms().saturating_add(span_ms);
-                self.act("suppress", json!(MuteIncident { until_ms, why: why.trim().to_owned() }), false)
+                self.act("suppress", json!(MuteIncident { until_ms, why: reason.trim().to_owned() }), false)
             }
             _ => {
-                self.subject = None;
+                self.target = None;
                 self.message = "give a duration and a reason, such as: 2h a drill".into();
-                Effect::Nothing
+                KeyEffect::Nothing
             }
         }
     }
@@ -434,23 +435,23 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::of;
+    use crate::sample::from_partial;
     use proptest::prelude::*;
 
     fn key(code: KeyCode) -> KeyEvent {
         KeyEvent::new(code, KeyModifiers::NONE)
     }
 
-    fn state() -> State {
-        let mut state = State::new("ann".into());
-        state.set_list(of(json!({"total": 2, "incidents": [{"id": "i1"}, {"id": "i2"}]})));
+    fn sample_state() -> SocState {
+        let mut state = SocState::new("ann".into());
+        state.set_list(from_partial(json!({"total": 2, "incidents": [{"id": "i1"}, {"id": "i2"}]})));
         state
     }
 
-    fn press(state: &mut State, keys: &str) -> Effect {
-        let mut last = Effect::Nothing;
+    fn press(state: &mut SocState, keys: &str) -> KeyEffect {
+        let mut last = KeyEffect::Nothing;
         for character in keys.chars() {
-            last = state.press(key(match character {
+            last = state.handle_key(key(match character {
                 '\n' => KeyCode::Enter,
                 '\u{1b}' => KeyCode::Esc,
                 other => KeyCode::Char(other),
@@ -460,114 +461,114 @@ mod tests {
     }
 
     #[test]
-    fn the_choice_stays_with_its_incident_when_the_list_moves() {
-        let mut state = state();
+    fn selection_follows_incident_when_list_changes() {
+        let mut state = sample_state();
         press(&mut state, "j");
-        assert_eq!(state.row(), Some(1));
-        state.set_list(of(json!({"incidents": [{"id": "i3"}, {"id": "i4"}, {"id": "i2"}]})));
-        assert_eq!((state.row(), state.selected.as_deref()), (Some(2), Some("i2")));
-        state.set_list(of(json!({"incidents": [{"id": "i5"}]})));
-        assert_eq!(press(&mut state, "a"), Effect::Nothing);
+        assert_eq!(state.selected_row(), Some(1));
+        state.set_list(from_partial(json!({"incidents": [{"id": "i3"}, {"id": "i4"}, {"id": "i2"}]})));
+        assert_eq!((state.selected_row(), state.selected.as_deref()), (Some(2), Some("i2")));
+        state.set_list(from_partial(json!({"incidents": [{"id": "i5"}]})));
+        assert_eq!(press(&mut state, "a"), KeyEffect::Nothing);
         assert_eq!(state.selected, None);
         press(&mut state, "j");
         assert_eq!(state.selected.as_deref(), Some("i5"));
     }
 
     #[test]
-    fn what_is_typed_is_for_the_incident_it_was_begun_for() {
-        let mut state = state();
+    fn input_applies_to_incident_selected_at_start() {
+        let mut state = sample_state();
         press(&mut state, "jxdrill\n");
         // Meanwhile a colleague closes the chosen incident, and another one comes first.
-        state.set_list(of(json!({"incidents": [{"id": "i9"}, {"id": "i1"}]})));
+        state.set_list(from_partial(json!({"incidents": [{"id": "i9"}, {"id": "i1"}]})));
         let close = json!({"cause": "drill", "actions": "none"});
-        let expected = Action { ids: vec!["i2".into()], verb: "close", body: close, etag: None };
-        assert_eq!(press(&mut state, "none\n"), Effect::Action(expected));
+        let expected = IncidentAction { ids: vec!["i2".into()], verb: "close", body: close, etag: None };
+        assert_eq!(press(&mut state, "none\n"), KeyEffect::Action(expected));
         press(&mut state, "j\n");
-        state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v7"})));
+        state.open.as_mut().unwrap().incident = Some(from_partial(json!({"etag": "v7"})));
         press(&mut state, "seve");
-        state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v8"})));
-        let Effect::Action(Action { etag, .. }) = press(&mut state, "\n") else { panic!("an act") };
+        state.open.as_mut().unwrap().incident = Some(from_partial(json!({"etag": "v8"})));
+        let KeyEffect::Action(IncidentAction { etag, .. }) = press(&mut state, "\n") else { panic!("an act") };
         assert_eq!(etag.as_deref(), Some("v7"), "the ETag must be the one from when typing started");
     }
 
     #[test]
-    fn keys_ask_for_acts_on_what_is_chosen_or_open() {
+    fn keys_act_on_selected_or_open_incident() {
         let act = |id: &str, verb, body, etag: Option<&str>| {
-            Effect::Action(Action { ids: vec![id.into()], verb, body, etag: etag.map(str::to_owned) })
+            KeyEffect::Action(IncidentAction { ids: vec![id.into()], verb, body, etag: etag.map(str::to_owned) })
         };
-        let mut state = state();
+        let mut state = sample_state();
         assert_eq!(press(&mut state, "a"), act("i1", "acknowledge", json!({}), None));
         assert_eq!(press(&mut state, "m"), act("i1", "assign", json!({"assignee": "ann"}), None));
-        assert_eq!(press(&mut state, "j\n"), Effect::Read);
-        state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v7"})));
+        assert_eq!(press(&mut state, "j\n"), KeyEffect::Refresh);
+        state.open.as_mut().unwrap().incident = Some(from_partial(json!({"etag": "v7"})));
         assert_eq!(press(&mut state, "seve\n"), act("i2", "assign", json!({"assignee": "eve"}), Some("v7")));
         assert_eq!(press(&mut state, "cseen q?\n"), act("i2", "comments", json!({"text": "seen q?"}), None));
         let close = json!({"cause": "drill", "actions": "none"});
         assert_eq!(press(&mut state, "xdrill\nnone\n"), act("i2", "close", close, Some("v7")));
-        assert_eq!(press(&mut state, "x \n"), Effect::Nothing, "no cause, no closing");
-        assert_eq!(press(&mut state, "xdri\u{1b}"), Effect::Nothing, "Esc cancels the input");
-        assert_eq!((state.typing.clone(), press(&mut state, "q")), (None, Effect::Quit));
+        assert_eq!(press(&mut state, "x \n"), KeyEffect::Nothing, "no cause, no closing");
+        assert_eq!(press(&mut state, "xdri\u{1b}"), KeyEffect::Nothing, "Esc cancels the input");
+        assert_eq!((state.input.clone(), press(&mut state, "q")), (None, KeyEffect::Quit));
     }
 
     #[test]
-    fn filter_status_and_order_are_in_the_address() {
-        let mut state = state();
+    fn filter_status_and_sort_are_in_path() {
+        let mut state = sample_state();
         press(&mut state, "/a&b\n");
         press(&mut state, "ot");
         assert_eq!(state.list_path(), "/v1/incidents?limit=200&alike=true&status=new&sort=severity&text=a%26b");
-        assert_eq!(state.terms(), "new, by severity, with 'a&b'");
-        assert_eq!(press(&mut state, "\u{1b}"), Effect::Read);
+        assert_eq!(state.describe_filters(), "new, by severity, with 'a&b'");
+        assert_eq!(press(&mut state, "\u{1b}"), KeyEffect::Refresh);
         assert!(state.filter.is_empty());
     }
 
     #[test]
-    fn an_act_on_a_row_of_several_asks_whether_it_is_for_all() {
-        let mut state = state();
+    fn action_on_grouped_row_needs_confirmation() {
+        let mut state = sample_state();
         let row = json!({"total": 1, "incidents": [{"id": "i1", "alike": ["i2", "i3"]}, {"id": "i4", "alike": []}]});
-        state.set_list(of(row));
-        assert_eq!(press(&mut state, "a"), Effect::Nothing);
+        state.set_list(from_partial(row));
+        assert_eq!(press(&mut state, "a"), KeyEffect::Nothing);
         assert!(state.message.contains("all 3"), "{}", state.message);
-        let Effect::Action(all) = press(&mut state, "y") else { panic!("an act") };
-        assert_eq!(all.ids, ["i1", "i2", "i3"]);
+        let KeyEffect::Action(for_all) = press(&mut state, "y") else { panic!("an act") };
+        assert_eq!(for_all.ids, ["i1", "i2", "i3"]);
         press(&mut state, "a");
-        assert!(matches!(press(&mut state, "n"), Effect::Action(one) if one.ids == ["i1"]));
+        assert!(matches!(press(&mut state, "n"), KeyEffect::Action(action) if action.ids == ["i1"]));
         press(&mut state, "a");
-        assert_eq!((press(&mut state, "\u{1b}"), press(&mut state, "y")), (Effect::Nothing, Effect::Nothing));
-        assert!(matches!(press(&mut state, "ji"), Effect::Action(one) if one.ids == ["i4"]));
+        assert_eq!((press(&mut state, "\u{1b}"), press(&mut state, "y")), (KeyEffect::Nothing, KeyEffect::Nothing));
+        assert!(matches!(press(&mut state, "ji"), KeyEffect::Action(action) if action.ids == ["i4"]));
     }
 
     #[test]
-    fn what_one_closed_is_called_closed_and_enter_goes_on_with_the_first() {
-        let mut state = state();
-        state.record_success(&Action { ids: vec!["i1".into()], verb: "close", body: json!({}), etag: None });
-        state.set_list(of(json!({"incidents": [{"id": "i2"}]})));
+    fn own_close_is_reported_and_enter_opens_first() {
+        let mut state = sample_state();
+        state.record_success(&IncidentAction { ids: vec!["i1".into()], verb: "close", body: json!({}), etag: None });
+        state.set_list(from_partial(json!({"incidents": [{"id": "i2"}]})));
         assert!(state.message.starts_with("i1 is closed"), "{}", state.message);
         press(&mut state, "t");
         assert_eq!(state.message, "");
         state.selected = None;
-        assert_eq!(press(&mut state, "\n"), Effect::Read);
+        assert_eq!(press(&mut state, "\n"), KeyEffect::Refresh);
         assert_eq!(state.open.as_ref().map(|open| open.id.as_str()), Some("i2"));
     }
 
     #[test]
-    fn merging_and_muting_say_what_they_need() {
-        let mut state = state();
-        let Effect::Action(merge) = press(&mut state, "gi2\n") else { panic!("an act") };
+    fn merge_and_mute_validate_input() {
+        let mut state = sample_state();
+        let KeyEffect::Action(merge) = press(&mut state, "gi2\n") else { panic!("an act") };
         assert_eq!((merge.ids, merge.body), (vec!["i1".to_owned()], json!({"incidents": ["i2"], "why": null})));
-        assert_eq!(press(&mut state, "gi\n"), Effect::Nothing, "the prefix is ambiguous");
-        let Effect::Action(rest) = press(&mut state, "z2h a drill\n") else { panic!("an act") };
-        assert_eq!((rest.verb, &rest.body["why"]), ("suppress", &json!("a drill")));
-        assert_eq!(press(&mut state, "z2h\n"), Effect::Nothing);
+        assert_eq!(press(&mut state, "gi\n"), KeyEffect::Nothing, "the prefix is ambiguous");
+        let KeyEffect::Action(mute) = press(&mut state, "z2h a drill\n") else { panic!("an act") };
+        assert_eq!((mute.verb, &mute.body["why"]), ("suppress", &json!("a drill")));
+        assert_eq!(press(&mut state, "z2h\n"), KeyEffect::Nothing);
         assert!(state.message.contains("reason"), "{}", state.message);
     }
 
     proptest! {
         #[test]
-        fn any_keys_leave_a_choice_that_is_there(keys in "[ajkqmscxotrgziydhlen/?\n\u{1b}é ]{0,40}") {
-            let mut state = state();
+        fn any_keys_leave_valid_selection(keys in "[ajkqmscxotrgziydhlen/?\n\u{1b}é ]{0,40}") {
+            let mut state = sample_state();
             press(&mut state, &keys);
-            state.step(1);
-            prop_assert!(state.row().is_some());
+            state.move_by(1);
+            prop_assert!(state.selected_row().is_some());
             prop_assert!(state.list_path().is_ascii());
         }
     }

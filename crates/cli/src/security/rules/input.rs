@@ -21,7 +21,7 @@ const EVENTS_BYTES_MAX: u64 = 1 << 30;
 
 /// The rules that a command works on.
 #[derive(Args)]
-pub struct Rules {
+pub struct RulesArgs {
     /// A folder of Sigma rules, a folder with a `packs.toml`, or a `packs.toml` file.
     #[arg(value_name = "RULES")]
     folder: PathBuf,
@@ -42,18 +42,18 @@ pub struct Rules {
 
 /// Events, one on each line.
 #[derive(Args)]
-pub struct Events {
+pub struct EventsArgs {
     /// The file with the events; by default standard input.
     #[arg(long)]
     pub events: Option<PathBuf>,
     /// The format of each line.
     #[arg(long, value_enum, default_value = "json")]
-    pub format: Format,
+    pub format: EventFormat,
 }
 
 /// The format of a line of events.
 #[derive(Clone, Copy, ValueEnum)]
-pub enum Format {
+pub enum EventFormat {
     /// A JSON object.
     Json,
     /// A syslog message, or a line of a program's own log.
@@ -64,7 +64,7 @@ pub enum Format {
     Audit,
 }
 
-impl Rules {
+impl RulesArgs {
     /// Loads the rules, and returns the errors of refused documents with them.
     pub fn load(&self) -> Result<(RuleSet, Vec<RuleError>)> {
         let (rules, errors) = if self.nested || !self.pipeline.is_empty() {
@@ -73,7 +73,7 @@ impl Rules {
                 "{}: a packs.toml takes neither --nested nor --pipeline",
                 self.folder.display()
             );
-            load_tree(&self.folder, &self.pipeline()?)
+            load_tree(&self.folder, &self.load_pipeline()?)
         } else {
             packs::load(&self.folder)?
         };
@@ -91,10 +91,10 @@ impl Rules {
         Ok(source
             .map(|source| source.load())
             .transpose()?
-            .map_or_else(Vec::new, |(all, _)| all.built_in_overrides().to_vec()))
+            .map_or_else(Vec::new, |(set, _)| set.built_in_overrides().to_vec()))
     }
 
-    fn pipeline(&self) -> Result<Pipeline> {
+    fn load_pipeline(&self) -> Result<Pipeline> {
         let mut pipeline = Pipeline::default();
         for name in &self.pipeline {
             let next = if name == "ocsf" {
@@ -139,7 +139,7 @@ impl Rules {
     }
 }
 
-impl Events {
+impl EventsArgs {
     /// Reads the events as a source would deliver them.
     pub fn read(&self) -> Result<Vec<RawEvent>> {
         let mut text = Vec::new();
@@ -154,15 +154,15 @@ impl Events {
             bail!("{name}: more than {EVENTS_BYTES_MAX} bytes of events: split them");
         }
         let source = match self.format {
-            Format::Json => SourceKind::Ndjson,
-            Format::Syslog => SourceKind::Syslog,
-            Format::Otlp => SourceKind::Otlp,
-            Format::Audit => SourceKind::Audit,
+            EventFormat::Json => SourceKind::Ndjson,
+            EventFormat::Syslog => SourceKind::Syslog,
+            EventFormat::Otlp => SourceKind::Otlp,
+            EventFormat::Audit => SourceKind::Audit,
         };
         let received_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
         let text = text::normalise_document(text.into());
         let events: Vec<Bytes> = if source == SourceKind::Ndjson {
-            ndjson::parse_body(&text, usize::MAX).into_iter().map(|found| found.bytes).collect()
+            ndjson::parse_body(&text, usize::MAX).into_iter().map(|line| line.bytes).collect()
         } else if source == SourceKind::Otlp {
             let requests = text.split(|byte| *byte == b'\n').zip(1..).filter(|(line, _)| !line.trim_ascii().is_empty());
             let read =

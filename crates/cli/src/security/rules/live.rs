@@ -1,7 +1,7 @@
 //! `holdfast rules list|show|promote`: the rules that a cluster has loaded. The API calls a rollout a `trial`.
 
 use crate::connection::Remote;
-use crate::terminal::show::{self, cells, list, plain, text, time};
+use crate::terminal::show::{self, cells, comma_list, format_time, sanitise, to_text};
 use clap::Subcommand;
 use holdfast_client::encode;
 use siem::types::{PromoteRule, RuleDetail, RuleList, RuleView, ShadowAlertView};
@@ -33,102 +33,106 @@ pub enum Command {
 
 pub async fn run(command: &Command) -> anyhow::Result<()> {
     match command {
-        Command::List(remote) => {
-            remote.print(&remote.connect().await?.pages(PATH, usize::MAX, |page: RuleList| page.next).await?, table)
-        }
+        Command::List(remote) => remote.print(
+            &remote.connect().await?.get_pages(PATH, usize::MAX, |page: RuleList| page.next).await?,
+            format_list,
+        ),
         Command::Show { rule, remote } => {
             remote.print(&remote.connect().await?.get(&format!("{PATH}/{}", encode(rule))).await?, describe)
         }
         Command::Promote { rule, reason, remote } => {
             let path = format!("{PATH}/{}/charge", encode(rule));
             let body = PromoteRule { why: reason.clone() };
-            remote.print(&remote.connect().await?.post(&path, &body).await?, promoted)
+            remote.print(&remote.connect().await?.post(&path, &body).await?, format_promoted)
         }
     }
 }
 
-fn name(rule: &RuleView) -> &str {
+fn display_name(rule: &RuleView) -> &str {
     rule.name.as_ref().unwrap_or(&rule.id)
 }
 
-fn promoted(rule: RuleView) -> String {
-    let name = name(&rule);
-    plain(&match &rule.trial {
-        Some(trial) if trial.phase == "shadow" => {
+fn format_promoted(rule: RuleView) -> String {
+    let name = display_name(&rule);
+    sanitise(&match &rule.trial {
+        Some(rollout) if rollout.phase == "shadow" => {
             format!("{name} becomes active within seconds: holdfast rules show {name}")
         }
-        _ => format!("{name} is {}.", status(&rule)),
+        _ => format!("{name} is {}.", format_status(&rule)),
     })
 }
 
 /// Formats a rule's status in the glossary's terms instead of the API's, with the end of the rollout's phase.
-fn status(rule: &RuleView) -> String {
+fn format_status(rule: &RuleView) -> String {
     let status = rule.status.replace("in charge", "active").replace("on trial", "in rollout");
     match &rule.trial {
-        Some(trial) if !status.starts_with("not known") => format!("{status} until {}", time(trial.until_ms)),
+        Some(rollout) if !status.starts_with("not known") => {
+            format!("{status} until {}", format_time(rollout.until_ms))
+        }
         _ => status,
     }
 }
 
 fn describe(detail: RuleDetail) -> String {
     let rule = &detail.rule;
-    let mut lines = vec![format!("{} ({}, {})", rule.title, text(&rule.level), status(rule))];
+    let mut lines = vec![format!("{} ({}, {})", rule.title, to_text(&rule.level), format_status(rule))];
     lines.push(rule.name.as_ref().map_or_else(|| rule.id.clone(), |name| format!("{name}, id {}", rule.id)));
     lines.extend(detail.description.iter().flat_map(|text| text.lines()).map(str::to_owned));
-    if let Some(trial) = &rule.trial {
-        let verb = if trial.phase == "shadow" { "would have raised" } else { "raised" };
-        let allowed = trial.allowed.map_or("not known yet".to_owned(), |allowed| allowed.to_string());
+    if let Some(rollout) = &rule.trial {
+        let verb = if rollout.phase == "shadow" { "would have raised" } else { "raised" };
+        let allowed = rollout.allowed.map_or("not known yet".to_owned(), |allowed| allowed.to_string());
         lines.push(format!(
             "Since {} it {verb} {} alerts; allowed so far: {allowed}.",
-            time(trial.since_ms),
-            trial.alerts
+            format_time(rollout.since_ms),
+            rollout.alerts
         ));
     }
-    let row = |one: &ShadowAlertView| {
-        cells![time(one.last_ms), one.events, list(one.concerned.iter().map(|one| &one.entity))]
+    let row = |item: &ShadowAlertView| {
+        cells![format_time(item.last_ms), item.events, comma_list(item.concerned.iter().map(|item| &item.entity))]
     };
     let rows = detail.would_raise.iter().map(row);
     let raised =
         show::section("The first alerts that it would have raised", ["last event", "events", "entities"], rows);
     let runbook = detail.runbook_text.or(detail.runbook.map(|runbook| format!("Runbook: {runbook}")));
-    let runbook = runbook.map(|text| format!("\n\n{}", show::lines(text.lines())));
-    show::lines(lines) + &raised + &runbook.unwrap_or_default()
+    let runbook = runbook.map(|text| format!("\n\n{}", show::join_lines(text.lines())));
+    show::join_lines(lines) + &raised + &runbook.unwrap_or_default()
 }
 
-fn table(found: RuleList) -> String {
-    let row = |one: &RuleView| {
-        let owner = one.tenant.as_ref().unwrap_or(&one.audience);
-        let output = if one.alerts { "alerts" } else { "feeds others" };
-        cells![name(one), one.title, one.level, one.kind, owner, output, status(one)]
+fn format_list(response: RuleList) -> String {
+    let row = |rule: &RuleView| {
+        let owner = rule.tenant.as_ref().unwrap_or(&rule.audience);
+        let output = if rule.alerts { "alerts" } else { "feeds others" };
+        cells![display_name(rule), rule.title, rule.level, rule.kind, owner, output, format_status(rule)]
     };
     let header = ["rule", "title", "level", "kind", "owner", "output", "status"];
-    show::table_or("There are no rules.", header, found.rules.iter().map(row))
+    show::table_or("There are no rules.", header, response.rules.iter().map(row))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::of;
+    use crate::sample::from_partial;
     use serde_json::json;
 
     #[test]
-    fn a_rule_is_shown_with_its_rollout_and_its_runbook() {
+    fn rule_description_shows_rollout_and_runbook() {
         let rule = json!({
             "id": "5b0c8a4e", "name": "sudo_downloader", "title": "T", "level": "high", "status": "on trial in shadow",
             "description": "Why\u{1b}[2J.\nMore.", "runbook": "runbooks/a.md", "runbook_text": "# Do\nthis\u{1b}",
             "trial": {"phase": "shadow", "since_ms": 0, "until_ms": 3_600_000, "alerts": 2, "allowed": 20},
             "would_raise": [{"last_ms": 0, "events": 3, "concerned": [{"entity": "user:ann", "events": 3}]}],
         });
-        let shown = describe(of(rule.clone()));
-        for expect in
+        let output = describe(from_partial(rule.clone()));
+        for expected in
             ["sudo_downloader, id 5b0c8a4e", "until 1970-01-01T01:00:00Z", "would have raised 2", "user:ann", "# Do"]
         {
-            assert!(shown.contains(expect), "{expect}: {shown}");
+            assert!(output.contains(expected), "{expected}: {output}");
         }
-        assert!(!shown.contains('\u{1b}') && shown.contains("\nMore."));
+        assert!(!output.contains('\u{1b}') && output.contains("\nMore."));
         assert!(
-            table(of(json!({"rules": [rule]}))).contains("sudo_downloader") && promoted(of(rule)).contains("within")
+            format_list(from_partial(json!({"rules": [rule]}))).contains("sudo_downloader")
+                && format_promoted(from_partial(rule)).contains("within")
         );
-        assert_eq!(table(of(json!({}))), "There are no rules.");
+        assert_eq!(format_list(from_partial(json!({}))), "There are no rules.");
     }
 }

@@ -1,6 +1,8 @@
 //! The sample access request and incidents of `holdfast dev`, and the exception for its own setup.
 
-use super::people::{AGENT, ANALYST, AUDITOR, FIRST_PASSWORD, NEIGHBOUR, OPERATOR, USER, own_password};
+use super::people::{
+    AGENT, ANALYST, AUDITOR, DEVELOPER, INITIAL_PASSWORD, OPERATOR, SECOND_ADMIN, replace_initial_password,
+};
 use super::recorder;
 use crate::connection::Client;
 use anyhow::{Context as _, Result};
@@ -12,17 +14,17 @@ use std::time::Duration;
 /// The folder with rules beside the built-in ones, in the cluster's folder.
 pub(super) const RULES: &str = "rules";
 /// The login of the person who requests access.
-const JOINER: &str = "acme-noah";
+const NEW_COLLEAGUE: &str = "acme-noah";
 /// The time after the creation of the cluster for which acts on the accounts of the setup raise no alert.
 const SETUP_MS: u64 = 120_000;
 /// The beginnings of the titles of the planted attacks' incidents.
 const ATTACKS: [&str; 2] = ["Toll fraud", "SSH brute force succeeded"];
-const DETECTION_LIMIT: Duration = Duration::from_secs(120);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Writes the exception. One person creates all accounts, and later renews the recorder's secret, which is an
 /// incident in any other cluster.
-pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
+pub(super) fn write_setup_exception(folder: &Path, now_ms: u64) -> Result<()> {
     let rules = folder.join(RULES);
     let until_ms = now_ms + SETUP_MS;
     let recorder = recorder::NAME;
@@ -32,12 +34,12 @@ pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
          filter:\n  \
            rules: [role_granted, privilege_granted_outside_change, sensitive_act_event, routine_act_event]\n  \
            setup:\n    \
-             resources.name|endswith: [/{USER}, /{ANALYST}, /{AGENT}, /{AUDITOR}, /{recorder}, /{JOINER}, \
-               /{NEIGHBOUR}, /{OPERATOR}, access/concept]\n    \
+             resources.name|endswith: [/{DEVELOPER}, /{ANALYST}, /{AGENT}, /{AUDITOR}, /{recorder}, /{NEW_COLLEAGUE}, \
+               /{SECOND_ADMIN}, /{OPERATOR}, access/concept]\n    \
              time|lte: {until_ms}\n  \
            renewal:\n    \
              resources.name|endswith: /{recorder}\n    \
-             actor.user.name: {USER}\n  \
+             actor.user.name: {DEVELOPER}\n  \
            condition: not setup and not renewal\n"
     );
     let written = std::fs::create_dir_all(&rules).and_then(|()| std::fs::write(rules.join("setup.yml"), filter));
@@ -46,14 +48,14 @@ pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
 
 /// Lets a new colleague request access to a table. The developer holds all offices that decide on it.
 pub(super) async fn request_access(developer: &Client, tenant: &str, table: &str, now_ms: u64) -> Result<()> {
-    let joiner = json!({"login": JOINER, "person": "Noah Brandt", "tenant": tenant, "password": FIRST_PASSWORD,
+    let user = json!({"login": NEW_COLLEAGUE, "person": "Noah Brandt", "tenant": tenant, "password": INITIAL_PASSWORD,
         "grants": []});
-    developer.post("/v1/users", &joiner).await?;
-    let group = json!({"owner": USER, "roles": [{"role": "reader", "tables": [table]}], "purposes": ["support"]});
-    let policy = json!({"needs": [], "groups": {"support": group}, "offices": {"cto": [{"holder": USER}]}});
+    developer.post("/v1/users", &user).await?;
+    let group = json!({"owner": DEVELOPER, "roles": [{"role": "reader", "tables": [table]}], "purposes": ["support"]});
+    let policy = json!({"needs": [], "groups": {"support": group}, "offices": {"cto": [{"holder": DEVELOPER}]}});
     developer.put("/v1/access/concept", &policy).await?;
-    developer.patch(&format!("/v1/access/people/{JOINER}"), &json!({"superior": USER})).await?;
-    let (_, session) = own_password(developer, JOINER, None).await?;
+    developer.patch(&format!("/v1/access/people/{NEW_COLLEAGUE}"), &json!({"superior": DEVELOPER})).await?;
+    let (_, session) = replace_initial_password(developer, NEW_COLLEAGUE, None).await?;
     let request = json!({"group": "support", "purpose": "support", "why": "I join the help desk on Monday (sample)",
         "until_ms": now_ms + 90 * DAY_MS});
     session.post("/v1/access/requests", &request).await.map(drop)
@@ -61,7 +63,7 @@ pub(super) async fn request_access(developer: &Client, tenant: &str, table: &str
 
 /// Waits until each planted attack has its incident.
 pub(super) async fn wait_for_incidents(operator: &Client) -> Result<()> {
-    let found = async {
+    let wait = async {
         loop {
             let listed = operator.get("/v1/incidents").await?.0.to_string();
             if ATTACKS.iter().all(|title| listed.contains(title)) {
@@ -70,7 +72,7 @@ pub(super) async fn wait_for_incidents(operator: &Client) -> Result<()> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(DETECTION_LIMIT, found).await.context("the planted attacks were not detected")?
+    tokio::time::timeout(DETECTION_TIMEOUT, wait).await.context("the planted attacks were not detected")?
 }
 
 #[cfg(test)]
@@ -79,9 +81,9 @@ mod tests {
     use siem::rules::source::RuleSource;
 
     #[test]
-    fn the_exception_fits_the_built_in_rules() {
+    fn setup_exception_loads_with_built_in_rules() {
         let folder = tempfile::tempdir().unwrap();
-        except_setup(folder.path(), 1_800_000_000_000).unwrap();
+        write_setup_exception(folder.path(), 1_800_000_000_000).unwrap();
         let (_, errors) = RuleSource::new(true, Some(folder.path().join(RULES))).unwrap().load().unwrap();
         assert!(errors.is_empty(), "{errors:?}");
     }

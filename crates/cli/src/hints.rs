@@ -3,7 +3,7 @@
 use clap::error::{Error, ErrorKind};
 use std::ffi::OsString;
 
-pub const FIRST: &str = concat!(
+pub const FIRST_STEPS: &str = concat!(
     "  holdfast dev                  Try it, with sample data\n",
     "  holdfast init FOLDER --safe   Create a cluster with its safeguards on\n",
     "  holdfast login NAME           Log in\n",
@@ -29,7 +29,7 @@ const HINTS: [(&str, &[&str]); 12] = [
 ];
 
 /// Verbs that mean nearly the same. A command that lacks one of them may have another.
-const VERBS: [&str; 5] = [
+const VERB_SYNONYMS: [&str; 5] = [
     "list ls find search status",
     "show get describe info cat",
     "create add new insert put",
@@ -37,32 +37,35 @@ const VERBS: [&str; 5] = [
     "delete remove rm drop close",
 ];
 /// The verbs of `recordings` for which a client of S3 is needed.
-const TRANSFERS: &str = "get put download upload play cat cp copy delete remove rm";
+const S3_VERBS: &str = "get put download upload play cat cp copy delete remove rm";
 
 /// Returns advice if a command lacks a verb, and has one that means the same.
-fn other_verb(parser: &clap::Command, noun: &str, verb: &str) -> Option<String> {
+fn suggest_verb(parser: &clap::Command, noun: &str, verb: &str) -> Option<String> {
     let command = parser.find_subcommand(noun).filter(|command| command.find_subcommand(verb).is_none())?;
-    let has = |verbs: &str| verbs.split(' ').any(|one| one == verb);
-    if noun == "recordings" && has(TRANSFERS) {
+    let has = |verbs: &str| verbs.split(' ').any(|candidate| candidate == verb);
+    if noun == "recordings" && has(S3_VERBS) {
         let ways = "holdfast s3-credentials, and then any client of S3, such as `aws s3 cp`";
         return Some(format!("{ways}\n  holdfast recordings show, for the metadata"));
     }
-    let known = VERBS.into_iter().find(|verbs| has(verbs))?.split(' ');
-    let known = known.filter(|one| command.get_subcommands().any(|known| known.get_name() == *one));
-    let advice = Vec::from_iter(known.map(|one| format!("holdfast {noun} {one}"))).join("\n  ");
+    let synonyms = VERB_SYNONYMS.into_iter().find(|verbs| has(verbs))?.split(' ');
+    let synonyms =
+        synonyms.filter(|candidate| command.get_subcommands().any(|synonyms| synonyms.get_name() == *candidate));
+    let advice = Vec::from_iter(synonyms.map(|candidate| format!("holdfast {noun} {candidate}"))).join("\n  ");
     (!advice.is_empty()).then_some(advice)
 }
 
 pub fn translate(parser: &clap::Command, mut line: Vec<OsString>) -> Result<Vec<OsString>, Error> {
     let word = line.get(1).and_then(|word| word.to_str()).unwrap_or_default().to_owned();
-    if let Some((_, meant)) = SYNONYMS.iter().find(|(known, _)| *known == word) {
-        line.splice(1..2, meant.split(' ').map(OsString::from));
-    } else if let Some((_, commands)) = HINTS.iter().find(|(known, _)| known.split(' ').any(|one| one == word)) {
+    if let Some((_, replacement)) = SYNONYMS.iter().find(|(keywords, _)| *keywords == word) {
+        line.splice(1..2, replacement.split(' ').map(OsString::from));
+    } else if let Some((_, commands)) =
+        HINTS.iter().find(|(keywords, _)| keywords.split(' ').any(|candidate| candidate == word))
+    {
         let text =
             format!("there is no command '{word}'; you may want\n  holdfast {}\n", commands.join("\n  holdfast "));
         return Err(Error::raw(ErrorKind::InvalidSubcommand, text));
     } else if let Some(verb) = line.get(2).and_then(|verb| verb.to_str())
-        && let Some(advice) = other_verb(parser, &word, verb)
+        && let Some(advice) = suggest_verb(parser, &word, verb)
     {
         let text = format!("there is no command '{word} {verb}'; you may want\n  {advice}\n");
         return Err(Error::raw(ErrorKind::InvalidSubcommand, text));
@@ -73,17 +76,17 @@ pub fn translate(parser: &clap::Command, mut line: Vec<OsString>) -> Result<Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::tests::{parsed, parser};
+    use crate::command::tests::{parse_words, parser};
 
     #[test]
-    fn each_word_leads_to_commands_that_exist_and_hides_none() {
-        assert!(parsed("whoami --json").is_ok());
-        assert_eq!(parsed("version").unwrap_err().kind(), ErrorKind::DisplayVersion);
+    fn hints_name_existing_commands_and_shadow_none() {
+        assert!(parse_words("whoami --json").is_ok());
+        assert_eq!(parse_words("version").unwrap_err().kind(), ErrorKind::DisplayVersion);
         for (words, commands) in HINTS {
             assert!(words.split(' ').all(|word| parser().find_subcommand(word).is_none()), "{words}");
             for command in commands {
                 assert_eq!(
-                    parsed(&format!("{command} --help")).unwrap_err().kind(),
+                    parse_words(&format!("{command} --help")).unwrap_err().kind(),
                     ErrorKind::DisplayHelp,
                     "{command}"
                 );
@@ -92,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_slip() {
+    fn common_mistakes_get_advice() {
         for (line, advice) in [
             ("records list acme/calls", "holdfast records find"),
             ("recordings get acme/recordings a.wav", "holdfast s3-credentials"),
@@ -104,7 +107,7 @@ mod tests {
             ("recordings show acme/recordings/a.wav a.wav", "an argument of its own"),
             ("tenants change acme --stored-bytes 5GB", "without a unit"),
         ] {
-            let error = parsed(line).unwrap_err().to_string();
+            let error = parse_words(line).unwrap_err().to_string();
             assert!(error.contains(advice), "{line}: {error}");
         }
     }

@@ -77,12 +77,12 @@ pub fn translate(parser: &clap::Command, mut line: Vec<OsString>) -> Vec<OsStrin
         line.remove(1);
         line.push("--help".into());
     }
-    let translated = SPELLINGS.iter().find_map(|(old, new)| apply(parser, line.get(1..)?, old, new));
+    let translated = SPELLINGS.iter().find_map(|(old, new)| apply_spelling(parser, line.get(1..)?, old, new));
     translated.map_or_else(|| line.clone(), |words| [&line[..1], &words].concat())
 }
 
 /// Returns `words` translated from the spelling `old` to `new`, or `None` if they do not match `old`.
-fn apply(parser: &clap::Command, words: &[OsString], old: &str, new: &str) -> Option<Vec<OsString>> {
+fn apply_spelling(parser: &clap::Command, words: &[OsString], old: &str, new: &str) -> Option<Vec<OsString>> {
     let (name, moved) = match old.rsplit_once(' ') {
         Some((name, last)) if last.starts_with(['-', '*']) => (name, Some(last)),
         _ => (old, None),
@@ -98,23 +98,23 @@ fn apply(parser: &clap::Command, words: &[OsString], old: &str, new: &str) -> Op
     let flags: Vec<&clap::Arg> = path.flat_map(clap::Command::get_arguments).collect();
     match moved {
         Some("*") => translated.push(rest.remove(*positionals(&flags, &rest).first()?)),
-        Some(flag) => translated.push(take(&mut rest, flag)?),
+        Some(flag) => translated.push(take_flag(&mut rest, flag)?),
         None => {}
     }
     if new.starts_with("root-key") {
         // These were accepted beside --config, and ignored.
         for flag in ["--api", "--ca", "--token", "--login", "--password", "--totp"] {
-            take(&mut rest, flag);
+            take_flag(&mut rest, flag);
         }
     }
     if ["erasures records", "restore tables"].contains(&old) {
-        qualify(&flags, &mut rest);
+        qualify_tables(&flags, &mut rest);
     }
     Some([translated, rest].concat())
 }
 
 /// Removes a flag, and returns its value.
-fn take(words: &mut Vec<OsString>, flag: &str) -> Option<OsString> {
+fn take_flag(words: &mut Vec<OsString>, flag: &str) -> Option<OsString> {
     let flags = || words.iter().take_while(|word| *word != "--").enumerate();
     let joined = |word: &OsString| Some(word.to_str()?.strip_prefix(flag)?.strip_prefix('=')?.into());
     if let Some((index, value)) = flags().find_map(|(index, word)| Some((index, joined(word)?))) {
@@ -127,29 +127,29 @@ fn take(words: &mut Vec<OsString>, flag: &str) -> Option<OsString> {
 
 /// Returns the indexes of the words that are neither flags nor their values.
 fn positionals(flags: &[&clap::Arg], words: &[OsString]) -> Vec<usize> {
-    let mut found = Vec::new();
+    let mut indexes = Vec::new();
     let mut index = 0;
     while let Some(word) = words.get(index).map(|word| word.to_string_lossy()) {
         if word == "--" {
-            found.extend(index + 1..words.len());
+            indexes.extend(index + 1..words.len());
             break;
         }
-        let is_named = |flag: &&&clap::Arg| {
+        let matches_word = |flag: &&&clap::Arg| {
             let mut names = flag.get_long().into_iter().chain(flag.get_all_aliases().unwrap_or_default());
             names.any(|name| word.strip_prefix("--") == Some(name))
         };
-        match flags.iter().find(is_named).filter(|flag| flag.get_action().takes_values()) {
+        match flags.iter().find(matches_word).filter(|flag| flag.get_action().takes_values()) {
             Some(flag) => index += flag.get_num_args().map_or(1, |count| count.min_values()),
             None if word.starts_with('-') => {}
-            None => found.push(index),
+            None => indexes.push(index),
         }
         index += 1;
     }
-    found
+    indexes
 }
 
 /// Turns `TENANT TABLE…` into `TENANT/TABLE…`, also for the tables after `--find`.
-fn qualify(flags: &[&clap::Arg], words: &mut Vec<OsString>) {
+fn qualify_tables(flags: &[&clap::Arg], words: &mut Vec<OsString>) {
     let mut tables = positionals(flags, words);
     let Some(&first) = tables.first().filter(|first| !words[**first].to_string_lossy().contains('/')) else { return };
     tables.extend((1..words.len()).filter(|index| words[index - 1] == "--find"));
@@ -164,18 +164,18 @@ fn qualify(flags: &[&clap::Arg], words: &mut Vec<OsString>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::tests::{parsed, parser};
+    use crate::command::tests::{parse_words, parser};
     use clap::error::ErrorKind;
 
-    fn translated(words: &str) -> String {
+    fn translate_line(words: &str) -> String {
         let line = ["holdfast"].into_iter().chain(words.split(' ')).map(OsString::from).collect();
         translate(&parser(), line)[1..].join(" ".as_ref()).into_string().unwrap()
     }
 
     #[test]
-    fn every_released_command_takes_each_of_its_flags() {
+    fn released_commands_accept_all_their_flags() {
         let is_known = |words: &str| {
-            let kind = parsed(words).err().map(|error| error.kind());
+            let kind = parse_words(words).err().map(|error| error.kind());
             !matches!(kind, Some(ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand))
         };
         assert!(!is_known("users end --for 1") && !is_known("programs end"));
@@ -184,7 +184,7 @@ mod tests {
         for line in released.lines() {
             let (flags, command): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.starts_with("--"));
             let command = command.join(" ");
-            assert_eq!(parsed(&format!("{command} --help")).unwrap_err().kind(), ErrorKind::DisplayHelp, "{line}");
+            assert_eq!(parse_words(&format!("{command} --help")).unwrap_err().kind(), ErrorKind::DisplayHelp, "{line}");
             for flag in flags {
                 // Some flags were valid only beside another argument.
                 let needed = match flag {
@@ -216,10 +216,10 @@ mod tests {
             ("restore tables a --config n", "restore tables a --config n"),
             ("restore tables a/t a/u --config n", "restore tables a/t a/u --config n"),
         ] {
-            assert_eq!(translated(old), new);
-            parsed(old).unwrap_or_else(|error| panic!("{old}: {error}"));
+            assert_eq!(translate_line(old), new);
+            parse_words(old).unwrap_or_else(|error| panic!("{old}: {error}"));
         }
-        assert_eq!(translated("help notices list"), "notifications list --help");
+        assert_eq!(translate_line("help notices list"), "notifications list --help");
     }
 
     #[test]
@@ -229,8 +229,8 @@ mod tests {
             assert!(page.contains(&format!("`{}", old.trim_end_matches(" *"))), "{old}");
         }
         for line in std::fs::read_to_string("../../tests/releases/27d2cf5c/commands.txt").unwrap().lines() {
-            let words = translated(line.split(" --").next().unwrap());
-            let help = parsed(&format!("{words} --help")).unwrap_err().to_string();
+            let words = translate_line(line.split(" --").next().unwrap());
+            let help = parse_words(&format!("{words} --help")).unwrap_err().to_string();
             for flag in ["--yes", "--no-prompt"] {
                 // The first asks only if `--sign` has no value, which no release accepted; the second before a loss.
                 let may_ask = ["access logs", "records import"].iter().any(|command| line.starts_with(command));

@@ -9,53 +9,53 @@ use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{BufReader, BufWriter, Read as _, Seek as _, Write as _};
 
-const FILES: usize = 128;
+const PARTITIONS: usize = 128;
 /// The size of an entry: `[hash, hash, line]`, as three `u64`.
 const ENTRY_BYTES: usize = 24;
 /// The number of duplicates above which the import fails: the column is certainly not the key column.
-const REPEATED_MAX: usize = 1_000_000;
+const DUPLICATES_MAX: usize = 1_000_000;
 
-pub(super) struct Keys {
+pub(super) struct DuplicateFinder {
     hashers: [RandomState; 2],
     files: Vec<BufWriter<File>>,
 }
 
-impl Keys {
+impl DuplicateFinder {
     pub(super) fn new() -> Result<Self> {
-        let files = (0..FILES).map(|_| Ok(BufWriter::new(tempfile::tempfile()?)));
+        let files = (0..PARTITIONS).map(|_| Ok(BufWriter::new(tempfile::tempfile()?)));
         Ok(Self { hashers: [RandomState::new(), RandomState::new()], files: files.collect::<Result<_>>()? })
     }
 
     pub(super) fn add(&mut self, key: &str, line: u64) -> Result<()> {
         let [first, second] = [0, 1].map(|index| self.hashers[index].hash_one(key));
-        let file = &mut self.files[first as usize % FILES];
+        let file = &mut self.files[first as usize % PARTITIONS];
         Ok([first, second, line].iter().try_for_each(|number| file.write_all(&number.to_le_bytes()))?)
     }
 
     /// Returns a map from each line with a duplicate key to the first line with that key.
-    pub(super) fn repeated(self) -> Result<HashMap<u64, u64>> {
-        let mut repeated = HashMap::new();
+    pub(super) fn into_duplicates(self) -> Result<HashMap<u64, u64>> {
+        let mut duplicates = HashMap::new();
         for file in self.files {
             let mut file = file.into_inner()?;
             file.rewind()?;
             let mut bytes = Vec::new();
             BufReader::new(file).read_to_end(&mut bytes)?;
-            let number = |entry: &[u8], at: usize| {
-                let bytes = entry[8 * at..][..8].try_into().expect("an entry has three numbers");
+            let number = |entry: &[u8], index: usize| {
+                let bytes = entry[8 * index..][..8].try_into().expect("an entry has three numbers");
                 u64::from_le_bytes(bytes)
             };
-            let entries = bytes.chunks_exact(ENTRY_BYTES).map(|entry| [0, 1, 2].map(|at| number(entry, at)));
+            let entries = bytes.chunks_exact(ENTRY_BYTES).map(|entry| [0, 1, 2].map(|index| number(entry, index)));
             let mut entries: Vec<[u64; 3]> = entries.collect();
             entries.sort_unstable();
-            for same in entries.chunk_by(|one, other| one[..2] == other[..2]) {
-                repeated.extend(same[1..].iter().map(|entry| (entry[2], same[0][2])));
+            for group in entries.chunk_by(|a, b| a[..2] == b[..2]) {
+                duplicates.extend(group[1..].iter().map(|entry| (entry[2], group[0][2])));
             }
             ensure!(
-                repeated.len() <= REPEATED_MAX,
-                "more than {REPEATED_MAX} rows have the key of another one; --key names the column with the keys"
+                duplicates.len() <= DUPLICATES_MAX,
+                "more than {DUPLICATES_MAX} rows have the key of another one; --key names the column with the keys"
             );
         }
-        Ok(repeated)
+        Ok(duplicates)
     }
 }
 
@@ -64,11 +64,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repeated_keys_name_the_first_line() {
-        let mut keys = Keys::new().unwrap();
+    fn duplicates_map_to_first_line() {
+        let mut keys = DuplicateFinder::new().unwrap();
         for line in 1..=10_000 {
             keys.add(&format!("key-{}", line % 9_998), line).unwrap();
         }
-        assert_eq!(keys.repeated().unwrap(), HashMap::from([(9_999, 1), (10_000, 2)]));
+        assert_eq!(keys.into_duplicates().unwrap(), HashMap::from([(9_999, 1), (10_000, 2)]));
     }
 }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 /// A session, and the cluster that issued it.
 #[derive(Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredLogin {
     /// The value of `--api`. The token and the CA are used for this address only, and for the nodes that it names.
     pub api: String,
     /// The absolute path of the CA's certificate.
@@ -27,7 +27,7 @@ fn path() -> Option<PathBuf> {
     Some(folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")))?.join("holdfast/login.json"))
 }
 
-impl Stored {
+impl StoredLogin {
     pub fn load() -> Result<Option<Self>> {
         let Some(path) = path() else { return Ok(None) };
         // A service user often inherits the HOME of somebody else.

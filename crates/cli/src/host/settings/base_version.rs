@@ -22,15 +22,16 @@ pub(super) fn read(folder: &Path, status: &SettingsStatus) -> Result<Option<u64>
         Some(&[version, at_ms]) => (version, Some(at_ms)),
         _ => anyhow::bail!("{} is damaged: delete it, or pull into another folder", path.display()),
     };
-    let stored = status.versions.iter().find(|one| one.version == version);
-    let is_foreign = version > status.version || stored.zip(at_ms).is_some_and(|(one, at_ms)| one.at_ms != at_ms);
+    let stored = status.versions.iter().find(|entry| entry.version == version);
+    let is_foreign = version > status.version || stored.zip(at_ms).is_some_and(|(entry, at_ms)| entry.at_ms != at_ms);
     Ok((!is_foreign).then_some(version))
 }
 
 /// Notes the version of a folder. A failure is only a warning, because a push may come from a read-only folder.
 pub(super) fn write(folder: &Path, status: &SettingsStatus, version: u64) {
-    let at = status.versions.iter().find(|one| one.version == version).map(|one| format!(" {}", one.at_ms));
-    if let Err(error) = fs::write(folder.join(FILE), format!("{version}{}\n", at.unwrap_or_default())) {
+    let timestamp =
+        status.versions.iter().find(|entry| entry.version == version).map(|entry| format!(" {}", entry.at_ms));
+    if let Err(error) = fs::write(folder.join(FILE), format!("{version}{}\n", timestamp.unwrap_or_default())) {
         eprintln!("holdfast: warning: {} cannot note its version: {error}", folder.display());
     }
 }

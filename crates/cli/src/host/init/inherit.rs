@@ -1,15 +1,15 @@
 //! The settings that a joining node copies from the `node.toml` of another node, with `holdfast join --like`.
 
-use super::files::copy;
+use super::files::copy_folder;
 use anyhow::{Context as _, Result};
 use node::config::Config;
 use std::path::{Component, Path, PathBuf};
 use toml::{Table, Value};
 
 /// The keys that differ from node to node.
-const OWN: [&str; 7] = ["readable", "node", "cluster", "data", "listen", "tls", "keys"];
+const PER_NODE_KEYS: [&str; 7] = ["readable", "node", "cluster", "data", "listen", "tls", "keys"];
 
-pub(super) struct Like {
+pub(super) struct InheritedSettings {
     folder: PathBuf,
     has_rule_pack: bool,
     /// The keys of `[s3]` other than its addresses, as text.
@@ -17,13 +17,13 @@ pub(super) struct Like {
     sections: Table,
 }
 
-impl Like {
+impl InheritedSettings {
     pub fn read(path: &Path) -> Result<Self> {
-        let named = || format!("--like {}", path.display());
-        let text = std::fs::read_to_string(path).with_context(named)?;
-        let has_rule_pack = toml::from_str::<Config>(&text).with_context(named)?.rule_pack;
-        let mut sections: Table = toml::from_str(&text).with_context(named)?;
-        sections.retain(|key, _| !OWN.contains(&key) && key != "rule_pack");
+        let context = || format!("--like {}", path.display());
+        let text = std::fs::read_to_string(path).with_context(context)?;
+        let has_rule_pack = toml::from_str::<Config>(&text).with_context(context)?.rule_pack;
+        let mut sections: Table = toml::from_str(&text).with_context(context)?;
+        sections.retain(|key, _| !PER_NODE_KEYS.contains(&key) && key != "rule_pack");
         let mut s3 = sections.remove("s3").and_then(|s3| s3.as_table().cloned()).unwrap_or_default();
         s3.retain(|key, _| key != "listen" && key != "url");
         let folder = std::path::absolute(path)?.parent().context("the path has no parent folder")?.to_owned();
@@ -41,16 +41,18 @@ impl Like {
     /// Returns the sections as text for a node in another folder, and copies the files that they name.
     pub fn copy_to(mut self, to: &Path) -> Result<String> {
         for (key, value) in &mut self.sections {
-            carry_over(key, value, &self.folder, to)?;
+            relocate_paths(key, value, &self.folder, to)?;
         }
         Ok(format!("\n{}", toml::to_string(&self.sections)?))
     }
 }
 
 /// Makes the relative paths in a value work in another folder: inputs are copied, and other paths become absolute.
-fn carry_over(key: &str, value: &mut Value, from: &Path, to: &Path) -> Result<()> {
+fn relocate_paths(key: &str, value: &mut Value, from: &Path, to: &Path) -> Result<()> {
     let text = match value {
-        Value::Table(table) => return table.iter_mut().try_for_each(|(key, value)| carry_over(key, value, from, to)),
+        Value::Table(table) => {
+            return table.iter_mut().try_for_each(|(key, value)| relocate_paths(key, value, from, to));
+        }
         Value::String(text) if !text.is_empty() && !text.contains("://") => text,
         _ => return Ok(()),
     };
@@ -62,7 +64,7 @@ fn carry_over(key: &str, value: &mut Value, from: &Path, to: &Path) -> Result<()
         std::fs::create_dir_all(target.parent().unwrap_or(to))?;
         std::fs::copy(&source, &target).with_context(|| source.display().to_string())?;
     } else if is_inside && source.is_dir() && key == "rules" {
-        copy(&source, &target)?;
+        copy_folder(&source, &target)?;
     } else if is_inside && !source.exists() && ["rules", "pipeline"].contains(&key) {
         anyhow::bail!(
             "--like: {} is missing: put it there, or store the settings with `holdfast settings import`",
@@ -79,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shared_settings_are_taken_with_their_files_and_those_of_the_node_are_not() {
+    fn only_shared_settings_and_files_are_copied() {
         let from = tempfile::tempdir().unwrap();
         let to = tempfile::tempdir().unwrap();
         let text = "node = 'a'\ncluster = 'c'\ndata = 'd'\nrule_pack = true\nkeys = { audit = 'audit.key' }\n\
@@ -89,13 +91,13 @@ mod tests {
         for (name, content) in [("node.toml", text), ("metrics.token", "t"), ("audit.key", "k")] {
             std::fs::write(from.path().join(name), content).unwrap();
         }
-        let like = Like::read(&from.path().join("node.toml")).unwrap();
-        assert!(like.has_rule_pack());
-        assert_eq!(like.s3_limits(), "link_minutes = 5\n");
-        let taken: Table = toml::from_str(&like.copy_to(to.path()).unwrap()).unwrap();
-        assert_eq!(taken.len(), 2, "{taken}");
-        assert_eq!(taken["backup"]["to"].as_str(), from.path().join("backups").to_str());
-        assert_eq!(taken["metrics"]["token"].as_str(), Some("metrics.token"));
+        let inherited = InheritedSettings::read(&from.path().join("node.toml")).unwrap();
+        assert!(inherited.has_rule_pack());
+        assert_eq!(inherited.s3_limits(), "link_minutes = 5\n");
+        let copied: Table = toml::from_str(&inherited.copy_to(to.path()).unwrap()).unwrap();
+        assert_eq!(copied.len(), 2, "{copied}");
+        assert_eq!(copied["backup"]["to"].as_str(), from.path().join("backups").to_str());
+        assert_eq!(copied["metrics"]["token"].as_str(), Some("metrics.token"));
         assert!(to.path().join("metrics.token").exists() && !to.path().join("audit.key").exists());
     }
 }
