@@ -17,8 +17,11 @@ use anyhow::{Context as _, Result, anyhow};
 use endpoints::Endpoints;
 use fleet::Fleet;
 use nemesis::Nemesis;
-use reference::topology::{Course, OPERATIONS};
-use reference::{Administrator, Feature, MIXED_FROM, PASTS, Random, Report, Settings, Swarm, Workload};
+use reference::topology::{ChangeSequence, OPERATIONS};
+use reference::{
+    AdminCredentials, FIRST_MIXED_SEED, Feature, ROLLBACK_SEEDS, Random, SwarmConfig, Workload, WorkloadReport,
+    WorkloadSettings,
+};
 use site::Site;
 use std::path::Path;
 use std::sync::Arc;
@@ -88,15 +91,15 @@ async fn trial(binary: &Path, options: &Soak, name: &str, check: &str) -> Result
     Ok(false)
 }
 
-async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<Report> {
-    if seed >= MIXED_FROM {
+async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<WorkloadReport> {
+    if seed >= FIRST_MIXED_SEED {
         return Box::pin(mixed(binary, options, seed, plant)).await;
     }
-    if PASTS.contains(&seed) {
+    if ROLLBACK_SEEDS.contains(&seed) {
         return Box::pin(with_mishaps(binary, options, seed)).await;
     }
     let began = Instant::now();
-    let nodes = if Random::new(seed, 0x40de).percent(50) && plant.is_none() { "3" } else { "1" };
+    let nodes = if Random::new(seed, 0x40de).chance(50) && plant.is_none() { "3" } else { "1" };
     let directory = place::scratch(&format!("model-{seed}"))?;
     let mut lab = Lab::init(binary, &directory, &["--name", "model", "--regions", "eu,us,ap", "--nodes", nodes])?;
     port::open(&lab)?;
@@ -110,18 +113,18 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
         }
     }
     let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
-    let swarm = Swarm::new(seed).without(Feature::Backups);
+    let swarm = SwarmConfig::new(seed).without(Feature::Backups);
     // The first seed has recordings, because a short run may have no other.
     let swarm = if seed % 2 == 1 { swarm.with(Feature::Recordings) } else { swarm };
-    let swarm = if swarm.has(Feature::Queries) { swarm.with(Feature::Sql).with(Feature::Port) } else { swarm };
+    let swarm = if swarm.has(Feature::Queries) { swarm.with(Feature::Sql).with(Feature::PostgresPort) } else { swarm };
     // A run with a planted bug has only the bank, so that no other check finds the bug first and ends the run.
-    let swarm = if plant.is_some() { Swarm { features: vec![Feature::Bank], ..swarm } } else { swarm };
+    let swarm = if plant.is_some() { SwarmConfig { features: vec![Feature::Bank], ..swarm } } else { swarm };
     let played = play(&mut lab, &mut nemesis, &endpoints, swarm).await;
     let kind = format!("3 x {nodes} nodes, {}", nemesis.describe());
     conclude(played, (seed, began, &kind), plant.is_none().then_some((&mut lab, &endpoints)))
 }
 
-async fn with_mishaps(binary: &Path, options: &Soak, seed: u64) -> Result<Report> {
+async fn with_mishaps(binary: &Path, options: &Soak, seed: u64) -> Result<WorkloadReport> {
     let began = Instant::now();
     let mut random = Random::new(seed, 0x40de);
     let (regions, nodes, all) = mishaps::plan(seed);
@@ -130,7 +133,7 @@ async fn with_mishaps(binary: &Path, options: &Soak, seed: u64) -> Result<Report
     let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
     let mut site = Site::new(lab, Arc::clone(&endpoints), binary, None).await?;
     mishaps::use_names(&mut site)?;
-    let swarm = Swarm::new(seed).for_changes().without(Feature::Large).with(Feature::Backups);
+    let swarm = SwarmConfig::new(seed).for_topology_changes().without(Feature::LargeRecords).with(Feature::Backups);
     let played = async {
         let mut workload = start(&mut site.lab, &endpoints, swarm, Duration::from_millis(150)).await?;
         for mishap in all {
@@ -147,17 +150,17 @@ async fn with_mishaps(binary: &Path, options: &Soak, seed: u64) -> Result<Report
 
 /// Stops the load and verifies the cluster, then destroys it, restores it from its backups, and verifies the result.
 async fn restore(site: &mut Site, workload: &mut Workload) -> Result<()> {
-    if workload.rest().await.violations.is_empty() {
+    if workload.stop_and_verify().await.violations.is_empty() {
         workload.back_up().await;
     }
     if !workload.has_failed() {
         let at_ms = site.restore(workload.restore_points()[0]).await.context("backups")?;
-        workload.restored(at_ms).await;
+        workload.verify_restore(at_ms).await;
     }
     Ok(())
 }
 
-async fn mixed(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<Report> {
+async fn mixed(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<WorkloadReport> {
     let began = Instant::now();
     let mut random = Random::new(seed, 0x40de);
     let (regions, nodes) = [("eu", "1"), ("eu", "3"), ("eu,us", "1"), ("eu,us,ap", "1")][random.index(4)];
@@ -166,9 +169,9 @@ async fn mixed(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) ->
     let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
     let fleet = Arc::new(Fleet::new(Site::new(lab, Arc::clone(&endpoints), binary, plant).await?));
     // Large records would outpace a slow link.
-    let swarm = Swarm::new(seed).for_changes().without(Feature::Large);
+    let swarm = SwarmConfig::new(seed).for_topology_changes().without(Feature::LargeRecords);
     let swarm = if swarm.has(Feature::Queries) { swarm.with(Feature::Sql) } else { swarm };
-    let course = Course::draw(seed, &OPERATIONS.map(|(operation, _)| operation));
+    let course = ChangeSequence::generate(seed, &OPERATIONS.map(|(operation, _)| operation));
     let kind = format!("{nodes} in {regions}, {course:?}");
     let played = tokio::select! {
         played = change_and_restore(&fleet, &endpoints, swarm, course) => played,
@@ -180,23 +183,23 @@ async fn mixed(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) ->
 async fn change_and_restore(
     fleet: &Arc<Fleet>,
     endpoints: &Arc<Endpoints>,
-    swarm: Swarm,
-    course: Course,
-) -> Result<Report> {
-    let afterwards = Course::after_restore(swarm.seed);
+    swarm: SwarmConfig,
+    course: ChangeSequence,
+) -> Result<WorkloadReport> {
+    let afterwards = ChangeSequence::after_restore(swarm.seed);
     let mut workload = start(&mut fleet.0.lock().await.site.lab, endpoints, swarm, Duration::from_millis(250)).await?;
-    workload.operate(Arc::clone(fleet) as _, course, PATIENCE).await;
-    if workload.rest().await.violations.is_empty() {
+    workload.change_topology(Arc::clone(fleet) as _, course, PATIENCE).await;
+    if workload.stop_and_verify().await.violations.is_empty() {
         workload.back_up().await;
     }
     if !workload.has_failed() {
         let at_ms = fleet.0.lock().await.site.restore(workload.restore_points()[0]).await.context("backups")?;
-        workload.restored(at_ms).await;
+        workload.verify_restore(at_ms).await;
     }
     if let Some(course) = afterwards.filter(|_| !workload.has_failed()) {
         workload.resume();
-        workload.operate(Arc::clone(fleet) as _, course, PATIENCE).await;
-        workload.rest().await;
+        workload.change_topology(Arc::clone(fleet) as _, course, PATIENCE).await;
+        workload.stop_and_verify().await;
     }
     for log in std::fs::read_dir(fleet.0.lock().await.site.lab.directory().join("logs"))?.flatten() {
         anyhow::ensure!(
@@ -210,11 +213,12 @@ async fn change_and_restore(
 
 /// Prints the result of a seed, and keeps the files of a cluster that has failed.
 fn conclude(
-    played: Result<Report>,
+    played: Result<WorkloadReport>,
     (seed, began, kind): (u64, Instant, &str),
     kept: Option<(&mut Lab, &Endpoints)>,
-) -> Result<Report> {
-    let report = played.unwrap_or_else(|error| Report { violations: vec![format!("{error:#}")], ..Report::default() });
+) -> Result<WorkloadReport> {
+    let report = played
+        .unwrap_or_else(|error| WorkloadReport { violations: vec![format!("{error:#}")], ..WorkloadReport::default() });
     let verdict = if report.violations.is_empty() { "ok" } else { "FAILED" };
     let requests = report.requests;
     let successes = report.successes;
@@ -229,27 +233,37 @@ fn conclude(
     Ok(report)
 }
 
-async fn start(lab: &mut Lab, endpoints: &Arc<Endpoints>, swarm: Swarm, pause: Duration) -> Result<Workload> {
+async fn start(lab: &mut Lab, endpoints: &Arc<Endpoints>, swarm: SwarmConfig, pause: Duration) -> Result<Workload> {
     lab.found().await.context("setup")?;
-    let first = lab.bootstrap().map(|first| Administrator {
+    let first = lab.bootstrap().map(|first| AdminCredentials {
         login: first.login,
         password: first.password,
-        totp: first.totp,
+        totp_secret: first.totp,
     })?;
-    let settings = Settings { skew: nemesis::SKEW_MAX, pause, large_bytes: LARGE_BYTES, patience: PATIENCE };
+    let settings = WorkloadSettings {
+        clock_skew: nemesis::SKEW_MAX,
+        mean_pause: pause,
+        large_value_bytes: LARGE_BYTES,
+        timeout: PATIENCE,
+    };
     let workload = Workload::start(Arc::clone(endpoints) as _, &first, swarm, settings).await;
     workload.map_err(|why| anyhow!("setup: {why}"))
 }
 
-async fn play(lab: &mut Lab, nemesis: &mut Nemesis, endpoints: &Arc<Endpoints>, swarm: Swarm) -> Result<Report> {
-    let pause = Duration::from_millis(if swarm.has(Feature::Large) { 150 } else { 40 });
+async fn play(
+    lab: &mut Lab,
+    nemesis: &mut Nemesis,
+    endpoints: &Arc<Endpoints>,
+    swarm: SwarmConfig,
+) -> Result<WorkloadReport> {
+    let pause = Duration::from_millis(if swarm.has(Feature::LargeRecords) { 150 } else { 40 });
     let mut workload = start(lab, endpoints, swarm, pause).await?;
     let end = Instant::now() + FAULTS_FOR;
     while Instant::now() < end && !workload.has_failed() {
         nemesis.step(lab, &workload, &**endpoints).await.context("recovery")?;
     }
     nemesis.heal(lab).await.context("recovery")?;
-    let report = workload.rest().await;
+    let report = workload.stop_and_verify().await;
     lab.check().context("stop")?;
     Ok(report)
 }

@@ -5,7 +5,7 @@ use crate::client::{Answer, Client, Endpoint, endpoints};
 use crate::cluster::Lab;
 use anyhow::Result;
 use holdfast_client::{Failure, Method};
-use reference::{Node, Request, Response, Sent};
+use reference::{Node, Request, Response, SendResult};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -50,11 +50,13 @@ impl reference::Cluster for Endpoints {
         self.regions.clone()
     }
 
-    async fn send(&self, node: Node, request: &Request) -> Sent {
+    async fn send(&self, node: Node, request: &Request) -> SendResult {
         let (client, all) = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let endpoint = all.iter().find(|endpoint| endpoint.node == name(node));
-        let (Some(endpoint), Ok(method)) = (endpoint, request.method.parse::<Method>()) else { return Sent::NotSent };
-        if request.headers.iter().any(|(name, _)| *name == reference::THROUGH_PORT) {
+        let (Some(endpoint), Ok(method)) = (endpoint, request.method.parse::<Method>()) else {
+            return SendResult::NotSent;
+        };
+        if request.headers.iter().any(|(name, _)| *name == reference::POSTGRES_PORT_HEADER) {
             return super::port::query(endpoint, request, PATIENCE).await;
         }
         let call = holdfast_client::Request::new(method, request.path.as_str()).within(PATIENCE);
@@ -62,10 +64,10 @@ impl reference::Cluster for Endpoints {
         let call = request.body.iter().fold(call, |call, body| call.json(body));
         match client.send(endpoint, &call).await {
             Ok(Answer { status, seen, body, bytes, .. }) => {
-                Sent::Answered(Response { status, session: seen, body, bytes })
+                SendResult::Response(Response { status, session: seen, body, bytes })
             }
-            Err(Failure::NotSent { .. }) => Sent::NotSent,
-            Err(Failure::Lost(_)) => Sent::Lost,
+            Err(Failure::NotSent { .. }) => SendResult::NotSent,
+            Err(Failure::Lost(_)) => SendResult::NoResponse,
         }
     }
 
@@ -73,11 +75,11 @@ impl reference::Cluster for Endpoints {
         u64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn code(&self, secret: &str, unix_ms: u64) -> String {
+    fn totp_code(&self, secret: &str, unix_ms: u64) -> String {
         Authenticator::new(secret).map(|device| device.code_at(unix_ms / 1_000)).unwrap_or_default()
     }
 
-    fn note(&self, line: &str) {
+    fn log(&self, line: &str) {
         let ms = self.unix_ms() % 86_400_000;
         let line =
             format!("{:02}:{:02}:{:06.3} {line}\n", ms / 3_600_000, ms / 60_000 % 60, (ms % 60_000) as f64 / 1e3);

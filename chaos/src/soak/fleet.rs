@@ -4,7 +4,7 @@ use super::endpoints::name;
 use super::site::Site;
 use crate::network::Cut;
 use anyhow::{Context as _, Result};
-use reference::topology::{Faults, Hazard, Machines, region_name};
+use reference::topology::{AllowedFaults, Hazard, MachineProvider, region_name};
 use reference::{Cluster as _, Node, Random};
 use std::fs;
 use std::path::PathBuf;
@@ -48,7 +48,7 @@ impl Fleet {
             state
                 .site
                 .endpoints
-                .note(&format!("{names:?} is {}", ["paused", "cut off", "killed", "killed"][fault as usize]));
+                .log(&format!("{names:?} is {}", ["paused", "cut off", "killed", "killed"][fault as usize]));
             let _cut = (fault == 1).then(|| state.isolate(&names)).transpose()?;
             let lab = &mut state.site.lab;
             match fault {
@@ -106,8 +106,8 @@ impl State {
 }
 
 #[async_trait::async_trait]
-impl Machines for Fleet {
-    async fn provide(&self, node: Node, token: &str) -> Result<(), String> {
+impl MachineProvider for Fleet {
+    async fn provision(&self, node: Node, token: &str) -> Result<(), String> {
         text(self.0.lock().await.site.join(&name(node), token).await)
     }
 
@@ -118,30 +118,32 @@ impl Machines for Fleet {
         site.lab.kill(&doomed).expect("running child processes can be killed");
     }
 
-    async fn allow(&self, faults: Faults) {
+    async fn allow_faults(&self, faults: AllowedFaults) {
         let mut state = self.0.lock().await;
         state.cuts.clear();
-        state.strikes = if faults == Faults::Any { STRIKES } else { 0 };
-        for region in state.site.lab.description().regions.clone().iter().filter(|_| faults == Faults::Divided) {
+        state.strikes = if faults == AllowedFaults::Any { STRIKES } else { 0 };
+        for region in
+            state.site.lab.description().regions.clone().iter().filter(|_| faults == AllowedFaults::RegionsCutOff)
+        {
             let cut = state.isolate(&state.site.lab.nodes_of(&region.name)).expect("this machine can cut links");
             state.cuts.extend(cut);
         }
     }
 
-    async fn impose(&self, hazard: Hazard) -> Result<(), String> {
+    async fn inject_hazard(&self, hazard: Hazard) -> Result<(), String> {
         let mut state = self.0.lock().await;
         text(match hazard {
             Hazard::Unreadable(files) => state.hide(&files, None),
             Hazard::LastCopies(files, node) => state.hide(&files, Some(&name(node))),
-            Hazard::Away(node) => state.site.lab.kill(&[name(node)]).map(drop),
-            Hazard::Unseen(_) => Err(anyhow::anyhow!("only the simulator cuts single links")),
+            Hazard::NodeStopped(node) => state.site.lab.kill(&[name(node)]).map(drop),
+            Hazard::HiddenFromLeader(_) => Err(anyhow::anyhow!("only the simulator cuts single links")),
             Hazard::FullDisk(_) => Err(anyhow::anyhow!("only the simulator gives each node a disk")),
             Hazard::SlowLink(node) => state.slow_down(name(node)),
             Hazard::SinkDown => state.site.collector.fail().await,
         })
     }
 
-    async fn lift(&self) -> Result<(), String> {
+    async fn clear_hazards(&self) -> Result<(), String> {
         let mut state = self.0.lock().await;
         state.slow = None;
         for (path, bytes) in std::mem::take(&mut state.hidden) {
@@ -152,7 +154,7 @@ impl Machines for Fleet {
         text(state.site.collector.recover().await)
     }
 
-    async fn lose(
+    async fn lose_region(
         &self,
         region: usize,
         restores: bool,

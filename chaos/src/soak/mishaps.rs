@@ -61,7 +61,7 @@ pub fn use_names(site: &mut Site) -> Result<()> {
 pub async fn inject(site: &mut Site, workload: &Workload, random: &mut Random, mishap: Mishap) -> Result<()> {
     let mut names = site.names();
     let one = [names.swap_remove(random.index(names.len()))];
-    site.endpoints.note(&format!("{mishap:?} {one:?}"));
+    site.endpoints.log(&format!("{mishap:?} {one:?}"));
     match mishap {
         Mishap::RolledBackNode | Mishap::RolledBackRegion => {
             let data = site.path(&one[0], "data");
@@ -80,8 +80,8 @@ pub async fn inject(site: &mut Site, workload: &Workload, random: &mut Random, m
         Mishap::WrongStart => {
             let minutes: i64 = [10, 8 * 1_440, 400 * 1_440, -10, -8 * 1_440][random.index(5)];
             let error = format!("{minutes:+}m");
-            site.endpoints.note(&format!("its clock is off by {error}"));
-            workload.start_ahead(minutes * 60_000);
+            site.endpoints.log(&format!("its clock is off by {error}"));
+            workload.record_clock_ahead(minutes * 60_000);
             site.had_wrong_clock = true;
             site.lab.kill(&one)?;
             let cut = isolate(site, &one[0])?;
@@ -124,7 +124,7 @@ async fn start_rolled_back(site: &mut Site, workload: &Workload, one: &[String; 
     let regions = &site.lab.description().regions;
     let region = regions.iter().position(|region| region.nodes[0].name == one[0]).context("no such node")?;
     let name = regions[region].name.clone();
-    workload.lose(region);
+    workload.lose_region(region);
     site.lab.restart(one)?;
     let code = await_end(site.lab.node(&one[0])?).await?;
     ensure!(code == DIVERGED, "pasts: a region that was rolled back has ended with {code}");

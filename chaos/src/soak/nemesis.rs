@@ -66,7 +66,7 @@ impl Nemesis {
     /// Chooses the faults, and sets the clocks of nodes that have not started yet.
     pub fn new(seed: u64, lab: &mut Lab) -> Result<Self> {
         let mut random = Random::new(seed, 0x4e3e);
-        let faults = ALL.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(fault, _)| fault).collect();
+        let faults = ALL.into_iter().filter(|(_, percent)| random.chance(*percent)).map(|(fault, _)| fault).collect();
         let regions = lab.description().regions.iter();
         let regions =
             regions.map(|region| region.nodes.iter().map(|node| (node.name.clone(), node.link.port)).collect());
@@ -132,17 +132,17 @@ impl Nemesis {
                 tokio::time::sleep(time / 8).await;
                 lab.kill(&names)?;
                 if hit.len() == self.regions[region].len() {
-                    workload.lose(region);
+                    workload.lose_region(region);
                 }
                 drop(cut);
-                notes.note(&format!("{names:?} lose their disks"));
+                notes.log(&format!("{names:?} lose their disks"));
                 names.iter().try_for_each(|name| lab.node(name)?.wipe())?;
                 lab.rejoin(&names)?;
                 lab.ready(BACK_WITHIN).await?;
             }
             _ => return Ok(()),
         }
-        notes.note(&format!("{fault:?} {names:?} {time:.1?}"));
+        notes.log(&format!("{fault:?} {names:?} {time:.1?}"));
         *self.counts.entry(fault).or_default() += 1;
         Ok(())
     }
@@ -150,7 +150,7 @@ impl Nemesis {
     fn isolate(&mut self, nodes: &[(String, u16)]) -> Result<Cut> {
         let ports = self.regions.iter().flatten().map(|(_, port)| *port);
         let (inside, outside): (Vec<u16>, Vec<u16>) = ports.partition(|port| nodes.iter().any(|(_, of)| of == port));
-        Cut::between(&outside, &inside, self.random.percent(70))
+        Cut::between(&outside, &inside, self.random.chance(70))
     }
 
     fn end(&mut self, lab: &mut Lab, is_due: impl Fn(Instant) -> bool) -> Result<()> {

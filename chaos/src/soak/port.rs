@@ -3,7 +3,7 @@
 use crate::client::{Endpoint, endpoints};
 use crate::cluster::Lab;
 use anyhow::Result;
-use reference::{Request, Response, Sent, THROUGH_PORT};
+use reference::{POSTGRES_PORT_HEADER, Request, Response, SendResult};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::process::Command;
@@ -27,16 +27,16 @@ pub(super) fn open(lab: &Lab) -> Result<()> {
 }
 
 /// Runs a query whose values are keys and whole numbers.
-pub(super) async fn query(endpoint: &Endpoint, request: &Request, patience: Duration) -> Sent {
+pub(super) async fn query(endpoint: &Endpoint, request: &Request, patience: Duration) -> SendResult {
     let header = |name| request.headers.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value);
     let sql = request.body.as_ref().and_then(|body| body["sql"].as_str()).unwrap_or_default();
     let mut psql = Command::new("psql");
-    psql.args(["-XAtw", "-F", "\t", "-h", HOST, "-p", number(endpoint), "-d", header(THROUGH_PORT), "-c", sql])
+    psql.args(["-XAtw", "-F", "\t", "-h", HOST, "-p", number(endpoint), "-d", header(POSTGRES_PORT_HEADER), "-c", sql])
         .env("PGPASSWORD", header("authorization").trim_start_matches("Bearer "))
         .env("PGOPTIONS", format!("-c holdfast.session={}", header("holdfast-session")))
         .envs([("PGSSLMODE", "require"), ("PGCLIENTENCODING", "UTF8")])
         .kill_on_drop(true);
-    let Ok(Ok(output)) = tokio::time::timeout(patience, psql.output()).await else { return Sent::Lost };
+    let Ok(Ok(output)) = tokio::time::timeout(patience, psql.output()).await else { return SendResult::NoResponse };
     let cell = |text: &str| text.parse::<i64>().map_or_else(|_| text.into(), Value::from);
     let rows: Vec<Value> =
         String::from_utf8_lossy(&output.stdout).lines().map(|row| row.split('\t').map(cell).collect()).collect();
@@ -44,5 +44,5 @@ pub(super) async fn query(endpoint: &Endpoint, request: &Request, patience: Dura
         true => (200, json!({"rows": rows})),
         false => (503, json!({"detail": String::from_utf8_lossy(&output.stderr)})),
     };
-    Sent::Answered(Response { status, session: None, body, bytes: Vec::new() })
+    SendResult::Response(Response { status, session: None, body, bytes: Vec::new() })
 }

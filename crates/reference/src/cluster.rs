@@ -10,7 +10,7 @@ pub struct Node {
 }
 
 /// Marks an SQL request that the [`Cluster`] must send over PostgreSQL's protocol. Its response has only `rows`.
-pub const THROUGH_PORT: &str = "through-port";
+pub const POSTGRES_PORT_HEADER: &str = "through-port";
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -34,21 +34,21 @@ pub struct Response {
 
 /// The result of sending a request once.
 #[derive(Debug)]
-pub enum Sent {
-    Answered(Response),
+pub enum SendResult {
+    Response(Response),
     /// There was no connection.
     NotSent,
     /// The request was sent, but no response arrived.
-    Lost,
+    NoResponse,
 }
 
 /// The credentials of the platform's first administrator.
 #[derive(Clone)]
-pub struct Administrator {
+pub struct AdminCredentials {
     pub login: String,
     pub password: String,
     /// The secret of the second factor in base32.
-    pub totp: String,
+    pub totp_secret: String,
 }
 
 /// A development cluster, whose nodes may join and leave.
@@ -57,11 +57,11 @@ pub trait Cluster: Send + Sync + 'static {
     /// Returns the names of the regions, each with its number of nodes.
     fn regions(&self) -> Vec<(String, usize)>;
     /// Sends a request once, within a time limit.
-    async fn send(&self, node: Node, request: &Request) -> Sent;
+    async fn send(&self, node: Node, request: &Request) -> SendResult;
     /// Returns the true time in Unix milliseconds.
     fn unix_ms(&self) -> u64;
     /// Returns the one-time code of a secret at a time.
-    fn code(&self, secret: &str, unix_ms: u64) -> String;
+    fn totp_code(&self, secret: &str, unix_ms: u64) -> String;
     /// Adds a line to the log of the run.
-    fn note(&self, line: &str);
+    fn log(&self, line: &str);
 }

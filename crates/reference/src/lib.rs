@@ -3,7 +3,7 @@
 //! It is written from `docs/consistency.md` and `docs/reference/data-model.md`, speaks JSON over [`Cluster`], and
 //! depends on no crate of the product. The simulator and the drills both run it; they own the faults.
 //!
-//! Read `model::record` first: it says what a read may return, given the responses so far. [`Swarm`] chooses the
+//! Read `model::record` first: it says what a read may return, given the responses so far. [`SwarmConfig`] chooses the
 //! features of a run, and [`Workload`] drives it.
 
 mod cluster;
@@ -14,15 +14,15 @@ mod swarm;
 pub mod topology;
 mod workload;
 
-pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent, THROUGH_PORT};
-pub use model::recording::PLAINTEXT;
+pub use cluster::{AdminCredentials, Cluster, Node, POSTGRES_PORT_HEADER, Request, Response, SendResult};
+pub use model::recording::PLAINTEXT_MARKER;
 pub use random::Random;
 pub use route::Route;
 pub use swarm::{
-    Feature, Focus, MIXED_FROM, MOVES_OUT_FROM, PASTS, PROTECTIONS_FROM, QUERIES_FROM, RECORDINGS_FROM, Swarm,
-    moves_out,
+    FIRST_MIXED_SEED, FIRST_OBJECT_STORE_SEED, FIRST_PROTECTIONS_SEED, FIRST_QUERIES_SEED, FIRST_RECORDINGS_SEED,
+    Feature, Focus, ROLLBACK_SEEDS, SwarmConfig, uses_object_store,
 };
-pub use workload::{Report, Settings, Workload};
+pub use workload::{Workload, WorkloadReport, WorkloadSettings};
 
 /// A guarantee that the workload checks. Each violation names one, and each planted bug names the one that must catch
 /// it.

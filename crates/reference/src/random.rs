@@ -29,12 +29,12 @@ impl Random {
         from + self.below(to.saturating_sub(from) + 1)
     }
     /// Returns true with a probability of `percent` in a hundred.
-    pub fn percent(&mut self, percent: u64) -> bool {
+    pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
     /// Picks an element, or none if there is none.
-    pub fn pick<'a, T>(&mut self, all: &'a [T]) -> Option<&'a T> {
-        all.get(self.index(all.len()))
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
+        items.get(self.index(items.len()))
     }
     /// Returns a position in a list of this length.
     pub fn index(&mut self, length: usize) -> usize {

@@ -113,49 +113,49 @@ routes! {
 
 /// A request to a route.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct ApiCall {
     pub route: Route,
     pub request: Request,
 }
 
 impl Route {
     /// Returns whether only runs that change the topology use the route. Those routes come last.
-    pub fn is_of_topology(self) -> bool {
+    pub fn needs_topology_changes(self) -> bool {
         self >= Self::Nodes
     }
 
     /// Returns whether only runs with recordings use the route.
-    pub fn is_of_recordings(self) -> bool {
+    pub fn needs_recordings(self) -> bool {
         (Self::Buckets..=Self::Play).contains(&self)
     }
 
-    /// Returns whether only the seeds from [`crate::QUERIES_FROM`] on use the route.
-    pub fn is_of_queries(self) -> bool {
+    /// Returns whether only the seeds from [`crate::FIRST_QUERIES_SEED`] on use the route.
+    pub fn needs_queries(self) -> bool {
         (Self::Insert..=Self::Sql).contains(&self)
     }
 
     /// Returns whether only runs with [`crate::Feature::Protections`] use the route.
-    pub fn is_of_protections(self) -> bool {
+    pub fn needs_protections(self) -> bool {
         (Self::Register..=Self::Decide).contains(&self)
     }
 
     /// Returns a request with these values for the parameters of the path, in order.
-    pub(crate) fn call(self, values: &[&str]) -> Call {
+    pub(crate) fn call(self, values: &[&str]) -> ApiCall {
         let (method, template) = self.operation();
         let mut values = values.iter();
-        let fill = |part: &str| match part.starts_with('{') {
-            true => encoded(values.next().expect("each parameter of the path has a value")),
-            false => part.to_owned(),
+        let fill = |segment: &str| match segment.starts_with('{') {
+            true => percent_encode(values.next().expect("each parameter of the path has a value")),
+            false => segment.to_owned(),
         };
         let path = template.split('/').map(fill).collect::<Vec<_>>().join("/");
-        Call { route: self, request: Request { method, path, headers: Vec::new(), body: None } }
+        ApiCall { route: self, request: Request { method, path, headers: Vec::new(), body: None } }
     }
 }
 
-impl Call {
+impl ApiCall {
     pub fn query(mut self, name: &str, value: impl Display) -> Self {
         let separator = if self.request.path.contains('?') { '&' } else { '?' };
-        self.request.path += &format!("{separator}{name}={}", encoded(&value.to_string()));
+        self.request.path += &format!("{separator}{name}={}", percent_encode(&value.to_string()));
         self
     }
 
@@ -179,7 +179,9 @@ impl Call {
     }
 }
 
-fn encoded(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+fn percent_encode(text: &str) -> String {
+    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
+    text.bytes()
+        .map(|byte| if is_unreserved(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
 }

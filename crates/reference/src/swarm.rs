@@ -12,7 +12,7 @@ pub enum Feature {
     /// Counters are incremented and set.
     Counters,
     /// Records are large, and shrink again.
-    Large,
+    LargeRecords,
     /// Transactions write several records.
     Transactions,
     /// Writes wait for other regions.
@@ -30,19 +30,19 @@ pub enum Feature {
     /// Seats are sold, each once.
     Seats,
     /// Tables become strong.
-    Strong,
+    StrongTables,
     /// Fields are added, renamed, retired and retyped.
-    Fields,
+    FieldChanges,
     /// Indexes are added and dropped.
     Indexes,
-    Copies,
+    TableCopies,
     /// Tables are dropped and restored.
-    Drops,
+    TableDrops,
     /// A tenant is deleted and restored.
-    Leavers,
+    TenantDeletion,
     Expiry,
     /// Legal holds are placed and ended.
-    Holds,
+    LegalHolds,
     Erasures,
     /// Secrets that reach some fields are used and revoked.
     Secrets,
@@ -57,55 +57,61 @@ pub enum Feature {
     /// Writes have conditions on values, create or increment, and get generated keys.
     Conditions,
     /// Records expire at the time in one of their fields.
-    DueTimes,
+    ExpiryFields,
     /// Changes are followed with a filter and images.
     Images,
     /// Tables are queried in SQL. No seed draws it, because the simulator cannot run the program `holdfast-search`.
     Sql,
     /// Half of those queries go to the port for clients of PostgreSQL.
-    Port,
+    PostgresPort,
     /// A further tenant has an agreement, restricted records and strict mode.
     Protections,
 }
 
 /// The seeds in which machines are rolled back to snapshots, cloned, or started with a wrong clock.
-pub const PASTS: Range<u64> = 800_001..PROTECTIONS_FROM;
+pub const ROLLBACK_SEEDS: Range<u64> = 800_001..FIRST_PROTECTIONS_SEED;
 
 /// The first seed with [`Feature::Protections`]. The range ends at the first seed with recordings.
-pub const PROTECTIONS_FROM: u64 = 900_001;
+pub const FIRST_PROTECTIONS_SEED: u64 = 900_001;
 /// The features that those seeds may have too: the ones that reach beyond a tenant.
-const BESIDE_PROTECTIONS: [Feature; 3] = [Feature::Erasures, Feature::Snapshots, Feature::Backups];
+const FEATURES_WITH_PROTECTIONS: [Feature; 3] = [Feature::Erasures, Feature::Snapshots, Feature::Backups];
 
 /// The first seed with recordings. The seeds before it have no bucket.
-pub const RECORDINGS_FROM: u64 = 1_000_001;
+pub const FIRST_RECORDINGS_SEED: u64 = 1_000_001;
 /// The features that those seeds may have too. The others concern records only, and would take most of their time.
-const BESIDE_RECORDINGS: [Feature; 6] =
-    [Feature::Durability, Feature::Leavers, Feature::Holds, Feature::Erasures, Feature::Snapshots, Feature::Backups];
+const FEATURES_WITH_RECORDINGS: [Feature; 6] = [
+    Feature::Durability,
+    Feature::TenantDeletion,
+    Feature::LegalHolds,
+    Feature::Erasures,
+    Feature::Snapshots,
+    Feature::Backups,
+];
 
-/// The first seed for which [`moves_out`] is true.
-pub const MOVES_OUT_FROM: u64 = 1_500_001;
+/// The first seed for which [`uses_object_store`] is true.
+pub const FIRST_OBJECT_STORE_SEED: u64 = 1_500_001;
 
 /// Returns whether a seed archives its events and moves files to an object store. That is the upper half of each range
 /// of seeds with recordings.
-pub const fn moves_out(seed: u64) -> bool {
-    matches!(seed, MOVES_OUT_FROM..=2_000_000 | 3_500_001..=4_000_000)
+pub const fn uses_object_store(seed: u64) -> bool {
+    matches!(seed, FIRST_OBJECT_STORE_SEED..=2_000_000 | 3_500_001..=4_000_000)
 }
 
 /// The first seed with [`Feature::Queries`], at which those with recordings end.
-pub const QUERIES_FROM: u64 = 2_000_001;
+pub const FIRST_QUERIES_SEED: u64 = 2_000_001;
 /// The features that only those seeds may have.
-const BESIDE_QUERIES: [Feature; 3] = [Feature::Conditions, Feature::DueTimes, Feature::Images];
+const FEATURES_WITH_QUERIES: [Feature; 3] = [Feature::Conditions, Feature::ExpiryFields, Feature::Images];
 
 /// The first seed that draws from all features. Each such seed has recordings, backups, and hazards during topology
 /// changes.
-pub const MIXED_FROM: u64 = 3_000_001;
+pub const FIRST_MIXED_SEED: u64 = 3_000_001;
 /// The percentage of seeds with backups, which take three times as long.
 const BACKUPS_PERCENT: u64 = 20;
 /// Every other feature, with the percentage of seeds that have it.
 const FEATURES: [(Feature, u64); 22] = [
     (Feature::Deletes, 60),
     (Feature::Counters, 50),
-    (Feature::Large, 30),
+    (Feature::LargeRecords, 30),
     (Feature::Transactions, 50),
     (Feature::Durability, 40),
     (Feature::Pages, 50),
@@ -114,14 +120,14 @@ const FEATURES: [(Feature, u64); 22] = [
     (Feature::Bank, 35),
     (Feature::Stock, 45),
     (Feature::Seats, 40),
-    (Feature::Strong, 25),
-    (Feature::Fields, 35),
+    (Feature::StrongTables, 25),
+    (Feature::FieldChanges, 35),
     (Feature::Indexes, 35),
-    (Feature::Copies, 25),
-    (Feature::Drops, 30),
-    (Feature::Leavers, 25),
+    (Feature::TableCopies, 25),
+    (Feature::TableDrops, 30),
+    (Feature::TenantDeletion, 25),
     (Feature::Expiry, 30),
-    (Feature::Holds, 30),
+    (Feature::LegalHolds, 30),
     (Feature::Erasures, 30),
     (Feature::Secrets, 30),
     (Feature::Snapshots, 40),
@@ -135,72 +141,80 @@ pub enum Focus {
     /// Large records shrink while one snapshot follows another.
     Snapshots,
     /// A tenant is deleted and restored between backups.
-    Leavers,
+    TenantDeletion,
 }
 
 impl Focus {
-    /// The first seed with a focus. Three in ten have one from here up to [`PASTS`].
-    pub const FROM: u64 = 1_001;
+    /// The first seed with a focus. Three in ten have one from here up to [`ROLLBACK_SEEDS`].
+    pub const FIRST_SEED: u64 = 1_001;
 
-    pub fn of(seed: u64) -> Option<Self> {
-        let turn = (Self::FROM..PASTS.start).contains(&seed).then(|| (seed - Self::FROM) % 10)?;
-        [Self::Tables, Self::Snapshots, Self::Leavers].get(turn as usize).copied()
+    pub fn from_seed(seed: u64) -> Option<Self> {
+        let index = (Self::FIRST_SEED..ROLLBACK_SEEDS.start).contains(&seed).then(|| (seed - Self::FIRST_SEED) % 10)?;
+        [Self::Tables, Self::Snapshots, Self::TenantDeletion].get(index as usize).copied()
     }
 
     fn features(self) -> Vec<Feature> {
         match self {
-            Self::Tables => vec![Feature::Drops, Feature::Fields, Feature::Indexes],
-            Self::Snapshots => vec![Feature::Snapshots, Feature::Large, Feature::Deletes],
-            Self::Leavers => vec![Feature::Backups, Feature::Leavers],
+            Self::Tables => vec![Feature::TableDrops, Feature::FieldChanges, Feature::Indexes],
+            Self::Snapshots => vec![Feature::Snapshots, Feature::LargeRecords, Feature::Deletes],
+            Self::TenantDeletion => vec![Feature::Backups, Feature::TenantDeletion],
         }
     }
 }
 
 /// The features and the retention times of a seed.
 #[derive(Clone, Debug)]
-pub struct Swarm {
+pub struct SwarmConfig {
     pub seed: u64,
     pub features: Vec<Feature>,
     /// The time for which dropped tables and deleted tenants can be restored.
-    pub discarded: Duration,
+    pub discard_retention: Duration,
     /// The time after which records expire.
-    pub lifetime: Duration,
+    pub record_lifetime: Duration,
 }
 
-impl Swarm {
+impl SwarmConfig {
     /// Chooses the features of a seed.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 0x5a42);
         let mut features: Vec<Feature> =
-            FEATURES.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(one, _)| one).collect();
-        let discarded = random.between(3, 7);
-        let lifetime = random.between(5, 9);
-        features.extend(random.percent(BACKUPS_PERCENT).then_some(Feature::Backups));
-        if seed >= MIXED_FROM {
+            FEATURES.into_iter().filter(|(_, percent)| random.chance(*percent)).map(|(feature, _)| feature).collect();
+        let discard_retention = random.between(3, 7);
+        let record_lifetime = random.between(5, 9);
+        features.extend(random.chance(BACKUPS_PERCENT).then_some(Feature::Backups));
+        if seed >= FIRST_MIXED_SEED {
             features.retain(|feature| *feature != Feature::Backups);
             features.extend([Feature::Backups, Feature::Recordings]);
-            if random.percent(40) {
-                features.extend(BESIDE_QUERIES.into_iter().filter(|_| random.percent(60)).chain([Feature::Queries]));
+            if random.chance(40) {
+                features
+                    .extend(FEATURES_WITH_QUERIES.into_iter().filter(|_| random.chance(60)).chain([Feature::Queries]));
             }
-        } else if seed >= QUERIES_FROM {
+        } else if seed >= FIRST_QUERIES_SEED {
             features.push(Feature::Queries);
             // The first seed has all of them, because a short run may have no other.
-            features.extend(BESIDE_QUERIES.into_iter().filter(|_| random.percent(60) || seed == QUERIES_FROM));
-        } else if seed >= RECORDINGS_FROM {
-            features.retain(|feature| BESIDE_RECORDINGS.contains(feature));
+            features
+                .extend(FEATURES_WITH_QUERIES.into_iter().filter(|_| random.chance(60) || seed == FIRST_QUERIES_SEED));
+        } else if seed >= FIRST_RECORDINGS_SEED {
+            features.retain(|feature| FEATURES_WITH_RECORDINGS.contains(feature));
             features.push(Feature::Recordings);
-            let erases = random.percent(30) && !features.contains(&Feature::Erasures);
-            features.extend(erases.then_some(Feature::Erasures));
-        } else if seed >= PROTECTIONS_FROM {
-            features.retain(|feature| BESIDE_PROTECTIONS.contains(feature));
+            let adds_erasures = random.chance(30) && !features.contains(&Feature::Erasures);
+            features.extend(adds_erasures.then_some(Feature::Erasures));
+        } else if seed >= FIRST_PROTECTIONS_SEED {
+            features.retain(|feature| FEATURES_WITH_PROTECTIONS.contains(feature));
             features.push(Feature::Protections);
-        } else if PASTS.contains(&seed) {
+        } else if ROLLBACK_SEEDS.contains(&seed) {
             features.retain(|feature| *feature != Feature::Backups);
-            features.extend(random.percent(50).then_some(Feature::Backups));
-            features.extend(random.percent(25).then_some(Feature::Recordings));
+            features.extend(random.chance(50).then_some(Feature::Backups));
+            features.extend(random.chance(25).then_some(Feature::Recordings));
         }
-        let (features, discarded) = Focus::of(seed).map_or((features, discarded), |focus| (focus.features(), 3));
-        Self { seed, features, discarded: Duration::from_secs(discarded), lifetime: Duration::from_secs(lifetime) }
+        let (features, discard_retention) =
+            Focus::from_seed(seed).map_or((features, discard_retention), |focus| (focus.features(), 3));
+        Self {
+            seed,
+            features,
+            discard_retention: Duration::from_secs(discard_retention),
+            record_lifetime: Duration::from_secs(record_lifetime),
+        }
     }
 
     #[must_use]
@@ -218,16 +232,16 @@ impl Swarm {
 
     /// Leaves out the features that the model cannot check while the topology changes.
     #[must_use]
-    pub fn for_changes(self) -> Self {
+    pub fn for_topology_changes(self) -> Self {
         // A deleted tenant cannot move, and secrets and protections are checked by the node that a request is sent to.
-        let swarm = self.without(Feature::Leavers).without(Feature::Secrets).without(Feature::Protections);
+        let swarm = self.without(Feature::TenantDeletion).without(Feature::Secrets).without(Feature::Protections);
         // A bucket with remote copies takes no uploads once its tenant has one region.
         if swarm.has(Feature::Recordings) { swarm.without(Feature::Durability) } else { swarm }
     }
 
     /// Returns the factor for the pauses of clients. A mixed seed lasts several times as long as the others.
-    pub const fn slowness(&self) -> u32 {
-        if self.seed >= MIXED_FROM { 5 } else { 1 }
+    pub const fn pause_factor(&self) -> u32 {
+        if self.seed >= FIRST_MIXED_SEED { 5 } else { 1 }
     }
 
     pub fn has(&self, feature: Feature) -> bool {

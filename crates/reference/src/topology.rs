@@ -1,11 +1,11 @@
 //! The operations that change a cluster's topology, and the machines that they need.
 
-use crate::swarm::MIXED_FROM;
+use crate::swarm::FIRST_MIXED_SEED;
 use crate::{Node, Random};
 
 /// A change of the topology. One that is impossible in the current cluster first makes the changes that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum TopologyOperation {
     Adopt,
     AddNode,
     Drain,
@@ -36,38 +36,38 @@ pub enum Operation {
 }
 
 /// Every operation with its name.
-pub const OPERATIONS: [(Operation, &str); 19] = [
-    (Operation::Adopt, "adopt"),
-    (Operation::AddNode, "add-node"),
-    (Operation::Drain, "drain"),
-    (Operation::Undrain, "undrain"),
-    (Operation::Replace, "replace"),
-    (Operation::Remove, "remove"),
-    (Operation::RemoveDead, "remove-dead"),
-    (Operation::SetRack, "set-rack"),
-    (Operation::Rebalance, "rebalance"),
-    (Operation::MovePartition, "move-partition"),
-    (Operation::ExtendTenant, "extend-tenant"),
-    (Operation::ShrinkTenant, "shrink-tenant"),
-    (Operation::MoveHome, "move-home"),
-    (Operation::AddRegion, "add-region"),
-    (Operation::Fence, "fence"),
-    (Operation::Forget, "forget"),
-    (Operation::RemoveRegion, "remove-region"),
-    (Operation::Cancel, "cancel"),
-    (Operation::LoseControl, "lose-control"),
+pub const OPERATIONS: [(TopologyOperation, &str); 19] = [
+    (TopologyOperation::Adopt, "adopt"),
+    (TopologyOperation::AddNode, "add-node"),
+    (TopologyOperation::Drain, "drain"),
+    (TopologyOperation::Undrain, "undrain"),
+    (TopologyOperation::Replace, "replace"),
+    (TopologyOperation::Remove, "remove"),
+    (TopologyOperation::RemoveDead, "remove-dead"),
+    (TopologyOperation::SetRack, "set-rack"),
+    (TopologyOperation::Rebalance, "rebalance"),
+    (TopologyOperation::MovePartition, "move-partition"),
+    (TopologyOperation::ExtendTenant, "extend-tenant"),
+    (TopologyOperation::ShrinkTenant, "shrink-tenant"),
+    (TopologyOperation::MoveHome, "move-home"),
+    (TopologyOperation::AddRegion, "add-region"),
+    (TopologyOperation::Fence, "fence"),
+    (TopologyOperation::Forget, "forget"),
+    (TopologyOperation::RemoveRegion, "remove-region"),
+    (TopologyOperation::Cancel, "cancel"),
+    (TopologyOperation::LoseControl, "lose-control"),
 ];
 
 /// The topology changes of a run.
 #[derive(Clone, Debug)]
-pub enum Course {
-    Operations(Vec<Operation>),
+pub enum ChangeSequence {
+    Operations(Vec<TopologyOperation>),
     /// Operations with hazards, moves of the idle tenant, and disks that are lost just after a change.
-    Mixed(Vec<Round>),
+    Mixed(Vec<MixedRound>),
     /// One node becomes three and then five, two regions join, the tenants move, and the first region is removed.
-    Walk,
+    Tour,
     /// With a short healing timeout: a node is cut off from a minority, dies or stops; others join; operations follow.
-    Healing(Vec<Operation>),
+    Healing(Vec<TopologyOperation>),
     /// The cluster grows to this many regions with this many nodes each, and is rebalanced.
     Grow {
         regions: usize,
@@ -77,36 +77,36 @@ pub enum Course {
 
 /// An operation of a mixed seed, and the events that follow it in the idle tenant's region.
 #[derive(Clone, Copy, Debug)]
-pub struct Round(pub Operation, pub Option<Sequel>, pub Option<Loss>);
+pub struct MixedRound(pub TopologyOperation, pub Option<FollowUp>, pub Option<LossRecovery>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sequel {
-    Move,
+pub enum FollowUp {
+    MoveTenant,
     RemoveNode,
     SlowFollower,
 }
 
 /// The way in which a region comes back after the loss of all its disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum LossRecovery {
     Restored,
     Empty,
 }
 
-impl Course {
-    fn mixed(operations: Vec<Operation>, may_lose: bool, random: &mut Random) -> Self {
+impl ChangeSequence {
+    fn mixed(operations: Vec<TopologyOperation>, may_lose: bool, random: &mut Random) -> Self {
         // The model knows only that one other region has a confirmed write, so a run loses one at most.
-        let loses = may_lose && !operations.contains(&Operation::Forget) && random.percent(60);
-        let fatal = random.index(operations.len());
-        let loss = if random.percent(60) { Loss::Restored } else { Loss::Empty };
-        let round = |(number, operation)| {
-            let sequel = match random.below(10) {
-                0..4 => Some(Sequel::Move),
-                4 | 5 => Some(Sequel::RemoveNode),
-                6 => Some(Sequel::SlowFollower),
+        let loses_region = may_lose && !operations.contains(&TopologyOperation::Forget) && random.chance(60);
+        let loss_round = random.index(operations.len());
+        let recovery = if random.chance(60) { LossRecovery::Restored } else { LossRecovery::Empty };
+        let round = |(index, operation)| {
+            let follow_up = match random.below(10) {
+                0..4 => Some(FollowUp::MoveTenant),
+                4 | 5 => Some(FollowUp::RemoveNode),
+                6 => Some(FollowUp::SlowFollower),
                 _ => None,
             };
-            Round(operation, sequel, (loses && number == fatal).then_some(loss))
+            MixedRound(operation, follow_up, (loses_region && index == loss_round).then_some(recovery))
         };
         Self::Mixed(operations.into_iter().enumerate().map(round).collect())
     }
@@ -114,31 +114,32 @@ impl Course {
     /// Returns the change that follows the restore of the whole cluster, in a third of the mixed seeds.
     pub fn after_restore(seed: u64) -> Option<Self> {
         let mut random = Random::new(seed, 0x70b3);
-        random.percent(33).then(|| Self::mixed(vec![OPERATIONS[random.index(OPERATIONS.len())].0], false, &mut random))
+        random.chance(33).then(|| Self::mixed(vec![OPERATIONS[random.index(OPERATIONS.len())].0], false, &mut random))
     }
 
     /// Draws four operations, or two for a mixed seed.
     ///
     /// One is chosen by the seed's number, so that consecutive seeds have all of them.
-    pub fn draw(seed: u64, from: &[Operation]) -> Self {
+    pub fn generate(seed: u64, candidates: &[TopologyOperation]) -> Self {
         let mut random = Random::new(seed, 0x70b0);
-        let mut operations: Vec<Operation> =
-            (0..if seed >= MIXED_FROM { 1 } else { 3 }).filter_map(|_| random.pick(from).copied()).collect();
-        let due = from.iter().cycle().nth((seed % from.len().max(1) as u64) as usize);
-        due.into_iter().for_each(|due| operations.insert(random.index(operations.len() + 1), *due));
-        if seed >= MIXED_FROM { Self::mixed(operations, true, &mut random) } else { Self::Operations(operations) }
+        let mut operations: Vec<TopologyOperation> = (0..if seed >= FIRST_MIXED_SEED { 1 } else { 3 })
+            .filter_map(|_| random.pick(candidates).copied())
+            .collect();
+        let required = candidates.iter().cycle().nth((seed % candidates.len().max(1) as u64) as usize);
+        required.into_iter().for_each(|required| operations.insert(random.index(operations.len() + 1), *required));
+        if seed >= FIRST_MIXED_SEED { Self::mixed(operations, true, &mut random) } else { Self::Operations(operations) }
     }
 }
 
 /// The faults that may be injected at present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Faults {
+pub enum AllowedFaults {
     /// None: all machines run, and reach each other.
     None,
     /// Any, for a few seconds of the change that comes next.
     Any,
     /// No region reaches another one.
-    Divided,
+    RegionsCutOff,
 }
 
 /// A state in which a change could delete an only copy, or never end. Files are named by their ids.
@@ -149,9 +150,9 @@ pub enum Hazard {
     /// Only this node has those of these files that it has, and cannot read them.
     LastCopies(Vec<String>, Node),
     /// A node is stopped.
-    Away(Node),
+    NodeStopped(Node),
     /// The leader of the control group does not reach one of these nodes, which all others do.
-    Unseen(Vec<Node>),
+    HiddenFromLeader(Vec<Node>),
     /// A node runs behind a slow link.
     SlowLink(Node),
     /// A node reports that its disk is nearly full.
@@ -162,20 +163,25 @@ pub enum Hazard {
 
 /// Creates and destroys machines, and injects faults. The simulator and the drills implement it.
 #[async_trait::async_trait]
-pub trait Machines: Send + Sync {
+pub trait MachineProvider: Send + Sync {
     /// Presents a token for a new machine, and starts it once the cluster accepts. May be repeated after an error.
-    async fn provide(&self, node: Node, token: &str) -> Result<(), String>;
+    async fn provision(&self, node: Node, token: &str) -> Result<(), String>;
     /// Destroys machines with their disks.
     async fn destroy(&self, nodes: &[Node]);
     /// Ends the current faults, and allows these.
-    async fn allow(&self, faults: Faults);
-    async fn impose(&self, hazard: Hazard) -> Result<(), String>;
+    async fn allow_faults(&self, faults: AllowedFaults);
+    async fn inject_hazard(&self, hazard: Hazard) -> Result<(), String>;
     /// Ends all hazards. Fails if acknowledged events do not arrive then.
-    async fn lift(&self) -> Result<(), String>;
+    async fn clear_hazards(&self) -> Result<(), String>;
     /// Destroys all disks of a region, and brings it back with or without its backups. `token` is an operator's, and
     /// `on_loss` is called while its nodes are down.
-    async fn lose(&self, region: usize, restores: bool, token: &str, on_loss: &(dyn Fn() + Sync))
-    -> Result<(), String>;
+    async fn lose_region(
+        &self,
+        region: usize,
+        restores_backups: bool,
+        token: &str,
+        on_loss: &(dyn Fn() + Sync),
+    ) -> Result<(), String>;
     /// Restores a tenant from the backups of its region, or returns `None` if that needs a program that cannot run.
     async fn restore_tenant(&self, _tenant: &str, _region: usize, _token: &str) -> Option<Result<(), String>> {
         None

@@ -6,17 +6,18 @@
 //! `protections` has a tenant of its own, with an agreement, restrictions and strict mode.
 
 mod admin;
-mod archive;
+mod availability;
 mod backups;
+mod check;
 mod client;
 mod conditions;
 mod discard;
-mod draw;
 mod follow;
+mod generate;
 mod hazards;
 mod healing;
 mod history;
-mod judge;
+mod idle_tenant;
 mod mixed;
 mod operations;
 mod operator;
@@ -27,20 +28,19 @@ mod recordings;
 mod run;
 mod secrets;
 mod setup;
-mod steady;
 mod verify;
 mod view;
 mod wallboard;
 mod write;
 
-pub use run::{Report, Settings};
+pub use run::{WorkloadReport, WorkloadSettings};
 
-use crate::topology::{Course, Machines};
-use crate::{Administrator, Cluster, Feature, PASTS, PROTECTIONS_FROM, Random, Swarm};
+use crate::topology::{ChangeSequence, MachineProvider};
+use crate::{AdminCredentials, Cluster, FIRST_PROTECTIONS_SEED, Feature, ROLLBACK_SEEDS, Random, SwarmConfig};
 use client::Client;
 use operator::Operator;
 use parking_lot::Mutex;
-use run::{Region, Run};
+use run::{Region, RunState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -48,9 +48,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub struct Workload {
-    run: Arc<Run>,
+    run: Arc<RunState>,
     tasks: JoinSet<()>,
-    followers: JoinSet<follow::Follower>,
+    consumers: JoinSet<follow::FeedConsumer>,
 }
 
 impl Workload {
@@ -60,39 +60,39 @@ impl Workload {
     /// The request that did not succeed in time.
     pub async fn start(
         cluster: Arc<dyn Cluster>,
-        first: &Administrator,
-        swarm: Swarm,
-        settings: Settings,
+        first_admin: &AdminCredentials,
+        swarm: SwarmConfig,
+        settings: WorkloadSettings,
     ) -> Result<Self, String> {
-        cluster.note(&format!("features {:?}", swarm.features));
-        let region = |(name, nodes): (String, usize)| Region { name, nodes: (0..nodes).collect(), serves: true };
-        let mut run = Run {
+        cluster.log(&format!("features {:?}", swarm.features));
+        let region = |(name, nodes): (String, usize)| Region { name, nodes: (0..nodes).collect(), is_serving: true };
+        let mut run = RunState {
             regions: Mutex::new(cluster.regions().into_iter().map(region).collect()),
-            sizes: Mutex::new(cluster.regions().into_iter().map(|(_, nodes)| nodes).collect()),
-            archive: Mutex::default(),
-            protected: run::Protected::default(),
+            region_sizes: Mutex::new(cluster.regions().into_iter().map(|(_, nodes)| nodes).collect()),
+            idle_tenant: Mutex::default(),
+            protected: run::ProtectedTenant::default(),
             cluster,
             swarm,
             settings,
-            began: Instant::now(),
-            admin: String::new(),
-            first: first.clone(),
-            devices: Mutex::default(),
+            started_at: Instant::now(),
+            admin_token: String::new(),
+            first_admin: first_admin.clone(),
+            totp_devices: Mutex::default(),
             tenants: Vec::new(),
-            points: Mutex::default(),
-            restores: 0,
+            restore_points: Mutex::default(),
+            restore_count: 0,
             is_over: AtomicBool::new(false),
-            is_elastic: AtomicBool::new(false),
-            renewed: Mutex::default(),
+            changes_topology: AtomicBool::new(false),
+            renewed_tokens: Mutex::default(),
             report: Mutex::default(),
         };
-        setup::accounts(&mut run).await?;
+        setup::create_accounts(&mut run).await?;
         if run.swarm.has(Feature::Protections) {
-            protections::create(&mut run).await?;
+            protections::create_tenant(&mut run).await?;
             protections::settings::import(&run).await?;
         }
-        let mut workload = Self { run: Arc::new(run), tasks: JoinSet::new(), followers: JoinSet::new() };
-        setup::tables(&workload.run).await?;
+        let mut workload = Self { run: Arc::new(run), tasks: JoinSet::new(), consumers: JoinSet::new() };
+        setup::create_tables(&workload.run).await?;
         for tenant in (0..workload.run.tenants.len()).filter(|_| workload.run.swarm.has(Feature::Recordings)) {
             Client::new(&workload.run, tenant, Random::new(workload.run.swarm.seed, 0xb0c7)).create_buckets().await?;
         }
@@ -102,54 +102,54 @@ impl Workload {
 
     /// Starts the clients, in a cluster that is new or restored.
     pub fn resume(&mut self) {
-        let Self { run, tasks, followers } = self;
+        let Self { run, tasks, consumers } = self;
         run.is_over.store(false, Ordering::Relaxed);
-        let mut random = Random::new(run.swarm.seed, 0xc11e + run.restores);
+        let mut random = Random::new(run.swarm.seed, 0xc11e + run.restore_count);
         for tenant in 0..run.tenants.len() {
-            let mut client = || Client::new(run, tenant, Random::new(random.next_u64(), 0));
+            let mut new_client = || Client::new(run, tenant, Random::new(random.next_u64(), 0));
             // The first tenant has more clients, so that their requests conflict.
-            let clients = match () {
+            let client_count = match () {
                 () if run.swarm.has(Feature::Queries) => [3, 1][tenant],
-                () if run.swarm.seed < PROTECTIONS_FROM => [5, 2][tenant],
+                () if run.swarm.seed < FIRST_PROTECTIONS_SEED => [5, 2][tenant],
                 () => 1,
             };
-            for _ in 0..clients {
-                tasks.spawn(client().work());
+            for _ in 0..client_count {
+                tasks.spawn(new_client().run_requests());
             }
-            tasks.spawn(client().change_tables());
-            tasks.spawn(client().discard());
-            tasks.spawn(client().erase());
+            tasks.spawn(new_client().change_tables());
+            tasks.spawn(new_client().run_discards());
+            tasks.spawn(new_client().erase_records());
             if tenant == 0 {
-                (0..4).for_each(|number| drop(tasks.spawn(client().bank(number % 2 == 0))));
+                (0..4).for_each(|number| drop(tasks.spawn(new_client().run_bank_client(number % 2 == 0))));
             }
-            if tenant == 0 && run.restores == 0 {
-                tasks.spawn(client().copy());
-                tasks.spawn(client().keep_changes());
-                tasks.spawn(client().revoke());
+            if tenant == 0 && run.restore_count == 0 {
+                tasks.spawn(new_client().copy_tables());
+                tasks.spawn(new_client().extend_retention_after_loss());
+                tasks.spawn(new_client().run_revocations());
             }
             for _ in (0..2).filter(|_| run.swarm.has(Feature::Feed)) {
-                followers.spawn(follow::Follower::new(client()).follow());
+                consumers.spawn(follow::FeedConsumer::new(new_client()).follow());
             }
         }
         if run.swarm.has(Feature::Backups) {
-            let mut client = || Client::new(run, 0, Random::new(random.next_u64(), 0));
-            tasks.spawn(client().request_backups());
-            tasks.spawn(client().note_points());
+            let mut new_client = || Client::new(run, 0, Random::new(random.next_u64(), 0));
+            tasks.spawn(new_client().request_backups());
+            tasks.spawn(new_client().collect_restore_points());
         }
         for tenant in [0, 0, 1, 1].into_iter().filter(|_| run.swarm.has(Feature::Recordings)) {
-            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).record());
+            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).run_recording_requests());
         }
         for tenant in [0, 0, 0, 1].into_iter().filter(|_| run.swarm.has(Feature::Queries)) {
-            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).serve_calls());
+            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).run_queries());
         }
         for tenant in [0, 1].into_iter().filter(|_| run.swarm.has(Feature::Images)) {
-            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).show_wallboard());
+            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).run_wallboard());
         }
         if run.swarm.has(Feature::Protections) {
-            tasks.spawn(protections::administer(Arc::clone(run), Random::new(random.next_u64(), 0)));
+            tasks.spawn(protections::run_admin(Arc::clone(run), Random::new(random.next_u64(), 0)));
             for _ in 0..3 {
-                tasks.spawn(protections::settings::change(Arc::clone(run), Random::new(random.next_u64(), 0)));
-                tasks.spawn(protections::read(Arc::clone(run), Random::new(random.next_u64(), 0)));
+                tasks.spawn(protections::settings::run_changes(Arc::clone(run), Random::new(random.next_u64(), 0)));
+                tasks.spawn(protections::run_reader(Arc::clone(run), Random::new(random.next_u64(), 0)));
             }
         }
         for (tenant, bucket) in [(0, 0), (0, 1)].into_iter().filter(|_| run.swarm.has(Feature::Recordings)) {
@@ -159,45 +159,50 @@ impl Workload {
 
     /// Changes the topology while the clients work, until all changes are done or the run has failed. No tenant may be
     /// unavailable for `outage_max`.
-    pub async fn operate(&self, machines: Arc<dyn Machines>, course: Course, outage_max: Duration) {
+    pub async fn change_topology(
+        &self,
+        machines: Arc<dyn MachineProvider>,
+        changes: ChangeSequence,
+        outage_max: Duration,
+    ) {
         let run = &self.run;
         let mut operator = Operator::new(&self.run, machines);
-        run.is_elastic.store(true, Ordering::Relaxed);
-        operator.note(&format!("{course:?}"));
+        run.changes_topology.store(true, Ordering::Relaxed);
+        operator.log(&format!("{changes:?}"));
         tokio::select! {
             biased;
-            taken = Box::pin(operator.take(course)) => {
-                if let Err((check, why)) = taken {
-                    run.violation(check, &why);
+            result = Box::pin(operator.run_changes(changes)) => {
+                if let Err((check, message)) = result {
+                    run.report_violation(check, &message);
                 }
             }
-            () = steady::insist(run, 0, outage_max) => {}
-            () = steady::insist(run, 1, outage_max) => {}
+            () = availability::monitor(run, 0, outage_max) => {}
+            () = availability::monitor(run, 1, outage_max) => {}
         }
-        *run.sizes.lock() = operator.sizes;
+        *run.region_sizes.lock() = operator.region_sizes;
     }
 
     /// Records that a region loses all its disks now, or goes back to a snapshot of them. Writes that no other region has
     /// may be lost. After a rollback the region also shows its earlier tables while it is cut off.
-    pub fn lose(&self, region: usize) {
+    pub fn lose_region(&self, region: usize) {
         for tenant in &self.run.tenants {
             let mut model = tenant.model.lock();
-            model.lose(region);
-            for table in model.tables.iter_mut().filter(|_| PASTS.contains(&self.run.swarm.seed)) {
+            model.lose_region(region);
+            for table in model.tables.iter_mut().filter(|_| ROLLBACK_SEEDS.contains(&self.run.swarm.seed)) {
                 table.versions.retain(|node, _| node.region != region);
             }
         }
     }
 
     /// Records that a node starts with its clock ahead. If that exceeds the retention of changes, snapshots follow.
-    pub fn start_ahead(&self, ahead_ms: i64) {
-        let is_beyond = ahead_ms / 1_000 > setup::KEPT_LONG_S.cast_signed();
-        self.run.tenants.iter().for_each(|tenant| tenant.model.lock().has_early_purge |= is_beyond);
+    pub fn record_clock_ahead(&self, ahead_ms: i64) {
+        let exceeds_retention = ahead_ms / 1_000 > setup::LONG_RETENTION_S.cast_signed();
+        self.run.tenants.iter().for_each(|tenant| tenant.model.lock().has_early_purge |= exceeds_retention);
     }
 
     /// Sets the region that serves from a snapshot of its disks, without contact to the others.
-    pub fn fork(&self, region: Option<usize>) {
-        self.run.tenants.iter().for_each(|tenant| tenant.model.lock().forked = region);
+    pub fn set_forked_region(&self, region: Option<usize>) {
+        self.run.tenants.iter().for_each(|tenant| tenant.model.lock().forked_region = region);
     }
 
     pub fn has_failed(&self) -> bool {
@@ -205,23 +210,23 @@ impl Workload {
     }
 
     /// Stops the clients, and compares everything that the cluster has with the model. All faults must have ended.
-    pub async fn rest(&mut self) -> Report {
+    pub async fn stop_and_verify(&mut self) -> WorkloadReport {
         self.run.is_over.store(true, Ordering::Relaxed);
         if !self.has_failed() {
             std::mem::take(&mut self.tasks).join_all().await;
-            let followers = std::mem::take(&mut self.followers).join_all().await;
-            let verdict = async {
-                verify::all(&self.run, followers).await?;
+            let consumers = std::mem::take(&mut self.consumers).join_all().await;
+            let checks = async {
+                verify::check_all(&self.run, consumers).await?;
                 protections::verify(&self.run).await
             };
-            if let Err((check, why)) = verdict.await {
-                self.run.violation(check, &why);
+            if let Err((check, message)) = checks.await {
+                self.run.report_violation(check, &message);
             }
         }
         self.report()
     }
 
-    pub fn report(&self) -> Report {
+    pub fn report(&self) -> WorkloadReport {
         self.run.report.lock().clone()
     }
 }

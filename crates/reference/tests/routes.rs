@@ -192,7 +192,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ),
 ];
 
-fn documented() -> BTreeSet<String> {
+fn documented_routes() -> BTreeSet<String> {
     let text = std::fs::read_to_string("../api/openapi.json").expect("tests run in the folder of their crate");
     let document: serde_json::Value = serde_json::from_str(&text).expect("the document is JSON");
     let paths = document["paths"].as_object().expect("the document has paths");
@@ -206,22 +206,22 @@ fn documented() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_route_is_in_the_workload_or_an_exception() {
+fn every_route_is_covered_or_excepted() {
     let used = Route::ALL.iter().map(|route| route.operation()).map(|(method, path)| format!("{method} {path}"));
     let excepted = EXCEPTIONS.iter().flat_map(|(_, routes)| routes.iter().map(|route| (*route).to_owned()));
-    let mut known: Vec<String> = used.chain(excepted).collect();
-    known.sort();
-    let documented = documented();
-    let missing: Vec<_> = documented.iter().filter(|route| !known.contains(route)).collect();
+    let mut listed: Vec<String> = used.chain(excepted).collect();
+    listed.sort();
+    let documented = documented_routes();
+    let missing: Vec<_> = documented.iter().filter(|route| !listed.contains(route)).collect();
     assert!(
         missing.is_empty(),
         "add these to the workload, or to the exceptions if they touch no records: {missing:?}"
     );
-    assert_eq!(known, Vec::from_iter(documented), "a route is listed twice, or is not in the document");
+    assert_eq!(listed, Vec::from_iter(documented), "a route is listed twice, or is not in the document");
 }
 
 #[test]
-fn no_exception_is_about_tables() {
+fn table_routes_cannot_be_excepted() {
     let mut excepted = EXCEPTIONS.iter().flat_map(|(_, routes)| routes.iter());
     assert_eq!(excepted.find(|route| route.contains("/tenants/{tenant}/") && !route.ends_with("/strict")), None);
 }

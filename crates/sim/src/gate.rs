@@ -2,7 +2,7 @@
 //! check.
 
 use crate::batch::{Budget, Job, Output, run_all};
-use reference::{MIXED_FROM, PROTECTIONS_FROM, QUERIES_FROM, RECORDINGS_FROM, Route};
+use reference::{FIRST_MIXED_SEED, FIRST_PROTECTIONS_SEED, FIRST_QUERIES_SEED, FIRST_RECORDINGS_SEED, Route};
 use sim::Load;
 use sim::nemesis::ADDRESSES_FROM;
 use sim::scenario::{Scenario, Script};
@@ -33,17 +33,17 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
     let mut virtual_ms = 0;
     let mut operations = 0;
     let is_of_topology = load == Load::Topology(Scenario::of(Script::Drawn));
-    let is_of_recordings = load == Load::Model && (RECORDINGS_FROM..QUERIES_FROM).contains(&from);
-    let is_of_queries = load == Load::Model && from >= QUERIES_FROM;
-    let is_of_protections = load == Load::Model && (PROTECTIONS_FROM..RECORDINGS_FROM).contains(&from);
-    let family = |route: Route| (route.is_of_topology(), route.is_of_recordings(), route.is_of_queries());
+    let is_of_recordings = load == Load::Model && (FIRST_RECORDINGS_SEED..FIRST_QUERIES_SEED).contains(&from);
+    let is_of_queries = load == Load::Model && from >= FIRST_QUERIES_SEED;
+    let is_of_protections = load == Load::Model && (FIRST_PROTECTIONS_SEED..FIRST_RECORDINGS_SEED).contains(&from);
+    let family = |route: Route| (route.needs_topology_changes(), route.needs_recordings(), route.needs_queries());
     // Only real processes run SQL, and have files.
     let routes = Route::ALL.iter().copied().filter(|route| ![Route::Sql, Route::NodeFiles].contains(route));
-    let routes = routes.filter(|route| *route < Route::CheckFiles || from >= MIXED_FROM);
+    let routes = routes.filter(|route| *route < Route::CheckFiles || from >= FIRST_MIXED_SEED);
     let routes = routes.filter(|route| family(*route) == (is_of_topology, is_of_recordings, is_of_queries));
-    let routes = routes.filter(|route| route.is_of_protections() == is_of_protections);
+    let routes = routes.filter(|route| route.needs_protections() == is_of_protections);
     // These seeds have the clients of the first ones with recordings, which must reach every route.
-    let routes = routes.filter(|_| !(is_of_recordings && reference::moves_out(from)));
+    let routes = routes.filter(|_| !(is_of_recordings && reference::uses_object_store(from)));
     let mut unused: BTreeSet<String> = routes.map(|route| format!("{route:?}")).collect();
     run_all(jobs(load, from, count), |job, output| {
         if output.is_good {
@@ -207,10 +207,10 @@ pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bo
     let unlimited = Budget::new(0, None);
     let repeated = if is_short { 1 } else { REPEATED_SEEDS };
     for (load, first, count, budget, repeated) in [
-        (Load::Model, RECORDINGS_FROM, own, &unlimited, 1),
-        (Load::Model, reference::MOVES_OUT_FROM, logs, &unlimited, 1),
-        (Load::Model, QUERIES_FROM, own, &unlimited, 1),
-        (Load::Model, PROTECTIONS_FROM, logs, &unlimited, 1),
+        (Load::Model, FIRST_RECORDINGS_SEED, own, &unlimited, 1),
+        (Load::Model, reference::FIRST_OBJECT_STORE_SEED, logs, &unlimited, 1),
+        (Load::Model, FIRST_QUERIES_SEED, own, &unlimited, 1),
+        (Load::Model, FIRST_PROTECTIONS_SEED, logs, &unlimited, 1),
         (Load::Model, ADDRESSES_FROM, own, &unlimited, 1),
         (Load::Subjects, 1, own, &unlimited, 1),
         (Load::Model, 1, count, &budget, repeated),
@@ -237,11 +237,11 @@ pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bo
         SHORT_TOPOLOGY_SEEDS.into_iter().map(|seed| (seed, 1)).collect()
     } else {
         let few = logs.div_ceil(2);
-        vec![(1, 2 * logs), (RECORDINGS_FROM, few), (QUERIES_FROM, few), (MIXED_FROM, own)]
+        vec![(1, 2 * logs), (FIRST_RECORDINGS_SEED, few), (FIRST_QUERIES_SEED, few), (FIRST_MIXED_SEED, own)]
     };
     if !is_short {
         let healing = Load::Topology(Scenario::of(Script::Healing));
-        for first in [1, RECORDINGS_FROM] {
+        for first in [1, FIRST_RECORDINGS_SEED] {
             is_good &= seeds(healing, first + number * logs, logs, &unlimited)?.is_some();
         }
     }

@@ -10,7 +10,7 @@ use crate::world::{NodeHandles, World};
 use async_trait::async_trait;
 use http_body_util::BodyExt as _;
 use identity::totp::TotpSecret;
-use reference::{Node, Request, Response, Sent};
+use reference::{Node, Request, Response, SendResult};
 use std::sync::Arc;
 use std::time::Duration;
 use tower::ServiceExt as _;
@@ -63,11 +63,11 @@ impl reference::Cluster for Endpoints {
         self.regions.clone()
     }
 
-    async fn send(&self, node: Node, request: &Request) -> Sent {
+    async fn send(&self, node: Node, request: &Request) -> SendResult {
         // No node has the id 0, which stands for one that has not joined yet.
         let id = self.conditions.id_of(node).unwrap_or_default();
         tokio::time::sleep(LATENCY + self.conditions.stall_left(id)).await;
-        let Some(mut handle) = self.handles.lock().get(&id).cloned() else { return Sent::NotSent };
+        let Some(mut handle) = self.handles.lock().get(&id).cloned() else { return SendResult::NotSent };
         let router = handle.router.get_or_init(|| node::http::router(&handle.topics, api::AllowedOrigins::default()).0);
         let begun = router.clone().oneshot(self.encode(request));
         // A truncated body counts as a lost response.
@@ -80,7 +80,7 @@ impl reference::Cluster for Endpoints {
             _ = handle.ended.wait_for(|ended| *ended) => None,
             response = tokio::time::timeout(TIMEOUT, responding) => response.ok(),
         };
-        let Some((head, body)) = response.flatten() else { return Sent::Lost };
+        let Some((head, body)) = response.flatten() else { return SendResult::NoResponse };
         let status = head.status.as_u16();
         self.trace.event("told", &[id.get(), status.into()], &body);
         self.trace.detail(|| {
@@ -91,18 +91,23 @@ impl reference::Cluster for Endpoints {
         let session = head.headers.get("holdfast-session").and_then(|token| Some(token.to_str().ok()?.to_owned()));
         let is_json = head.headers.get("content-type").is_some_and(|kind| kind.as_bytes().ends_with(b"json"));
         let bytes = if is_json { Vec::new() } else { body.to_vec() };
-        Sent::Answered(Response { status, session, body: serde_json::from_slice(&body).unwrap_or_default(), bytes })
+        SendResult::Response(Response {
+            status,
+            session,
+            body: serde_json::from_slice(&body).unwrap_or_default(),
+            bytes,
+        })
     }
 
     fn unix_ms(&self) -> u64 {
         EPOCH_MS + self.trace.now_us() / 1_000
     }
 
-    fn code(&self, secret: &str, unix_ms: u64) -> String {
+    fn totp_code(&self, secret: &str, unix_ms: u64) -> String {
         TotpSecret::from_base32(secret).map(|secret| secret.code(unix_ms)).unwrap_or_default()
     }
 
-    fn note(&self, line: &str) {
+    fn log(&self, line: &str) {
         self.trace.log(line.to_owned());
     }
 }

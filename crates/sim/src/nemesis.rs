@@ -13,7 +13,7 @@ use crate::random::Random;
 use crate::world::{Image, World};
 use model::{GroupId, NodeId};
 use reference::topology::region_name;
-use reference::{Focus, PASTS, QUERIES_FROM, RECORDINGS_FROM, Workload};
+use reference::{FIRST_QUERIES_SEED, FIRST_RECORDINGS_SEED, Focus, ROLLBACK_SEEDS, Workload};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -74,7 +74,7 @@ pub enum Fault {
 
 const PAST_FAULTS: [Fault; 3] = [Fault::RolledBackNode, Fault::RolledBackRegion, Fault::WrongStart];
 const ADDRESS_FAULTS: [Fault; 3] = [Fault::Cloned, Fault::ExchangedAddresses, Fault::SilentNameServer];
-/// The first seed of [`PASTS`] with the [`ADDRESS_FAULTS`] too.
+/// The first seed of [`ROLLBACK_SEEDS`] with the [`ADDRESS_FAULTS`] too.
 pub const ADDRESSES_FROM: u64 = 850_001;
 
 /// The faults that any seed may have, with the percentage of seeds that have it.
@@ -130,32 +130,32 @@ impl Nemesis {
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 0x4e3e);
         let mut faults: Vec<Fault> =
-            ALL.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(fault, _)| fault).collect();
-        if random.percent(30) || faults.is_empty() {
+            ALL.into_iter().filter(|(_, percent)| random.chance(*percent)).map(|(fault, _)| fault).collect();
+        if random.chance(30) || faults.is_empty() {
             // The fault that has found most bugs is more likely.
             faults.extend([Fault::Bounce, Fault::Bounce]);
         }
         let pace_ms = random.between(200, 1_500);
-        let focus = Focus::of(seed);
+        let focus = Focus::from_seed(seed);
         match focus {
             Some(Focus::Tables) => faults = vec![Fault::Sever, Fault::Flicker],
             Some(Focus::Snapshots) => faults = vec![Fault::Sever, Fault::Late],
-            Some(Focus::Leavers) => faults = vec![Fault::Late],
+            Some(Focus::TenantDeletion) => faults = vec![Fault::Late],
             None => {}
         }
-        let has_recordings = (RECORDINGS_FROM..QUERIES_FROM).contains(&seed);
-        faults.extend((has_recordings && random.percent(50)).then_some(Fault::Damage));
-        if reference::moves_out(seed) {
+        let has_recordings = (FIRST_RECORDINGS_SEED..FIRST_QUERIES_SEED).contains(&seed);
+        faults.extend((has_recordings && random.chance(50)).then_some(Fault::Damage));
+        if reference::uses_object_store(seed) {
             faults.extend([Fault::FailingStore; 2]);
-            faults.extend((has_recordings && random.percent(50)).then_some(Fault::DamagedObjects));
+            faults.extend((has_recordings && random.chance(50)).then_some(Fault::DamagedObjects));
         }
         let mut pasts = Vec::new();
-        if PASTS.contains(&seed) {
+        if ROLLBACK_SEEDS.contains(&seed) {
             // A snapshot from before a lost disk would belong to an earlier incarnation of its region.
             faults.retain(|fault| !matches!(fault, Fault::LostDisk | Fault::LostRegion));
             let all = if seed < ADDRESSES_FROM { PAST_FAULTS.to_vec() } else { [PAST_FAULTS, ADDRESS_FAULTS].concat() };
             let certain = random.index(all.len());
-            pasts.extend((0..).zip(all).filter(|(at, _)| *at == certain || random.percent(25)).map(|(_, one)| one));
+            pasts.extend((0..).zip(all).filter(|(at, _)| *at == certain || random.chance(25)).map(|(_, one)| one));
         }
         Self {
             pasts,
@@ -240,11 +240,11 @@ impl Nemesis {
             self.weakened = None;
             self.heal_network(world);
         }
-        if !self.pasts.is_empty() && self.random.percent(30) {
+        if !self.pasts.is_empty() && self.random.chance(30) {
             let fault = self.pasts[self.random.index(self.pasts.len())];
             return Box::pin(self.change_past(world, fault, model)).await;
         }
-        let fault = match self.has(Fault::Sever) && self.random.percent(30) {
+        let fault = match self.has(Fault::Sever) && self.random.chance(30) {
             // It lasts so long that it has to start early.
             true => Fault::Sever,
             false => self.random.pick(&self.faults).copied().unwrap_or(Fault::Bounce),
@@ -267,7 +267,7 @@ impl Nemesis {
         if lost == all {
             world.network.partition(&all, &others(world, &all));
             tokio::time::sleep(self.random.millis(0, 1_000)).await;
-            model.inspect(|model| model.lose(region));
+            model.inspect(|model| model.lose_region(region));
         }
         world.trace.log(format!("{lost:?} lose their disks"));
         for node in &lost {
@@ -303,7 +303,7 @@ impl Nemesis {
         let downtime = self.random.millis(from_ms, to_ms);
         for node in nodes.iter().filter(|node| world.is_up(**node)).copied().collect::<Vec<_>>() {
             // The number of unsynced writes that still reach the disk.
-            let kept = if self.random.percent(30) { self.random.below(4) } else { 0 };
+            let kept = if self.random.chance(30) { self.random.below(4) } else { 0 };
             world.crash(node, kept).await;
             let stagger = if from_ms == 0 { Duration::ZERO } else { self.random.millis(0, 300) };
             self.restarts.insert((Instant::now() + downtime + stagger, node), ());
@@ -388,7 +388,7 @@ impl Nemesis {
         let region = self.pick_region(world);
         self.severed = Some((region, Instant::now() + self.random.millis(4_000, 6_000)));
         self.sever(world);
-        if self.has(Fault::Flicker) && self.random.percent(50) {
+        if self.has(Fault::Flicker) && self.random.chance(50) {
             self.target = Some(region);
             Box::pin(self.inject(world, Fault::Flicker)).await;
         }
@@ -414,7 +414,7 @@ impl Nemesis {
             Fault::Jump => {
                 let node = self.pick_node(world);
                 let mut off = self.random.between(0, 6_000) as i64 - 3_000;
-                if self.random.percent(25) {
+                if self.random.chance(25) {
                     // Only one clock at a time may be wrong by hours, because several could be the majority.
                     if let Some(before) = self.far_off.replace(node) {
                         world.clock(before).set_off(0);
@@ -460,7 +460,7 @@ impl Nemesis {
         let copies: Vec<_> = peers.into_iter().flat_map(|peer| world.blobs_of(peer)).collect();
         for name in world.blobs_of(node) {
             let is_spare = copies.iter().filter(|copy| **copy == name).count() >= 3 && !world.damaged.contains(&name);
-            if is_spare && self.random.percent(15) {
+            if is_spare && self.random.chance(15) {
                 world.damage(node, name);
             }
         }
@@ -475,7 +475,7 @@ impl Nemesis {
         let leases = world.node_in(region).and_then(|node| node.home_group().machine.leases().ok()).unwrap_or_default();
         let leases: Vec<_> = leases.into_iter().collect();
         let Some((duty, lease)) = self.random.pick(&leases) else { return };
-        if self.weakened.is_none() && self.random.percent(25) {
+        if self.weakened.is_none() && self.random.chance(25) {
             // The node runs on and trusts its lease until it learns of the next one.
             world.trace.log(format!("{}, the leaseholder of {duty}, is cut off", lease.holder));
             self.cut(world, &[lease.holder], &others(world, &[lease.holder]), 2);
@@ -484,13 +484,13 @@ impl Nemesis {
             return;
         }
         world.trace.log(format!("{}, the leaseholder of {duty}, crashes", lease.holder));
-        let downtime = if self.random.percent(50) { (0, 60) } else { (500, 4_000) };
+        let downtime = if self.random.chance(50) { (0, 60) } else { (500, 4_000) };
         self.crash(world, &[lease.holder], downtime.0, downtime.1).await;
     }
 
     async fn bounce(&mut self, world: &mut World) {
         let groups = world.cluster.groups;
-        let is_control = self.random.percent(10);
+        let is_control = self.random.chance(10);
         let region = self.pick_region(world);
         let group = GroupId::new(u16::try_from(self.random.below(u64::from(groups))).unwrap_or(0));
         let leader = if is_control { world.leader(None, GroupId::CONTROL) } else { world.leader(Some(region), group) };

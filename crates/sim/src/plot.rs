@@ -127,7 +127,7 @@ pub fn generate(random: &mut Random, door: &str, now_ms: u64) -> Plot {
     let index = usize::try_from(random.below(SHAPES.len() as u64)).unwrap_or(0);
     let shape = &SHAPES[index];
     let mut steps = shape.steps.to_vec();
-    if random.percent(35) {
+    if random.chance(35) {
         match shape.near_miss {
             NearMiss::Drop => drop(steps.pop()),
             NearMiss::Add(kind) => steps.push(kind),
@@ -142,8 +142,8 @@ pub fn generate(random: &mut Random, door: &str, now_ms: u64) -> Plot {
     };
     let late = random.below(steps.len() as u64);
     let first_host = random.below(HOSTS);
-    let has_one_host = random.percent(70);
-    let has_uids = random.percent(25);
+    let has_one_host = random.chance(70);
+    let has_uids = random.chance(25);
     let has_uids = has_uids && !matches!(delivery, Delivery::Late);
     let gap_ms_max = SPAN_MS / (steps.len() as u64 + 2);
     let mut at_ms = now_ms;
@@ -163,11 +163,11 @@ pub fn generate(random: &mut Random, door: &str, now_ms: u64) -> Plot {
             value: step as u64 + 1,
             uid: has_uids.then(|| format!("{door}/{step}")),
             copy: 0,
-            is_keyed: random.percent(50),
+            is_keyed: random.chance(50),
         };
         let send_ms = at_ms - now_ms + delay_ms;
-        if signal.uid.is_some() && random.percent(40) {
-            let again_ms = send_ms + if random.percent(50) { random.below(20_000) } else { LATENESS_MS + 15_000 };
+        if signal.uid.is_some() && random.chance(40) {
+            let again_ms = send_ms + if random.chance(50) { random.below(20_000) } else { LATENESS_MS + 15_000 };
             plot.push((again_ms, Signal { copy: 1, ..signal.clone() }));
         }
         plot.push((send_ms, signal));

@@ -18,7 +18,7 @@ pub use model::nodes_of;
 pub(crate) use model::shape;
 use options::{Load, Options, Report};
 use parking_lot::Mutex;
-use reference::topology::Course;
+use reference::topology::ChangeSequence;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -75,7 +75,8 @@ async fn perform(options: Options) -> Report {
         (Ok(()), Load::Model) => model::play(options, &mut world, &mut report).await,
         (Ok(()), Load::Topology(scenario)) => Box::pin(changes::play(options, scenario, &mut world, &mut report)).await,
         (Ok(()), Load::Scale { regions, nodes }) => {
-            Box::pin(scale::play(options, Course::Grow { regions, nodes }, empty_kib, &mut world, &mut report)).await
+            Box::pin(scale::play(options, ChangeSequence::Grow { regions, nodes }, empty_kib, &mut world, &mut report))
+                .await
         }
         (Ok(()), Load::Subjects) => Box::pin(subjects::play(options, &mut world, &mut report)).await,
         (Ok(()), Load::Logs | Load::Hunt(_)) => logs::play(options, &mut world, &mut report).await,
@@ -83,7 +84,7 @@ async fn perform(options: Options) -> Report {
     outcome.unwrap_or_else(|finding| trace.finding(finding));
     let alerts = world.any_node().map(|node| events::stored(&node)).unwrap_or_default();
     let kills = world.crashes.len() as u64;
-    if trace.findings().is_empty() && reference::moves_out(options.seed) {
+    if trace.findings().is_empty() && reference::uses_object_store(options.seed) {
         let checked = Box::pin(crate::check::archive::has_each_event_once(&world)).await;
         checked.unwrap_or_else(|finding| trace.finding(finding));
     }

@@ -2,7 +2,7 @@
 
 use crate::nemesis::storm::Aim;
 use crate::random::Random;
-use reference::topology::{Course, OPERATIONS, Operation};
+use reference::topology::{ChangeSequence, OPERATIONS, TopologyOperation};
 
 /// The changes of a run, and its faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -45,7 +45,7 @@ impl Scenario {
     }
 
     /// Returns the operations that may be drawn, with their names.
-    pub fn operations(&self) -> Vec<(Operation, &'static str)> {
+    pub fn operations(&self) -> Vec<(TopologyOperation, &'static str)> {
         (0..OPERATIONS.len()).filter(|at| (self.only >> at) & 1 == 1).map(|at| OPERATIONS[at]).collect()
     }
 
@@ -54,10 +54,10 @@ impl Scenario {
         let sizes = [(1, 1), (1, 3), (1, 4), (2, 1), (2, 3), (3, 1), (3, 1), (3, 3)];
         let mut random = Random::new(seed, 0x512e);
         let (regions, nodes) = sizes[random.index(sizes.len())];
-        let groups = 2 + u16::from(random.percent(50));
+        let groups = 2 + u16::from(random.chance(50));
         match self.script {
             // These seeds grow the cluster through their operations.
-            Script::Drawn if seed >= reference::MIXED_FROM && regions > 1 => (regions, 1, 2),
+            Script::Drawn if seed >= reference::FIRST_MIXED_SEED && regions > 1 => (regions, 1, 2),
             Script::Drawn => (regions, nodes, groups),
             Script::Walk => (1, 1, 3),
             Script::Healing => (if seed.is_multiple_of(4) { 2 } else { 1 }, 3, groups - 1),
@@ -66,17 +66,19 @@ impl Scenario {
         }
     }
 
-    pub(crate) fn course(&self, seed: u64) -> Course {
+    pub(crate) fn course(&self, seed: u64) -> ChangeSequence {
         match self.script {
-            Script::Drawn => Course::draw(seed, &self.operations().into_iter().map(|(one, _)| one).collect::<Vec<_>>()),
-            Script::Walk => Course::Walk,
+            Script::Drawn => {
+                ChangeSequence::generate(seed, &self.operations().into_iter().map(|(one, _)| one).collect::<Vec<_>>())
+            }
+            Script::Walk => ChangeSequence::Tour,
             Script::Healing => {
                 let all = self.operations();
-                Course::Healing(vec![all[seed as usize % all.len()].0])
+                ChangeSequence::Healing(vec![all[seed as usize % all.len()].0])
             }
-            Script::Seals => Course::Operations(vec![Operation::MovePartition; 2]),
-            Script::Learners => Course::Operations(vec![Operation::AddNode, Operation::Drain]),
-            Script::Leaver => Course::Operations(vec![Operation::ShrinkTenant]),
+            Script::Seals => ChangeSequence::Operations(vec![TopologyOperation::MovePartition; 2]),
+            Script::Learners => ChangeSequence::Operations(vec![TopologyOperation::AddNode, TopologyOperation::Drain]),
+            Script::Leaver => ChangeSequence::Operations(vec![TopologyOperation::ShrinkTenant]),
         }
     }
 

@@ -56,7 +56,7 @@ impl Sink for ExternalSink {
     async fn deliver(&self, batch: &[Notification]) -> (usize, Result<(), SinkError>) {
         let (is_refused, takes_one) = {
             let mut random = self.random.lock();
-            (random.percent(REFUSED_PERCENT), random.percent(50))
+            (random.chance(REFUSED_PERCENT), random.chance(50))
         };
         let taken = if is_refused { usize::from(takes_one).min(batch.len()) } else { batch.len() };
         batch[..taken].iter().for_each(|notification| self.record(notification));

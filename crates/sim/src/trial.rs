@@ -6,8 +6,8 @@ use crate::run::nodes_of;
 use crate::run::options::{Load, Options};
 use crate::scenario::{Scenario, Script};
 use model::Defect;
-use reference::topology::{Course, Loss, Round, Sequel};
-use reference::{Feature, PROTECTIONS_FROM, QUERIES_FROM, Swarm};
+use reference::topology::{ChangeSequence, FollowUp, LossRecovery, MixedRound};
+use reference::{FIRST_PROTECTIONS_SEED, FIRST_QUERIES_SEED, Feature, SwarmConfig};
 
 /// A planted bug with the check that must catch it. Any other failure, a crash or a hang included, does not count.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +23,7 @@ pub struct Trial {
     /// The faults that it needs.
     faults: &'static [Fault],
     /// The round with which a mixed seed must begin.
-    round: fn(Round) -> bool,
+    round: fn(MixedRound) -> bool,
     /// Any other condition on the seed.
     seed: fn(u64) -> bool,
     /// The number of nodes in each region.
@@ -69,7 +69,7 @@ const fn change(defect: Defect, check: &'static str, script: Script) -> Trial {
 }
 
 /// A loss that only the mixed seeds can show.
-const fn mixed(defect: Defect, round: fn(Round) -> bool, from: u64) -> Trial {
+const fn mixed(defect: Defect, round: fn(MixedRound) -> bool, from: u64) -> Trial {
     Trial { features: &[Feature::Backups], round, ..change(defect, "losses", Script::Drawn) }.at(from)
 }
 
@@ -88,18 +88,20 @@ pub const TRIALS: &[Trial] = {
     use Feature::*;
     use Plant::Inside;
     &[
-        model(Inside(store::defects::DESTROYED_WITHOUT_DECISION), "records", &[Drops]).under(&[Fault::Sever]).at(1021),
-        model(Inside(consensus::defects::COMMIT_FORGOTTEN), "control", &[Fields, Indexes])
+        model(Inside(store::defects::DESTROYED_WITHOUT_DECISION), "records", &[TableDrops])
+            .under(&[Fault::Sever])
+            .at(1021),
+        model(Inside(consensus::defects::COMMIT_FORGOTTEN), "control", &[FieldChanges, Indexes])
             .under(&[Fault::Sever, Fault::Flicker])
             .at(1101),
-        model(Inside(machine::defects::SNAPSHOT_SKIPS), "records", &[Snapshots, Large, Deletes])
+        model(Inside(machine::defects::SNAPSHOT_SKIPS), "records", &[Snapshots, LargeRecords, Deletes])
             .under(&[Fault::Sever])
             .at(1072),
         model(Inside(store::defects::ERASED_ONCE), "removal", &[Erasures]).under(&[Fault::Sever]).at(141),
         model(Inside(store::defects::EXPIRY_EARLY), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
         model(Inside(store::defects::EXPIRY_SKIPPED), "removal", &[Expiry]).at(10),
         Trial { load: None, ..model(Inside(machine::defects::PAGE_TORN), "atomicity", &[Bank]) },
-        model(Inside(store::defects::FEED_OUTDATED), "feed", &[Feed, Fields]).at(70),
+        model(Inside(store::defects::FEED_OUTDATED), "feed", &[Feed, FieldChanges]).at(70),
         model(Inside(store::defects::INDEX_RECHOSEN), "pages", &[Pages, Indexes]).at(7),
         model(Inside(store::defects::TRANSACTION_MOVED), "uniqueness", &[Stock, Seats]).at(380),
         model(Inside(machine::defects::UNIQUE_EARLY), "uniqueness", &[Seats]).at(81),
@@ -109,12 +111,12 @@ pub const TRIALS: &[Trial] = {
         model(Inside(store::defects::HOME_IGNORED), "uniqueness", &[Seats]).at(5),
         model(Inside(machine::defects::FLOOR_IGNORED), "stock", &[Stock]).at(4),
         model(Inside(machine::defects::VERSION_LOST), "history", &[History]).at(10),
-        model(Inside(machine::defects::PLACE_IGNORED), "counters", &[Fields, Counters]).at(114),
-        model(Inside(machine::defects::COPY_TORN), "atomicity", &[Copies, Bank]).at(7),
+        model(Inside(machine::defects::PLACE_IGNORED), "counters", &[FieldChanges, Counters]).at(114),
+        model(Inside(machine::defects::COPY_TORN), "atomicity", &[TableCopies, Bank]).at(7),
         model(Inside(machine::defects::GAP_IGNORED), "feed", &[Feed]).at(7),
         model(Inside(machine::defects::JOIN_BLIND), "records", &[Snapshots]).under(&[Fault::Sever]).at(45),
         model(Inside(store::defects::TOMBSTONE_PURGED_EARLY), "convergence", &[Deletes]).under(&[Fault::Sever]).at(243),
-        model(Inside(backup::defects::DELETION_NOT_RESTORED), "backups", &[Backups, Leavers]).at(1003),
+        model(Inside(backup::defects::DELETION_NOT_RESTORED), "backups", &[Backups, TenantDeletion]).at(1003),
         model(Inside(backup::defects::LATE_CHANGES_LOST), "backups", &[Backups]).at(285),
         model(Inside(machine::defects::CUT_FORGOTTEN), "records", &[Backups, Erasures]).at(40),
         model(Inside(machine::defects::ERASED_RETURNS), "removal", &[Backups, Erasures]).at(97),
@@ -135,10 +137,12 @@ pub const TRIALS: &[Trial] = {
         recording(siem::defects::POSITIONS_COMMITTED_LATE, "archive", 1_500_002),
         recording(siem::defects::MERGE_LOST, "archive", 1_500_001),
         recording(recordings::defects::KEY_NOT_REWRAPPED, "service", 1_000_014),
-        model(Inside(store::defects::CONDITION_IGNORED), "conditions", &[Conditions]).at(QUERIES_FROM),
-        model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),
-        model(Inside(machine::defects::MERGED_TWICE), "pages", &[Queries]).at(QUERIES_FROM),
-        model(Plant::RestrictionForgotten, "protections", &[Protections, Backups]).at(PROTECTIONS_FROM),
+        model(Inside(store::defects::CONDITION_IGNORED), "conditions", &[Conditions]).at(FIRST_QUERIES_SEED),
+        model(Inside(store::defects::EXTENSION_IGNORED), "records", &[ExpiryFields])
+            .under(&[Fault::Sever])
+            .at(2_000_272),
+        model(Inside(machine::defects::MERGED_TWICE), "pages", &[Queries]).at(FIRST_QUERIES_SEED),
+        model(Plant::RestrictionForgotten, "protections", &[Protections, Backups]).at(FIRST_PROTECTIONS_SEED),
         past(machine::defects::CHAINS_UNCOMPARED, "service", &[Fault::RolledBackRegion], 800_301),
         Trial {
             features: &[Backups],
@@ -187,14 +191,14 @@ pub const TRIALS: &[Trial] = {
         }
         .at(67),
         change(store::defects::SEAL_ABANDONED, "progress", Script::Seals),
-        mixed(topology::defects::ABSENT_FILES_IGNORED, |round| round.1 == Some(Sequel::Move), 3_000_004),
+        mixed(topology::defects::ABSENT_FILES_IGNORED, |round| round.1 == Some(FollowUp::MoveTenant), 3_000_004),
         mixed(
             topology::defects::MOVED_WITHOUT_BACKUP,
-            |round| (round.1, round.2) == (Some(Sequel::Move), Some(Loss::Restored)),
+            |round| (round.1, round.2) == (Some(FollowUp::MoveTenant), Some(LossRecovery::Restored)),
             3_000_244,
         ),
-        mixed(topology::defects::LAST_FILES_REMOVED, |round| round.1 == Some(Sequel::RemoveNode), 3_000_003),
-        mixed(machine::defects::LOSS_UNNOTED, |round| round.2 == Some(Loss::Empty), 3_000_005),
+        mixed(topology::defects::LAST_FILES_REMOVED, |round| round.1 == Some(FollowUp::RemoveNode), 3_000_003),
+        mixed(machine::defects::LOSS_UNNOTED, |round| round.2 == Some(LossRecovery::Empty), 3_000_005),
         Trial { load: None, ..mixed(topology::defects::BUFFERS_IGNORED, |_| true, 3_000_003) },
         Trial { load: None, check: "progress", ..mixed(consensus::defects::DEADLINE_ON_SIZE, |_| true, 3_000_002) },
     ]
@@ -227,11 +231,11 @@ impl Trial {
 
     /// Returns whether the bug can show in a run.
     pub fn suits(&self, options: &Options) -> bool {
-        let swarm = Swarm::new(options.seed);
+        let swarm = SwarmConfig::new(options.seed);
         let nemesis = options.nemesis();
         (options.load != Load::Model || nodes_of(options.seed) == self.nodes)
             && match Scenario::of(Script::Drawn).course(options.seed) {
-                Course::Mixed(rounds) => (self.round)(rounds[0]),
+                ChangeSequence::Mixed(rounds) => (self.round)(rounds[0]),
                 _ => true,
             }
             && (self.seed)(options.seed)

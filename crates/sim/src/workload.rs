@@ -72,7 +72,7 @@ impl Workload {
     }
 
     async fn random_op(&self, region: usize, mut random: Random) {
-        let tenant = usize::from(random.percent(35));
+        let tenant = usize::from(random.chance(35));
         let tenant = if TENANTS[tenant].regions.contains(&region) { tenant } else { 0 };
         let call = random.pick(&CALL_KEYS).copied().unwrap_or("c0");
         let roll = random.below(100);
@@ -88,7 +88,7 @@ impl Workload {
             80..=83 => (Kind::Login, ""),
             84 => (Kind::WrongLogin, ""),
             86..=91 => {
-                let door = ["door-a", "door-b"][usize::from(random.percent(50))];
+                let door = ["door-a", "door-b"][usize::from(random.chance(50))];
                 (Kind::Ingest(self.forced(&mut random)), door)
             }
             _ => (Kind::LocalRead, call),
@@ -102,7 +102,7 @@ impl Workload {
 
     fn forced(&self, random: &mut Random) -> Signal {
         let at_ms = self.now_ms();
-        let is_keyed = random.percent(50);
+        let is_keyed = random.chance(50);
         Signal { kind: plot::FORCED, host: 0, at_ms, value: 0, uid: None, copy: 0, is_keyed }
     }
 
@@ -139,7 +139,7 @@ impl Workload {
         if let Reply::Ok(done) = &last {
             op.request = Some((done.request, done.replayed));
         }
-        if matches!(op.kind, Kind::Ingest(_)) && op.outcome != Outcome::Failed && random.percent(RESEND_PERCENT) {
+        if matches!(op.kind, Kind::Ingest(_)) && op.outcome != Outcome::Failed && random.chance(RESEND_PERCENT) {
             tokio::time::sleep(random.millis(0, 20_000)).await;
             // The node may have forgotten the event, or never received it. A certain outcome stays as it is.
             if matches!((self.pool.send(&op, random).await, op.outcome), (Reply::Ok(_), Outcome::Unknown)) {

@@ -369,7 +369,7 @@ impl World {
         let (ended_sender, ended) = watch::channel(false);
         let is_elastic = self.shape.is_elastic;
         self.machine(id).incarnation = own.region.incarnation;
-        let has_archive = reference::moves_out(self.seed);
+        let has_archive = reference::uses_object_store(self.seed);
         if !has_archive {
             // Backups wait to learn whether the node has one.
             topics.backups.archive_exporter.get_or_init(|| None);

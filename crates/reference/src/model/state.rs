@@ -1,8 +1,8 @@
 //! The state of the model of a tenant.
 
-use super::recording::Recordings;
-use super::seen::{Seen, WriteId};
-use super::table::{Presence, Table};
+use super::recording::RecordingModel;
+use super::table::{DiscardState, TableModel};
+use super::write_set::{WriteId, WriteSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use std::time::Duration;
 pub struct Write {
     /// The region in which it takes effect, unless its table is just becoming strong.
     pub region: Option<usize>,
-    pub sent: Duration,
+    pub sent_at: Duration,
     /// The time of the successful response. Without one, the write may take effect at any time.
-    pub acknowledged: Option<Duration>,
+    pub acknowledged_at: Option<Duration>,
     /// Whether a response said that nothing happened.
     pub is_refused: bool,
     /// Whether a restore has undone it. It then counts as refused, but the audit log may have it.
@@ -23,7 +23,7 @@ pub struct Write {
     /// Whether its region lost its disks before another one was known to have it.
     pub may_be_lost: bool,
     /// The writes that its region certainly had before it.
-    pub saw: Seen,
+    pub predecessors: WriteSet,
 }
 
 /// A request to erase records.
@@ -35,43 +35,43 @@ pub struct Erasure {
     /// Its id in the cluster's list of erasures.
     pub number: Option<u64>,
     /// The regions that had not erased the records by the response.
-    pub pending: BTreeSet<usize>,
+    pub pending_regions: BTreeSet<usize>,
     /// The time at which the list said that all regions had deleted the records.
-    pub deleted: Option<Duration>,
+    pub deleted_at: Option<Duration>,
 }
 
 /// Everything that the responses so far prove about one tenant.
 #[derive(Debug, Default)]
-pub struct Model {
+pub struct TenantModel {
     pub writes: Vec<Write>,
-    pub tables: Vec<Table>,
+    pub tables: Vec<TableModel>,
     pub erasures: Vec<Erasure>,
-    pub recordings: Recordings,
-    pub presence: Presence,
+    pub recordings: RecordingModel,
+    pub discard_state: DiscardState,
     /// Whether the tenant was deleted, and the time for restoring it is over.
     pub is_destroyed: bool,
     /// The writes that each region has certainly applied.
-    pub applied: BTreeMap<usize, Seen>,
+    pub applied: BTreeMap<usize, WriteSet>,
     /// The writes whose values each region has shown. A snapshot may have brought them without their changes.
-    pub shown: BTreeMap<usize, Seen>,
+    pub shown: BTreeMap<usize, WriteSet>,
     /// For each legal hold, the time from which it was certain, and the time at which its release was requested.
-    pub holds: Vec<(Duration, Option<Duration>)>,
+    pub legal_holds: Vec<(Duration, Option<Duration>)>,
     /// Whether a request to place or end a hold has an unknown outcome.
-    pub may_be_held: bool,
+    pub has_uncertain_hold: bool,
     /// The number of restores and of lost regions. Consistency tokens from before may name changes that are lost.
-    pub losses: u64,
+    pub loss_count: u64,
     /// Whether a clock that was ahead may have purged changes that other regions lack.
     pub has_early_purge: bool,
     /// The region that serves on a snapshot of its disks. Its writes will be lost, so nothing is learned from it.
-    pub forked: Option<usize>,
+    pub forked_region: Option<usize>,
     /// Whether a region has lost its disks, and with them its versions and its audit log.
-    pub has_lost_past: bool,
+    pub has_lost_history: bool,
     /// Incremented when a move of the tenant starts or ends, so it is odd during one.
-    pub moves: u64,
+    pub move_epoch: u64,
     /// The regions that the tenant has ever left. They have erased its history.
-    pub left: BTreeSet<usize>,
+    pub left_regions: BTreeSet<usize>,
     /// The most by which the time of the cluster may differ from the true one.
-    pub skew: Duration,
+    pub clock_skew: Duration,
     /// For each exclusive thing, such as a seat: the write that got it, and whether the constraint held before it.
     pub claims: BTreeMap<String, (WriteId, bool)>,
 }

@@ -3,27 +3,27 @@
 //! `admin` makes the changes, `reader` checks what the nodes show, and `setup` creates the tenant. `settings` changes
 //! the cluster's stored settings in the same seeds.
 
-mod officer;
+mod admin;
 mod reader;
 pub(super) mod settings;
 mod setup;
 
-pub(super) use officer::administer;
-pub(super) use reader::read;
-pub(super) use setup::create;
+pub(super) use admin::run_admin;
+pub(super) use reader::run_reader;
+pub(super) use setup::create_tenant;
 
-use super::run::Run;
+use super::run::RunState;
 use crate::{Check, Feature};
 
 /// Completes the pending changes in a healthy cluster, and waits until every node enforces them.
-pub(super) async fn verify(run: &Run) -> Result<(), (Check, String)> {
+pub(super) async fn verify(run: &RunState) -> Result<(), (Check, String)> {
     if !run.swarm.has(Feature::Protections) {
         return Ok(());
     }
-    officer::complete(run).await.map_err(|why| (Check::Service, why))?;
-    for node in run.nodes(run.serving()) {
-        run.retry(|| reader::compare(run, node)).await.map_err(|why| (Check::Protections, why))?;
-        run.retry(|| settings::compare(run, node)).await.map_err(|why| (Check::Control, why))?;
+    admin::complete_pending(run).await.map_err(|error| (Check::Service, error))?;
+    for node in run.nodes(run.serving_regions()) {
+        run.retry(|| reader::verify_node(run, node)).await.map_err(|error| (Check::Protections, error))?;
+        run.retry(|| settings::verify_node(run, node)).await.map_err(|error| (Check::Control, error))?;
         run.protected.model.lock().catch_up(node);
     }
     Ok(())

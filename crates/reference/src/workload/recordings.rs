@@ -4,8 +4,8 @@
 //! responses with the model, and `verify` checks all recordings and listens at the end.
 
 mod change;
+mod check;
 mod follow;
-mod judge;
 mod read;
 mod request;
 mod setup;
@@ -16,32 +16,34 @@ use crate::Feature;
 
 impl Client {
     /// Sends requests for recordings until the run is over.
-    pub async fn record(mut self) {
-        let pause_ms = u64::try_from(self.run.settings.pause.as_millis()).unwrap_or(0);
+    pub async fn run_recording_requests(mut self) {
+        let pause_ms = u64::try_from(self.run.settings.mean_pause.as_millis()).unwrap_or(0);
         while self.pause(0, 2 * pause_ms).await {
-            if self.random.percent(25) {
+            if self.random.chance(25) {
                 self.switch_region();
             }
             let roll = self.random.below(100);
-            let Some(number) = self.any_version().filter(|_| roll >= 25) else {
-                self.upload_any().await;
+            let Some(number) = self.random_version().filter(|_| roll >= 25) else {
+                self.upload_random().await;
                 continue;
             };
             match roll {
                 ..29 => self.change_tags(number).await,
                 29 => self.add_subject(number).await,
                 30 => self.rotate_key().await,
-                31 => self.exceed_lock(number).await,
+                31 => self.request_excessive_lock(number).await,
                 32..50 => self.listen(number).await,
                 50..56 => self.play(number).await,
-                56..62 => self.show(number).await,
-                62..67 => self.list_some(number).await,
+                56..62 => self.describe_recording(number).await,
+                62..67 => self.list_folder(number).await,
                 67..70 => self.delete_name(number).await,
-                70..79 => self.purge_any(number).await,
+                70..79 => self.purge_as_random_role(number).await,
                 79..86 => self.change_lock(number).await,
-                86..92 => self.contest().await,
-                92..95 if self.has(Feature::Erasures) && !self.yields_to_move() => self.erase_name(number).await,
-                95.. => self.trespass(number).await,
+                86..92 => self.race_purge_and_hold().await,
+                92..95 if self.has_feature(Feature::Erasures) && !self.yields_to_move() => {
+                    self.erase_name(number).await
+                }
+                95.. => self.probe_bucket_access(number).await,
                 _ => {}
             }
         }

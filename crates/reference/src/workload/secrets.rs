@@ -2,31 +2,30 @@
 //! account must never accept it again.
 
 use super::client::Client;
-use super::run::{Outcome, items};
+use super::run::{RequestOutcome, items};
 use crate::{Check, Feature, Node, Route};
 use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The fields that a service account may read.
-const FIELDS: [&str; 2] = ["tag", "group"];
+const READABLE_FIELDS: [&str; 2] = ["tag", "group"];
 /// The number of times that a secret is tried after it was revoked.
-const TRIES: u64 = 150;
+const ATTEMPTS_AFTER_REVOCATION: u64 = 150;
 
 impl Client {
     /// Creates, uses and revokes secrets until the run is over.
-    pub async fn revoke(mut self) {
+    pub async fn run_revocations(mut self) {
         for number in 1.. {
-            if !self.has(Feature::Secrets) || !self.pause(50, 300).await {
+            if !self.has_feature(Feature::Secrets) || !self.pause(50, 300).await {
                 return;
             }
             self.switch_region();
-            let node = self.node();
+            let node = self.random_node();
             let tenant = self.tenant().name;
             let name = format!("{tenant}-reader{number}");
-            let body =
-                json!({"name": name, "tenant": tenant, "grants": [{"role": "reader", "tables": {"notes": FIELDS}}]});
+            let body = json!({"name": name, "tenant": tenant, "grants": [{"role": "reader", "tables": {"notes": READABLE_FIELDS}}]});
             let call = self.as_admin(Route::CreateServiceAccount.call(&[])).json(body);
-            let Outcome::Done(created) = self.run.send(node, &call).await else { continue };
+            let RequestOutcome::Done(created) = self.run.send(node, &call).await else { continue };
             let secret = created.body["secret"].as_str().unwrap_or_default();
             // Watch only nodes that have accepted the secret: others may refuse it because they are behind.
             let mut accepting = Vec::new();
@@ -34,22 +33,24 @@ impl Client {
                 accepting.extend((self.try_secret(node, secret).await == Some(true)).then_some(node));
             }
             let call = self.as_admin(Route::ChangeServiceAccount.call(&[&name])).json(json!({"disabled": true}));
-            if let Outcome::Done(_) = self.run.send(node, &call).await {
-                self.watch(&accepting, secret).await;
+            if let RequestOutcome::Done(_) = self.run.send(node, &call).await {
+                self.check_stays_revoked(&accepting, secret).await;
             }
         }
     }
 
     // Invariant (sessions): A node that has refused a secret never accepts it again.
-    async fn watch(&mut self, nodes: &[Node], secret: &str) {
+    async fn check_stays_revoked(&mut self, nodes: &[Node], secret: &str) {
         let mut refusing = BTreeSet::new();
-        for _ in 0..TRIES {
+        for _ in 0..ATTEMPTS_AFTER_REVOCATION {
             let Some(node) = self.random.pick(nodes).copied() else { return };
             match self.try_secret(node, secret).await {
                 Some(false) => refusing.extend([node]),
                 Some(true) if refusing.contains(&node) => {
-                    let node = self.run.name(node);
-                    return self.run.violation(Check::Control, &format!("{node} takes a secret that it had refused"));
+                    let node = self.run.node_name(node);
+                    return self
+                        .run
+                        .report_violation(Check::Control, &format!("{node} takes a secret that it had refused"));
                 }
                 _ => {}
             }
@@ -64,16 +65,18 @@ impl Client {
         let call =
             Route::List.call(&[self.tenant().name, "notes"]).query("limit", 2).query("level", "local").bearer(secret);
         match self.run.send(node, &call).await {
-            Outcome::Done(page) => {
+            RequestOutcome::Done(page) => {
                 let fields = items(&page, "records").iter().filter_map(|record| record["fields"].as_object());
-                if let Some((name, _)) = fields.flatten().find(|(name, _)| !FIELDS.contains(&name.as_str())) {
-                    self.run
-                        .violation(Check::Access, &format!("{} shows the hidden field '{name}'", self.run.name(node)));
+                if let Some((name, _)) = fields.flatten().find(|(name, _)| !READABLE_FIELDS.contains(&name.as_str())) {
+                    self.run.report_violation(
+                        Check::Access,
+                        &format!("{} shows the hidden field '{name}'", self.run.node_name(node)),
+                    );
                 }
                 Some(true)
             }
-            Outcome::Refused(response) => Some(response.status != 401),
-            Outcome::Unavailable | Outcome::Unknown => None,
+            RequestOutcome::Refused(response) => Some(response.status != 401),
+            RequestOutcome::Unavailable | RequestOutcome::Unknown => None,
         }
     }
 }

@@ -8,7 +8,7 @@ use model::codec::decode;
 use model::{NodeId, Record, TenantId};
 use recordings::archive::FileRow;
 use recordings::row::{Blob, Row};
-use reference::PLAINTEXT;
+use reference::PLAINTEXT_MARKER;
 use replica::Node;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -94,7 +94,8 @@ fn keys_stay_in_their_regions(world: &World) -> Option<String> {
 /// Checks that neither a file nor a row has bytes of a recording in the clear.
 // Invariant (encryption): No file or row has plaintext of a recording.
 fn no_disk_has_plaintext(world: &World, files: &Files) -> Option<String> {
-    let has_it = |bytes: &[u8]| bytes.windows(PLAINTEXT.len()).any(|window| window == PLAINTEXT.as_bytes());
+    let has_it =
+        |bytes: &[u8]| bytes.windows(PLAINTEXT_MARKER.len()).any(|window| window == PLAINTEXT_MARKER.as_bytes());
     for node in world.nodes() {
         if let Some((name, _)) = files[&node.local.id].iter().find(|(_, bytes)| has_it(bytes)) {
             return Some(format!("files: {} has plaintext in {name}", node.local.name));

@@ -100,7 +100,7 @@ async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
         return drawn;
     }
     let outside = Vec::from_iter(world.all().into_iter().filter(|other| !region.contains(other)));
-    if !outside.is_empty() && random.percent(50) {
+    if !outside.is_empty() && random.chance(50) {
         world.network.partition(&region, &outside);
         return (format!("the region of {id} is cut off"), Box::new(|_| true));
     }

@@ -19,7 +19,7 @@ impl Nemesis {
     pub(super) async fn clone_node(&mut self, world: &mut World, node: NodeId) {
         let Some(image) = self.images.remove(&node) else { return };
         // A clone that replaces a region's only node is a region that was rolled back.
-        let is_cut_off = world.of_region(world.region_of(node)).len() > 1 && self.random.percent(50);
+        let is_cut_off = world.of_region(world.region_of(node)).len() > 1 && self.random.chance(50);
         world.trace.log(format!("{node} is cloned; the original is cut off: {is_cut_off}"));
         let contact = Instant::now() + if is_cut_off { self.random.millis(500, 9_000) } else { Duration::ZERO };
         if is_cut_off {
@@ -69,7 +69,7 @@ impl Nemesis {
 
     /// Nodes that restart have no addresses, so they reach only the peers that dial them.
     pub(super) async fn silence_name_server(&mut self, world: &mut World, node: NodeId) {
-        let nodes = if self.random.percent(50) { world.of_region(world.region_of(node)) } else { vec![node] };
+        let nodes = if self.random.chance(50) { world.of_region(world.region_of(node)) } else { vec![node] };
         world.trace.log(format!("{nodes:?} restart while the name server is silent"));
         world.network.set_dns_down(true);
         self.restart_for_a_while(world, &nodes).await;

@@ -25,8 +25,8 @@ impl Nemesis {
         let others = Vec::from_iter(world.regions().into_iter().filter(|other| *other != region).map(has));
         for name in store.names() {
             let is_spare = others.iter().filter(|names| names.contains(&name)).count() >= 2;
-            if is_spare && self.random.percent(30) && world.damaged.insert(name) {
-                let rest = store.bytes(name).filter(|_| self.random.percent(50));
+            if is_spare && self.random.chance(30) && world.damaged.insert(name) {
+                let rest = store.bytes(name).filter(|_| self.random.chance(50));
                 world
                     .trace
                     .log(format!("the object {name} of region {region} is damaged; it stays: {}", rest.is_some()));

@@ -69,12 +69,12 @@ impl Nemesis {
 
     async fn roll_region_back(&mut self, world: &mut World, region: usize, model: Option<&Workload>) {
         let nodes = world.of_region(region);
-        let is_cut_off = self.random.percent(50);
+        let is_cut_off = self.random.chance(50);
         world.trace.log(format!("{} is rolled back; cut off: {is_cut_off}", region_name(region)));
         world.network.partition(&nodes, &others(world, &nodes));
         tokio::time::sleep(self.random.millis(0, 500)).await;
-        model.inspect(|model| model.lose(region));
-        model.inspect(|model| model.fork(is_cut_off.then_some(region)));
+        model.inspect(|model| model.lose_region(region));
+        model.inspect(|model| model.set_forked_region(is_cut_off.then_some(region)));
         world.lost_disks += 1;
         self.roll_back(world, &nodes).await;
         let heads = heads_elsewhere(world, region);
@@ -98,15 +98,15 @@ impl Nemesis {
             if world.node_in(region).is_some_and(|node| !continues(&node, &heads)) {
                 world.trace.finding(format!("pasts: {} keeps running after its rollback", region_name(region)));
             }
-            model.inspect(|model| model.fork(None));
+            model.inspect(|model| model.set_forked_region(None));
             return;
         }
         for node in &nodes {
             world.crash(*node, 0).await;
         }
         // A region that others could have stopped at its start must have acknowledged nothing.
-        model.filter(|_| is_cut_off).inspect(|model| model.lose(region));
-        model.inspect(|model| model.fork(None));
+        model.filter(|_| is_cut_off).inspect(|model| model.lose_region(region));
+        model.inspect(|model| model.set_forked_region(None));
         world.replace(&nodes).await;
         world.trace.log(format!("{} is back", region_name(region)));
     }
@@ -123,14 +123,14 @@ impl Nemesis {
     /// Restarts a node with its clock ahead or behind, and a little later with the right one.
     async fn start_wrongly(&mut self, world: &mut World, node: NodeId, model: Option<&Workload>) {
         let sizes = [10 * MINUTE_MS, 8 * DAY_MS, 400 * DAY_MS].map(u64::cast_signed);
-        let off_ms = sizes[self.random.index(sizes.len())] * if self.random.percent(60) { 1 } else { -1 };
-        let is_cut_off = self.random.percent(50);
+        let off_ms = sizes[self.random.index(sizes.len())] * if self.random.chance(60) { 1 } else { -1 };
+        let is_cut_off = self.random.chance(50);
         world.trace.log(format!("{node} starts with its clock off by {off_ms} ms; cut off: {is_cut_off}"));
         world.crash(node, 0).await;
         if is_cut_off {
             world.network.partition(&[node], &others(world, &[node]));
         }
-        model.inspect(|model| model.start_ahead(off_ms));
+        model.inspect(|model| model.record_clock_ahead(off_ms));
         world.clock(node).set_off(off_ms);
         world.start(node, false).await;
         tokio::time::sleep(self.random.millis(1_000, 6_000)).await;

@@ -5,7 +5,7 @@ use crate::world::{World, groups_of};
 use machine::partitions::OwnershipStage;
 use model::topology::{ChangeKind, NodeState, REPLICATION_FACTOR};
 use model::{GroupId, NodeId, Topology};
-use reference::topology::Faults;
+use reference::topology::AllowedFaults;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -53,7 +53,7 @@ impl Nemesis {
         self.faults.retain(|fault| !matches!(fault, Fault::Jump | Fault::Drift | Fault::Sever | Fault::LostRegion));
         self.faults.retain(|fault| *fault != Fault::Damage);
         self.faults.extend([Fault::Bounce, Fault::Crash]);
-        self.faults.extend(self.random.percent(30).then_some(Fault::LostDisk));
+        self.faults.extend(self.random.chance(30).then_some(Fault::LostDisk));
         self
     }
 }
@@ -74,13 +74,13 @@ impl Storm {
     }
 
     /// Ends the current faults, and prepares these.
-    pub async fn allow(&mut self, world: &mut World, faults: Faults) {
+    pub async fn allow(&mut self, world: &mut World, faults: AllowedFaults) {
         self.end(world).await;
         self.seal_strikes = None;
-        if self.aim == Aim::Nothing || faults == Faults::None {
+        if self.aim == Aim::Nothing || faults == AllowedFaults::None {
             return;
         }
-        if faults == Faults::Divided {
+        if faults == AllowedFaults::RegionsCutOff {
             world.trace.log("no region reaches another".into());
             for nodes in world.regions().into_iter().map(|region| world.of_region(region)) {
                 world.network.partition(&nodes, &others(world, &nodes));
@@ -89,7 +89,7 @@ impl Storm {
             return;
         }
         let mut has = |aim: Aim, percent: u64| {
-            self.aim == aim || self.aim == Aim::Anything && self.nemesis.random.percent(percent)
+            self.aim == aim || self.aim == Aim::Anything && self.nemesis.random.chance(percent)
         };
         let hits_seals = has(Aim::Seals, 50);
         let hits_learners = has(Aim::Learners, 25);
@@ -98,7 +98,7 @@ impl Storm {
             withhold(world);
         }
         self.phase = Phase::Armed;
-        if self.aim == Aim::Anything && self.nemesis.random.percent(20) {
+        if self.aim == Aim::Anything && self.nemesis.random.chance(20) {
             self.begin();
         }
     }

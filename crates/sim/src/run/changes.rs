@@ -10,8 +10,8 @@ use crate::nemesis::storm::Storm;
 use crate::scenario::{Scenario, Script};
 use crate::world::{Shape, World};
 use reference::Feature;
-use reference::topology::Course;
-use reference::{MIXED_FROM, Workload};
+use reference::topology::ChangeSequence;
+use reference::{FIRST_MIXED_SEED, Workload};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ pub(super) fn shape(options: &Options, scenario: Scenario) -> Shape {
         shape.without_destination = Some(::model::NodeId::new(nodes + 1));
     }
     // A copy fetches one piece in each round trip, and these clients insert faster than the smallest pieces carry.
-    if options.swarm().has(reference::Feature::Queries) || options.seed >= MIXED_FROM {
+    if options.swarm().has(reference::Feature::Queries) || options.seed >= FIRST_MIXED_SEED {
         shape.sizes.chunk_bytes *= 8;
     }
     shape
@@ -58,22 +58,22 @@ async fn change_and_check(
 ) -> Result<(), String> {
     let nemesis = options.nemesis();
     let has_backups = options.swarm().has(Feature::Backups);
-    let pause = PAUSE * options.swarm().slowness();
+    let pause = PAUSE * options.swarm().pause_factor();
     let mut workload = model::start(options, world, nemesis.skew_max(), pause).await?;
     let (mut fleet, machines) = Fleet::new(world, Storm::new(nemesis, scenario.aim()), true);
     let outage_max = if scenario.has_faults { model::PATIENCE } else { OUTAGE_MAX };
     let work = async {
-        workload.operate(machines, scenario.course(options.seed), outage_max).await;
+        workload.change_topology(machines, scenario.course(options.seed), outage_max).await;
         if scenario.script == Script::Leaver && !workload.has_failed() {
             tokio::time::sleep(IN_FLIGHT_MAX + Duration::from_secs(1)).await;
         }
-        workload.rest().await;
+        workload.stop_and_verify().await;
         if has_backups && !workload.has_failed() {
             workload.back_up().await;
         }
     };
     fleet.during(world, Box::pin(work)).await;
-    if options.seed >= MIXED_FROM
+    if options.seed >= FIRST_MIXED_SEED
         && scenario.script == Script::Drawn
         && !workload.has_failed()
         && world.trace.findings().is_empty()
@@ -110,11 +110,11 @@ async fn restore_and_go_on(
     let (mut fleet, machines) = Fleet::new(world, Storm::new(options.nemesis(), scenario.aim()), true);
     fleet.residency = before.residency;
     let work = async {
-        workload.restored(at_ms).await;
-        if let Some(course) = Course::after_restore(options.seed).filter(|_| !workload.has_failed()) {
+        workload.verify_restore(at_ms).await;
+        if let Some(course) = ChangeSequence::after_restore(options.seed).filter(|_| !workload.has_failed()) {
             workload.resume();
-            workload.operate(machines, course, model::PATIENCE).await;
-            workload.rest().await;
+            workload.change_topology(machines, course, model::PATIENCE).await;
+            workload.stop_and_verify().await;
         }
         if !workload.has_failed() {
             workload.back_up().await;

@@ -10,7 +10,7 @@ use crate::{logging, setup};
 use async_trait::async_trait;
 use model::{NodeId, Topology};
 use reference::Node;
-use reference::topology::{Faults, Hazard, Machines};
+use reference::topology::{AllowedFaults, Hazard, MachineProvider};
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,7 +33,7 @@ enum Order {
     Install(NodeId, Node, Arc<Topology>),
     CutOff(Vec<Node>),
     Destroy(Vec<Node>),
-    Allow(Faults),
+    Allow(AllowedFaults),
     Impose(Hazard),
     Lift,
     Stop(usize),
@@ -56,9 +56,9 @@ impl Provider {
 }
 
 #[async_trait]
-impl Machines for Provider {
+impl MachineProvider for Provider {
     /// The node that redeems the token is called directly, because the simulator has no certificates.
-    async fn provide(&self, node: Node, token: &str) -> Result<(), String> {
+    async fn provision(&self, node: Node, token: &str) -> Result<(), String> {
         let secret = topology::trust::token_secret(token).ok_or("the token cannot be read")?;
         let number = 1_000 + 256 * node.region as u64 + node.index as u64;
         let [link, api, metrics] = setup::addresses(number);
@@ -81,21 +81,27 @@ impl Machines for Provider {
         self.order(Order::Destroy(nodes.to_vec())).await;
     }
 
-    async fn allow(&self, faults: Faults) {
+    async fn allow_faults(&self, faults: AllowedFaults) {
         self.order(Order::Allow(faults)).await;
     }
 
-    async fn impose(&self, hazard: Hazard) -> Result<(), String> {
+    async fn inject_hazard(&self, hazard: Hazard) -> Result<(), String> {
         self.order(Order::Impose(hazard)).await;
         Ok(())
     }
 
-    async fn lift(&self) -> Result<(), String> {
+    async fn clear_hazards(&self) -> Result<(), String> {
         self.order(Order::Lift).await;
         Ok(())
     }
 
-    async fn lose(&self, region: usize, restores: bool, _: &str, on_loss: &(dyn Fn() + Sync)) -> Result<(), String> {
+    async fn lose_region(
+        &self,
+        region: usize,
+        restores: bool,
+        _: &str,
+        on_loss: &(dyn Fn() + Sync),
+    ) -> Result<(), String> {
         self.order(Order::Stop(region)).await;
         on_loss();
         self.order(Order::Replace { region, restores }).await;
@@ -122,7 +128,7 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    pub(super) fn new(world: &World, storm: Storm, is_checked: bool) -> (Self, Arc<dyn Machines>) {
+    pub(super) fn new(world: &World, storm: Storm, is_checked: bool) -> (Self, Arc<dyn MachineProvider>) {
         let (sender, orders) = mpsc::channel(1);
         let provider = Provider { orders: sender, handles: Arc::clone(&world.handles), attempts: AtomicUsize::new(0) };
         let groups = Groups::default();
@@ -239,7 +245,7 @@ impl Fleet {
             }
             Order::Impose(Hazard::Unreadable(files)) => world.hide(&files, None),
             Order::Impose(Hazard::LastCopies(files, node)) => world.hide(&files, conditions.id_of(node)),
-            Order::Impose(Hazard::Away(node)) => {
+            Order::Impose(Hazard::NodeStopped(node)) => {
                 world.crash(ids(vec![node])[0], 0).await;
                 self.is_disturbed = true;
             }
@@ -247,7 +253,7 @@ impl Fleet {
                 *conditions.far.lock() = conditions.id_of(node);
                 world.start(ids(vec![node])[0], false).await;
             }
-            Order::Impose(Hazard::Unseen(nodes)) => {
+            Order::Impose(Hazard::HiddenFromLeader(nodes)) => {
                 let leaders: Vec<NodeId> =
                     world.nodes().filter(|node| node.control.group.is_leader()).map(|node| node.local.id).collect();
                 let unseen = Vec::from_iter(ids(nodes).into_iter().rfind(|id| !leaders.contains(id)));

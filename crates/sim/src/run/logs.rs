@@ -32,7 +32,7 @@ pub(super) fn shape(seed: u64) -> Shape {
         regions: REGIONS.len(),
         is_elastic: false,
         nodes: NODES,
-        groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(50)),
+        groups: 1 + u16::from(Random::new(seed, 0x57a9e).chance(50)),
         rules: RuleSnapshot::new(setup::rules()),
         sizes: machine::ChunkSizes::default(),
         has_backups: false,

@@ -10,7 +10,7 @@ use crate::plant::Plant;
 use crate::random::Random;
 use crate::setup::{self, ANALYST, NODES, PASSWORD, REGIONS};
 use crate::world::{Shape, World};
-use reference::{Administrator, Feature, Settings, Swarm, Workload};
+use reference::{AdminCredentials, Feature, SwarmConfig, Workload, WorkloadSettings};
 use siem::rules::snapshot::RuleSnapshot;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,16 +26,16 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// Returns the number of nodes in each region of a seed. Regions of one node take a third of the time, and show the
 /// same bugs between regions.
 pub fn nodes_of(seed: u64) -> u64 {
-    if Random::new(seed, 0x40de).percent(35) && reference::Focus::of(seed).is_none() { NODES } else { 1 }
+    if Random::new(seed, 0x40de).chance(35) && reference::Focus::from_seed(seed).is_none() { NODES } else { 1 }
 }
 
-pub(crate) fn shape(swarm: &Swarm) -> Shape {
+pub(crate) fn shape(swarm: &SwarmConfig) -> Shape {
     let seed = swarm.seed;
     Shape {
         regions: REGIONS.len(),
         is_elastic: false,
         nodes: nodes_of(seed),
-        groups: 1 + u16::from(Random::new(seed, 0x57a9e).percent(30)),
+        groups: 1 + u16::from(Random::new(seed, 0x57a9e).chance(30)),
         rules: RuleSnapshot::new(detection::rules::RuleSet::default()),
         sizes: machine::ChunkSizes { chunk_bytes: PIECE_BYTES },
         bootstrap: setup::bootstrap(seed, true),
@@ -52,8 +52,13 @@ pub(super) async fn start(
     pause: Duration,
 ) -> Result<Workload, String> {
     let totp = setup::bootstrap(options.seed, true).1.totp.map(|secret| secret.to_base32()).unwrap_or_default();
-    let first = Administrator { login: ANALYST.into(), password: PASSWORD.into(), totp };
-    let settings = Settings { skew, pause, large_bytes: 3 * PIECE_BYTES / 2, patience: PATIENCE };
+    let first = AdminCredentials { login: ANALYST.into(), password: PASSWORD.into(), totp_secret: totp };
+    let settings = WorkloadSettings {
+        clock_skew: skew,
+        mean_pause: pause,
+        large_value_bytes: 3 * PIECE_BYTES / 2,
+        timeout: PATIENCE,
+    };
     let started = Workload::start(Arc::new(Endpoints::of(world)), &first, options.swarm(), settings).await;
     started.map_err(|why| format!("setup: {why}"))
 }
@@ -64,7 +69,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     let mut nemesis = options.nemesis();
     let swarm = options.swarm();
     let restores = if swarm.has(Feature::Backups) { RESTORES } else { 0 };
-    let erases = swarm.has(Feature::Erasures) || swarm.has(Feature::Leavers);
+    let erases = swarm.has(Feature::Erasures) || swarm.has(Feature::TenantDeletion);
     let pause = Random::new(options.seed, 0x9ace).millis(40, 120);
     let mut workload = start(options, world, nemesis.skew_max(), pause).await?;
     nemesis.skew(world);
@@ -87,7 +92,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         }
         world.restore(at_ms).await?;
         if is_good(world, &workload) {
-            workload.restored(at_ms).await;
+            workload.verify_restore(at_ms).await;
         }
         if is_good(world, &workload) {
             workload.resume();
@@ -129,5 +134,5 @@ async fn disturb(world: &mut World, nemesis: &mut Nemesis, workload: &mut Worklo
     }
     world.trace.log("all faults are healed".into());
     nemesis.heal(world).await;
-    workload.rest().await;
+    workload.stop_and_verify().await;
 }

@@ -5,7 +5,7 @@ use crate::plant::Plant;
 use crate::random::Random;
 use crate::scenario::{Scenario, Script};
 use crate::trace::Verbosity;
-use reference::{Feature, Swarm};
+use reference::{Feature, SwarmConfig};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -51,14 +51,14 @@ impl Options {
     }
 
     /// Returns the features of the run. The search for a planted bug saves the time for backups unless it needs them.
-    pub fn swarm(&self) -> Swarm {
-        let swarm = Swarm::new(self.seed);
+    pub fn swarm(&self) -> SwarmConfig {
+        let swarm = SwarmConfig::new(self.seed);
         let swarm = match self.load {
             Load::Model | Load::Logs | Load::Hunt(_) | Load::Subjects => swarm,
             Load::Topology(Scenario { script: Script::Drawn | Script::Walk | Script::Healing, .. }) => {
-                swarm.for_changes()
+                swarm.for_topology_changes()
             }
-            Load::Topology(_) | Load::Scale { .. } => Swarm { features: Vec::new(), ..swarm },
+            Load::Topology(_) | Load::Scale { .. } => SwarmConfig { features: Vec::new(), ..swarm },
         };
         if self.plant.is_none_or(Plant::needs_backups) { swarm } else { swarm.without(Feature::Backups) }
     }
@@ -66,7 +66,7 @@ impl Options {
     /// Returns the time for which faults occur.
     pub(super) fn duration(&self) -> Duration {
         Random::new(self.seed, 0x1e46).millis(8_000, 20_000)
-            * if reference::Focus::of(self.seed).is_some() { 2 } else { 1 }
+            * if reference::Focus::from_seed(self.seed).is_some() { 2 } else { 1 }
     }
 }
 

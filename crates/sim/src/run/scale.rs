@@ -12,7 +12,7 @@ use crate::world::{Shape, World};
 use ::model::topology::REPLICATION_FACTOR;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use reference::topology::Course;
+use reference::topology::ChangeSequence;
 use std::time::Duration;
 
 /// The mean pause of a client while the cluster grows.
@@ -43,7 +43,7 @@ pub(super) fn resident_kib() -> Option<u64> {
 /// Adds the figures to the report's notes. `baseline_kib` is the resident memory before the first node started.
 pub(super) async fn play(
     options: Options,
-    course: Course,
+    course: ChangeSequence,
     empty_kib: Option<u64>,
     world: &mut World,
     report: &mut Report,
@@ -52,8 +52,8 @@ pub(super) async fn play(
     let mut workload = model::start(options, world, nemesis.skew_max(), PAUSE).await?;
     let (mut fleet, machines) = Fleet::new(world, Storm::new(nemesis, Aim::Nothing), false);
     let work = async {
-        workload.operate(machines, course, model::PATIENCE).await;
-        workload.rest().await;
+        workload.change_topology(machines, course, model::PATIENCE).await;
+        workload.stop_and_verify().await;
     };
     fleet.during(world, Box::pin(work)).await;
     let failure = workload.report().violations.into_iter().next().or_else(|| layout::every_change_ends(world));

@@ -17,7 +17,7 @@ pub(super) fn policy() -> OffloadPolicy {
 impl World {
     /// Gives a node the object store of its region, if the seed has those.
     pub(super) fn connect_store(&mut self, topic: &Recordings) {
-        if reference::moves_out(self.seed) {
+        if reference::uses_object_store(self.seed) {
             let new = || Arc::new(Objects::new(Arc::clone(&self.trace)));
             let store = Arc::clone(self.objects.entry(topic.node.region.id).or_insert_with(new));
             topic.copies.set_object_storage(Some(ObjectStorage::new(store, policy())));

@@ -2,7 +2,7 @@
 
 use crate::model::recording::Bucket;
 use crate::workload::client::Client;
-use crate::workload::run::{Programs, items};
+use crate::workload::run::{ServiceAccounts, items};
 use crate::{Feature, Route};
 use serde_json::{Value, json};
 
@@ -16,64 +16,70 @@ impl Client {
     pub async fn create_buckets(&self) -> Result<(), String> {
         let run = &self.run;
         let tenant = self.tenant();
-        let first = run.first_node(tenant.home());
+        let first_node = run.first_node(tenant.home());
         let mut buckets = vec![PLAIN, VERSIONED];
         // A lock would keep a deleted tenant from being erased.
-        buckets.extend((!self.may_leave() || !self.has(Feature::Leavers)).then_some(LOCKED));
-        buckets.extend((self.has(Feature::Durability) && tenant.regions().len() > 1).then_some(REMOTE));
+        buckets.extend((!self.is_deletable_tenant() || !self.has_feature(Feature::TenantDeletion)).then_some(LOCKED));
+        buckets.extend((self.has_feature(Feature::Durability) && tenant.regions().len() > 1).then_some(REMOTE));
         let create = |body: Value| self.as_admin(Route::CreateBucket.call(&[tenant.name])).json(body);
-        let of = |route: Route, name: &str| self.as_admin(route.call(&[tenant.name, name]));
+        let bucket_call = |route: Route, name: &str| self.as_admin(route.call(&[tenant.name, name]));
         for bucket in &buckets {
             let copies = u8::from(bucket.is_remote);
             let body = json!({"name": bucket.name, "object_lock": bucket.has_lock, "remote_copies": copies});
-            run.must_send(first, &create(body)).await?;
+            run.must_send(first_node, &create(body)).await?;
             if bucket.is_versioned {
                 let body = json!({"versioning": "enabled", "longest_lock_days": 30});
-                run.must_send(first, &of(Route::ChangeBucket, bucket.name).json(body)).await?;
+                run.must_send(first_node, &bucket_call(Route::ChangeBucket, bucket.name).json(body)).await?;
             }
-            if crate::moves_out(run.swarm.seed) {
-                run.must_send(first, &of(Route::ChangeBucket, bucket.name).json(json!({"move_out_days": 0}))).await?;
+            if crate::uses_object_store(run.swarm.seed) {
+                run.must_send(
+                    first_node,
+                    &bucket_call(Route::ChangeBucket, bucket.name).json(json!({"move_out_days": 0})),
+                )
+                .await?;
             }
-            let view = run.must_send(first, &of(Route::Bucket, bucket.name)).await?.body;
+            let view = run.must_send(first_node, &bucket_call(Route::Bucket, bucket.name)).await?.body;
             if view["object_lock"] != bucket.has_lock || (view["versioning"] == "enabled") != bucket.is_versioned {
                 return Err(format!("{bucket:?} is shown as {view}"));
             }
         }
-        run.must_send(first, &create(json!({"name": "unused"}))).await?;
-        let quota = json!({"quota": {"stored_bytes": self.may_leave().then_some(1 << 30)}});
-        run.must_send(first, &Route::ChangeTenant.call(&[tenant.name]).bearer(&run.admin).json(quota)).await?;
+        run.must_send(first_node, &create(json!({"name": "unused"}))).await?;
+        let quota = json!({"quota": {"stored_bytes": self.is_deletable_tenant().then_some(1 << 30)}});
+        run.must_send(first_node, &Route::ChangeTenant.call(&[tenant.name]).bearer(&run.admin_token).json(quota))
+            .await?;
         let tables: Value = buckets.iter().map(|bucket| (bucket.name, Value::Null)).collect();
         let grants = json!([{"role": "agent", "tables": tables}, {"role": "custodian"}, {"role": "bucket-admin"}]);
-        let custodian = self.program("custodian", grants).await?;
+        let custodian = self.create_service_account("custodian", grants).await?;
         // No run reaches these times, so the rules must purge nothing.
         let rules =
             json!([{"expire_days": 30, "noncurrent_days": 1, "prefix": "x"}, {"id": "all", "noncurrent_days": 30}]);
         let call = Route::ChangeBucket.call(&[tenant.name, VERSIONED.name]).bearer(&custodian);
-        run.must_send(first, &call.json(json!({"lifecycle": rules}))).await?;
-        let stranger = self.program("stranger", json!([{"role": "agent", "tables": {"marks": ["n"]}}])).await?;
-        tenant.programs.get_or_init(|| Programs { custodian, stranger });
-        run.must_send(first, &of(Route::DeleteBucket, "unused")).await?;
+        run.must_send(first_node, &call.json(json!({"lifecycle": rules}))).await?;
+        let stranger =
+            self.create_service_account("stranger", json!([{"role": "agent", "tables": {"marks": ["n"]}}])).await?;
+        tenant.service_accounts.get_or_init(|| ServiceAccounts { custodian, unauthorised: stranger });
+        run.must_send(first_node, &bucket_call(Route::DeleteBucket, "unused")).await?;
         // All changes are in one log, so a node that lists these buckets and no other has their last settings.
         let list = self.as_admin(Route::Buckets.call(&[tenant.name]));
-        let versioned = buckets.iter().filter(|bucket| bucket.is_versioned).count();
+        let versioned_count = buckets.iter().filter(|bucket| bucket.is_versioned).count();
         for node in run.nodes(tenant.regions()) {
-            let has_them = async || {
-                let list = run.attempt(node, &list).await?;
+            let check_listed = async || {
+                let list = run.try_send(node, &list).await?;
                 let listed = items(&list, "buckets");
-                let enabled = listed.iter().filter(|one| one["versioning"] == "enabled").count();
-                match (listed.len(), enabled) == (buckets.len(), versioned) {
+                let enabled_count = listed.iter().filter(|entry| entry["versioning"] == "enabled").count();
+                match (listed.len(), enabled_count) == (buckets.len(), versioned_count) {
                     true => Ok(()),
-                    false => Err(format!("{} lists {}", run.name(node), list.body)),
+                    false => Err(format!("{} lists {}", run.node_name(node), list.body)),
                 }
             };
-            run.retry(&has_them).await?;
+            run.retry(&check_listed).await?;
         }
         self.model().recordings.buckets = buckets;
         Ok(())
     }
 
     /// Creates a service account, and returns its secret.
-    async fn program(&self, name: &str, grants: Value) -> Result<String, String> {
+    async fn create_service_account(&self, name: &str, grants: Value) -> Result<String, String> {
         let tenant = self.tenant();
         let body = json!({"name": format!("{}-{name}", tenant.name), "tenant": tenant.name, "grants": grants});
         let call = self.as_admin(Route::CreateServiceAccount.call(&[])).json(body);

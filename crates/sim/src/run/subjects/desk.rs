@@ -9,7 +9,7 @@ use identity::{Account, Role};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::duration::MINUTE_MS;
-use reference::{Cluster as _, Node, Request, Response, Sent};
+use reference::{Cluster as _, Node, Request, Response, SendResult};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,8 +74,8 @@ impl Desk {
         let path = if path.starts_with('/') { path.to_owned() } else { format!("{TENANT}/{path}") };
         let request = Request { method, path, headers, body: Some(body).filter(|body| !body.is_null()) };
         match self.api.send(Node { region, index: 0 }, &request).await {
-            Sent::Answered(response) => Some(response),
-            Sent::NotSent | Sent::Lost => {
+            SendResult::Response(response) => Some(response),
+            SendResult::NotSent | SendResult::NoResponse => {
                 // Otherwise a whole history would pass while its node is down.
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 None

@@ -91,7 +91,7 @@ impl Client<'_> {
         let mut done = 0;
         for _ in 0..count {
             tokio::time::sleep(self.random.millis(10, 250)).await;
-            let person = if self.random.percent(60) { &ANN } else { &BOB };
+            let person = if self.random.chance(60) { &ANN } else { &BOB };
             done += u64::from(match self.random.below(20) {
                 0..9 => self.write(person).await,
                 9..13 => self.change_table().await,
@@ -189,7 +189,7 @@ impl Client<'_> {
             ),
             _ => recording(&name, &json!({"subject": subject})),
         };
-        if bucket == BUCKETS[1] && self.random.percent(15) {
+        if bucket == BUCKETS[1] && self.random.chance(15) {
             body["lock"] = json!({"retention": {"mode": "compliance", "until_ms": self.desk.api.unix_ms() + LOCK_MS}});
         }
         self.send("POST", &format!("buckets/{bucket}/recordings"), body).await
@@ -214,7 +214,7 @@ impl Client<'_> {
             let part = topic.put_part(who, &to, (&upload, 1), None, bytes).await.ok()?;
             self.desk.copies.lock().push((person.name, part.id.to_string()));
             self.desk.payments.lock().extend((from.name == BUCKETS[0]).then(|| upload.id.to_string()));
-            if self.random.percent(60) {
+            if self.random.chance(60) {
                 let listed = [(1, format!("{:032x}", u128::from_be_bytes(part.md5)))];
                 let parts = topic.prepare_completion(&to, &upload.name, &upload.id.to_string(), &listed).await.ok()?;
                 topic.complete_upload(who, &to, parts, None, &Precondition::Unconditional).await.ok()?;

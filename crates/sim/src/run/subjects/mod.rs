@@ -101,7 +101,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     if let Some(node) = absent {
         world.crash(node, 0).await;
     }
-    request(&dana, random.index(2), random.percent(50).then_some(&rita)).await?;
+    request(&dana, random.index(2), random.chance(50).then_some(&rita)).await?;
     if let Some(node) = absent {
         check_outage(&dana, &world.topology().ok_or("setup: no node")?.node_name(node)).await?;
     }
@@ -123,7 +123,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
 
 /// Moves the tenant to another group, or out of a region and back, which leaves its audit entries behind.
 async fn relocate(paula: &Desk, regions: &[String], random: &mut Random) -> Result<(), String> {
-    let changes = if random.percent(50) {
+    let changes = if random.chance(50) {
         vec![json!({"type": "move_partition", "tenant": "acme", "group": random.below(2)})]
     } else {
         [&regions[random.index(2)..][..1], regions]
