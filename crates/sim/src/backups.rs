@@ -9,18 +9,18 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 
-const PAGE_NAMES: usize = 16;
+const NAMES_PER_PAGE: usize = 16;
 
 /// The backup files by name. It is also the cipher, which changes nothing.
 #[derive(Clone, Default)]
-pub struct Vault(pub(crate) Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
+pub struct MemoryBackupStore(pub(crate) Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
 
-impl BackupStore for Vault {
+impl BackupStore for MemoryBackupStore {
     fn list(&self, folder: &str, after: &str) -> io::Result<ListPage> {
         let files = self.0.lock();
         let folder = format!("{folder}/");
         let mut names = files.keys().filter(|name| name.starts_with(&folder) && name.as_str() > after).cloned();
-        Ok(ListPage { names: names.by_ref().take(PAGE_NAMES).collect(), has_more: names.next().is_some() })
+        Ok(ListPage { names: names.by_ref().take(NAMES_PER_PAGE).collect(), has_more: names.next().is_some() })
     }
 
     fn open(&self, name: &str, _version: Option<&str>) -> io::Result<Download> {
@@ -28,7 +28,7 @@ impl BackupStore for Vault {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
-        Ok(Box::new(File { vault: self.clone(), name: name.to_owned(), bytes: Vec::new() }))
+        Ok(Box::new(MemoryUpload { store: self.clone(), name: name.to_owned(), bytes: Vec::new() }))
     }
 
     fn remove(&self, names: &[String]) -> io::Result<()> {
@@ -41,25 +41,25 @@ impl BackupStore for Vault {
     }
 }
 
-impl Encrypt for Vault {
-    fn encrypt(&self, to: Box<dyn Upload>) -> io::Result<Box<dyn Upload>> {
-        Ok(to)
+impl Encrypt for MemoryBackupStore {
+    fn encrypt(&self, upload: Box<dyn Upload>) -> io::Result<Box<dyn Upload>> {
+        Ok(upload)
     }
 }
 
-impl Decrypt for Vault {
-    fn decrypt(&self, from: Download) -> io::Result<Download> {
-        Ok(from)
+impl Decrypt for MemoryBackupStore {
+    fn decrypt(&self, download: Download) -> io::Result<Download> {
+        Ok(download)
     }
 }
 
-struct File {
-    vault: Vault,
+struct MemoryUpload {
+    store: MemoryBackupStore,
     name: String,
     bytes: Vec<u8>,
 }
 
-impl Write for File {
+impl Write for MemoryUpload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bytes.write(bytes)
     }
@@ -69,9 +69,9 @@ impl Write for File {
     }
 }
 
-impl Upload for File {
+impl Upload for MemoryUpload {
     fn commit(self: Box<Self>) -> io::Result<()> {
-        let mut files = self.vault.0.lock();
+        let mut files = self.store.0.lock();
         if files.contains_key(&self.name) {
             return Err(ErrorKind::AlreadyExists.into());
         }

@@ -1,9 +1,9 @@
 //! Runs many seeds, each in a process of its own.
 
 use clap::ValueEnum as _;
-use sim::scenario::Scenario;
-use sim::trial::Trial;
-use sim::{Load, Options};
+use sim::bug_cases::BugCase;
+use sim::scenario::TopologyScenario;
+use sim::{RunOptions, WorkloadKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Read as _;
 use std::process::{Command, Stdio};
@@ -11,40 +11,45 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy)]
-pub struct Job {
+pub struct RunSpec {
     pub seed: u64,
-    pub load: Load,
-    pub trial: Option<Trial>,
+    pub workload: WorkloadKind,
+    pub bug_case: Option<BugCase>,
 }
 
-impl Job {
-    pub fn options(&self) -> Options {
-        Options { seed: self.seed, load: self.load, plant: self.trial.map(|trial| trial.plant), ..Options::default() }
+impl RunSpec {
+    pub fn options(&self) -> RunOptions {
+        RunOptions {
+            seed: self.seed,
+            workload: self.workload,
+            planted_bug: self.bug_case.map(|bug_case| bug_case.bug),
+            ..RunOptions::default()
+        }
     }
 
     /// Returns the command-line arguments that start this run.
     pub fn arguments(&self) -> Vec<String> {
-        let mut arguments = match self.load {
-            Load::Model => Vec::new(),
-            Load::Logs => vec!["--logs".to_owned()],
-            Load::Subjects => vec!["--subjects".to_owned()],
-            Load::Hunt(kills) => vec![format!("--hunt={kills}")],
-            Load::Topology(scenario) => scenario_arguments(scenario),
-            Load::Scale { regions, nodes } => {
+        let mut arguments = match self.workload {
+            WorkloadKind::Model => Vec::new(),
+            WorkloadKind::Logs => vec!["--logs".to_owned()],
+            WorkloadKind::Subjects => vec!["--subjects".to_owned()],
+            WorkloadKind::KillLeaseholders(kills) => vec![format!("--hunt={kills}")],
+            WorkloadKind::Topology(scenario) => scenario_arguments(scenario),
+            WorkloadKind::Scale { regions, nodes } => {
                 return vec!["scale".to_owned(), format!("--regions={regions}"), format!("--nodes={nodes}")];
             }
         };
         arguments.push(format!("--seed={}", self.seed));
-        arguments.extend(self.trial.map(|trial| format!("--plant={}", trial.name)));
+        arguments.extend(self.bug_case.map(|bug_case| format!("--plant={}", bug_case.name)));
         arguments
     }
 }
 
-fn scenario_arguments(scenario: Scenario) -> Vec<String> {
+fn scenario_arguments(scenario: TopologyScenario) -> Vec<String> {
     let mut arguments = vec!["topology".to_owned()];
     arguments.extend(scenario.script.to_possible_value().map(|script| format!("--script={}", script.get_name())));
     arguments.extend((!scenario.has_faults).then(|| "--no-faults".to_owned()));
-    if scenario.only != u32::MAX {
+    if scenario.operation_mask != u32::MAX {
         let names: Vec<&str> = scenario.operations().into_iter().map(|(_, name)| name).collect();
         arguments.push(format!("--only={}", names.join(",")));
     }
@@ -52,77 +57,80 @@ fn scenario_arguments(scenario: Scenario) -> Vec<String> {
 }
 
 /// Limits a batch to the runs that fit into a given real time, but never to fewer than `runs_min`.
-pub struct Budget {
-    pub least: u64,
-    until: Option<Instant>,
+pub struct TimeBudget {
+    pub runs_min: u64,
+    deadline: Option<Instant>,
 }
 
-impl Budget {
+impl TimeBudget {
     #[expect(clippy::disallowed_methods, reason = "a budget of real time")]
-    pub fn new(least: u64, seconds: Option<u64>) -> Self {
-        Self { least, until: seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds)) }
+    pub fn new(runs_min: u64, seconds: Option<u64>) -> Self {
+        Self { runs_min, deadline: seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds)) }
     }
 
     /// Whether to stop early: the time is over and the minimum is done.
     #[expect(clippy::disallowed_methods, reason = "a budget of real time")]
     pub fn is_spent(&self, done: u64) -> bool {
-        done >= self.least && self.until.is_some_and(|until| Instant::now() >= until)
+        done >= self.runs_min && self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 }
 
 /// The output of a run. `main::run_one` prints it; its last lines are a summary `seed N ok trace HASH events N …`.
-pub struct Output {
-    pub is_good: bool,
+pub struct RunOutput {
+    pub is_success: bool,
     pub text: String,
 }
 
-impl Output {
+impl RunOutput {
     /// Returns the rest of the first line that starts with the prefix.
-    pub fn line(&self, start: &str) -> Option<&str> {
-        self.text.lines().find_map(|line| line.strip_prefix(start))
+    pub fn line_after(&self, prefix: &str) -> Option<&str> {
+        self.text.lines().find_map(|line| line.strip_prefix(prefix))
     }
 
     /// Returns the value that follows a name in the summary line.
-    pub fn word(&self, name: &str) -> Option<&str> {
-        self.line("seed ")?.split(' ').skip_while(|word| *word != name).nth(1)
+    pub fn summary_value(&self, name: &str) -> Option<&str> {
+        self.line_after("seed ")?.split(' ').skip_while(|word| *word != name).nth(1)
     }
 
-    pub fn number(&self, name: &str) -> u64 {
-        self.word(name).and_then(|word| word.parse().ok()).unwrap_or(0)
+    pub fn summary_number(&self, name: &str) -> u64 {
+        self.summary_value(name).and_then(|word| word.parse().ok()).unwrap_or(0)
     }
 }
 
 /// Starts a process for each run, as many at once as there are processors, and passes their output to `visit` in order.
 /// Kills the rest once `visit` returns false.
 #[expect(clippy::disallowed_methods, reason = "threads that read the output of processes")]
-pub fn run_all(jobs: impl Iterator<Item = Job>, mut visit: impl FnMut(Job, Output) -> bool) -> anyhow::Result<()> {
-    let mut jobs = jobs.enumerate();
-    let mut idle = std::thread::available_parallelism().map_or(1, usize::from);
+pub fn run_all(
+    specs: impl Iterator<Item = RunSpec>,
+    mut visit: impl FnMut(RunSpec, RunOutput) -> bool,
+) -> anyhow::Result<()> {
+    let mut specs = specs.enumerate();
+    let mut idle_slots = std::thread::available_parallelism().map_or(1, usize::from);
     // Runs that have ended wait here for earlier ones, some of which take a hundred times as long.
     let mut started = VecDeque::new();
-    let mut texts = BTreeMap::<usize, Vec<u8>>::new();
-    let (sender, ended) = mpsc::channel();
+    let mut finished = BTreeMap::<usize, Vec<u8>>::new();
+    let (sender, receiver) = mpsc::channel();
     loop {
-        for (number, job) in jobs.by_ref().take(idle) {
+        for (index, spec) in specs.by_ref().take(idle_slots) {
             let mut child =
-                Command::new(std::env::current_exe()?).args(job.arguments()).stdout(Stdio::piped()).spawn()?;
+                Command::new(std::env::current_exe()?).args(spec.arguments()).stdout(Stdio::piped()).spawn()?;
             let mut stdout = child.stdout.take().expect("stdout is piped");
             let sender = sender.clone();
             std::thread::spawn(move || {
                 let mut text = Vec::new();
-                sender.send(stdout.read_to_end(&mut text).map(|_| (number, text)))
+                sender.send(stdout.read_to_end(&mut text).map(|_| (index, text)))
             });
-            started.push_back((number, job, child));
-            idle -= 1;
+            started.push_back((index, spec, child));
+            idle_slots -= 1;
         }
-        let Some((number, job, child)) = started.front_mut() else { return Ok(()) };
-        let Some(text) = texts.remove(number) else {
-            texts.extend([ended.recv()??]);
-            idle += 1;
+        let Some((index, spec, child)) = started.front_mut() else { return Ok(()) };
+        let Some(text) = finished.remove(index) else {
+            finished.extend([receiver.recv()??]);
+            idle_slots += 1;
             continue;
         };
-        let output = Output { is_good: child.wait()?.success(), text: String::from_utf8_lossy(&text).into() };
-        if !visit(*job, output) {
+        let output = RunOutput { is_success: child.wait()?.success(), text: String::from_utf8_lossy(&text).into() };
+        if !visit(*spec, output) {
             break;
         }
         started.pop_front();

@@ -15,32 +15,33 @@ pub mod residency;
 pub mod state;
 pub mod status;
 
-use crate::world::World;
-use evidence::{Evidence, Findings};
+use crate::world::SimWorld;
+use evidence::{RunEvidence, Violations};
 
 /// Runs the checks that need no history. `may_be_erased` selects the audit entries whose values may be gone.
-pub fn stored(world: &World, may_be_erased: &dyn Fn(&::audit::AuditEvent) -> bool) -> Findings {
-    let mut findings = Findings::new();
-    state::replicas_are_equal(world, &mut findings);
-    state::tenants_are_apart(world, &mut findings);
-    state::all_kinds_are_decided(world, &mut findings);
-    indexes::they_hold_what_records_hold(world, &mut findings);
-    audit::logs_verify(world, may_be_erased, &mut findings);
-    findings
+pub fn stored_state_violations(world: &SimWorld, may_be_erased: &dyn Fn(&::audit::AuditEvent) -> bool) -> Violations {
+    let mut violations = Violations::new();
+    state::replicas_are_equal(world, &mut violations);
+    state::tenants_are_isolated(world, &mut violations);
+    state::all_row_kinds_are_known(world, &mut violations);
+    indexes::indexes_match_records(world, &mut violations);
+    audit::logs_verify(world, may_be_erased, &mut violations);
+    violations
 }
 
-impl Evidence {
+impl RunEvidence {
     /// Runs all checks on a cluster at rest.
-    pub fn check(&self, world: &World) -> Findings {
-        let mut findings = stored(world, &|_| false);
-        state::regions_are_equal(self, &mut findings);
-        state::logs_are_sound(self, &mut findings);
-        records::writes_survive(self, &mut findings);
-        records::winners_are_right(self, &mut findings);
-        audit::everything_is_recorded_once(self, &mut findings);
-        events::each_event_counts_once(self, &mut findings);
-        findings.extend(self.regions.first().and_then(|region| events::undelivered(&region.node, &world.outside)));
-        events::each_alert_is_filed_once(self, &mut findings);
-        findings
+    pub fn check(&self, world: &SimWorld) -> Violations {
+        let mut violations = stored_state_violations(world, &|_| false);
+        state::regions_are_equal(self, &mut violations);
+        state::change_logs_are_valid(self, &mut violations);
+        records::writes_survive(self, &mut violations);
+        records::winners_are_right(self, &mut violations);
+        audit::everything_is_recorded_once(self, &mut violations);
+        events::each_event_counts_once(self, &mut violations);
+        violations
+            .extend(self.regions.first().and_then(|region| events::find_delivery_violation(&region.node, &world.sink)));
+        events::each_alert_is_filed_once(self, &mut violations);
+        violations
     }
 }

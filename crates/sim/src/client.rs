@@ -1,10 +1,10 @@
 //! Requests of clients: each goes to a running node of its region, with a deadline, and gets a definite outcome or
 //! `Unknown`.
 
-use crate::history::{Kind, Op, Outcome};
-use crate::plot::Signal;
+use crate::door_events::DoorEvent;
+use crate::history::{ClientOp, ClientOpKind, OpOutcome};
 use crate::random::Random;
-use crate::setup::{ANALYST, CALLS, METERS, PASSWORD, TENANTS, address};
+use crate::setup::{ANALYST, CALLS_TABLE, METERS_TABLE, PASSWORD, TENANTS, client_address};
 use crate::trace::Trace;
 use crate::world::{NodeHandle, NodeHandles};
 use api::ApiResult;
@@ -30,20 +30,20 @@ pub struct ClientPool {
     /// Bearer tokens by login.
     pub tokens: BTreeMap<&'static str, String>,
     /// The number of the next request.
-    pub requests: AtomicU64,
+    pub next_request: AtomicU64,
 }
 
 /// The response to a successful request.
 #[derive(Clone, Debug, Default)]
-pub struct Done {
-    pub request: u128,
+pub struct RequestSuccess {
+    pub request_id: u128,
     /// Whether this is the stored response to an earlier attempt.
     pub replayed: bool,
 }
 
 #[derive(Debug)]
-pub enum Reply {
-    Ok(Done),
+pub enum ClientReply {
+    Ok(RequestSuccess),
     /// The request definitely had no effect, with the reason.
     Failed(String),
     /// There was no response, or it leaves the outcome open.
@@ -52,19 +52,21 @@ pub enum Reply {
 
 impl ClientPool {
     /// Returns a running node of a region.
-    pub fn handle(&self, region: usize, random: &mut Random) -> Option<NodeHandle> {
+    pub fn pick_node(&self, region: usize, random: &mut Random) -> Option<NodeHandle> {
         let handles = self.handles.lock();
-        let here: Vec<&NodeHandle> =
-            handles.values().filter(|handle| crate::setup::position(handle.topics.node.region.id) == region).collect();
-        random.pick(&here).map(|handle| (*handle).clone())
+        let candidates: Vec<&NodeHandle> = handles
+            .values()
+            .filter(|handle| crate::setup::region_position(handle.topics.node.region.id) == region)
+            .collect();
+        random.pick(&candidates).map(|handle| (*handle).clone())
     }
 
     /// Returns a caller with a new request id, and with the token of `login` if one is given.
-    pub fn caller(&self, login: Option<&str>) -> Caller {
-        let number = self.requests.fetch_add(1, Ordering::Relaxed);
+    pub fn new_caller(&self, login: Option<&str>) -> Caller {
+        let number = self.next_request.fetch_add(1, Ordering::Relaxed);
         let bearer = login.and_then(|login| self.tokens.get(login).cloned());
         Caller {
-            address: address(),
+            address: client_address(),
             request_id: (0x51 << 120) | u128::from(number),
             trace: None,
             bearer,
@@ -76,103 +78,109 @@ impl ClientPool {
     }
 
     /// Sends the request to a running node of the operation's region.
-    pub async fn send(&self, op: &Op, random: &mut Random) -> Reply {
-        let Some(mut handle) = self.handle(op.region, random) else { return Reply::Failed("no node is up".into()) };
+    pub async fn send(&self, op: &ClientOp, random: &mut Random) -> ClientReply {
+        let Some(mut handle) = self.pick_node(op.region, random) else {
+            return ClientReply::Failed("no node is up".into());
+        };
         let login = match op.kind {
-            Kind::Login | Kind::WrongLogin => None,
-            Kind::Ingest(_) => Some(ANALYST),
+            ClientOpKind::Login | ClientOpKind::WrongLogin => None,
+            ClientOpKind::Ingest(_) => Some(ANALYST),
             _ => Some(TENANTS[op.tenant].login),
         };
-        let caller = self.caller(login);
+        let caller = self.new_caller(login);
         let response = tokio::select! {
             biased;
-            _ = handle.ended.wait_for(|ended| *ended) => None,
-            response = tokio::time::timeout(TIMEOUT, self.perform(&handle.topics, &caller, op)) => response.ok(),
+            _ = handle.crashed.wait_for(|has_crashed| *has_crashed) => None,
+            response = tokio::time::timeout(TIMEOUT, self.execute(&handle.topics, &caller, op)) => response.ok(),
         };
         let reply = match response {
-            None => Reply::Unknown,
-            Some(Ok(done)) => Reply::Ok(Done { request: caller.request_id, ..done }),
+            None => ClientReply::Unknown,
+            Some(Ok(success)) => ClientReply::Ok(RequestSuccess { request_id: caller.request_id, ..success }),
             Some(Err(problem)) => self.classify(op, &problem),
         };
-        self.trace.event("told", &[op.id, op.region as u64], format!("{reply:?}").as_bytes());
+        self.trace.record_event("told", &[op.id, op.region as u64], format!("{reply:?}").as_bytes());
         reply
     }
 
-    fn classify(&self, op: &Op, problem: &Problem) -> Reply {
+    fn classify(&self, op: &ClientOp, problem: &Problem) -> ClientReply {
         match problem {
-            Problem::Unavailable { reason: UnavailableReason::Timeout, .. } => Reply::Unknown,
+            Problem::Unavailable { reason: UnavailableReason::Timeout, .. } => ClientReply::Unknown,
             Problem::Internal | Problem::IdempotencyReuse => {
-                self.trace.finding(format!("service: {:?} {} failed with: {problem}", op.kind, op.key));
-                Reply::Unknown
+                self.trace.record_violation(format!("service: {:?} {} failed with: {problem}", op.kind, op.key));
+                ClientReply::Unknown
             }
-            other => Reply::Failed(other.to_string()),
+            other => ClientReply::Failed(other.to_string()),
         }
     }
 
-    async fn perform(&self, topics: &Topics, caller: &Caller, op: &Op) -> ApiResult<Done> {
-        if matches!(op.kind, Kind::Login | Kind::WrongLogin) {
+    async fn execute(&self, topics: &Topics, caller: &Caller, op: &ClientOp) -> ApiResult<RequestSuccess> {
+        if matches!(op.kind, ClientOpKind::Login | ClientOpKind::WrongLogin) {
             return self.log_in(topics, caller, op).await;
         }
-        let who = topics.node.authenticate(caller.clone()).await?;
+        let session = topics.node.authenticate(caller.clone()).await?;
         let tenant = TENANTS[op.tenant].name;
-        let at = RecordAt { tenant: tenant.into(), table: CALLS.into(), key: op.key.clone() };
-        let write = WriteOptions {
-            idempotency_key: Some(op.idempotency()),
-            fingerprint: Some(*blake3::hash(op.idempotency().as_bytes()).as_bytes()),
+        let record = RecordAt { tenant: tenant.into(), table: CALLS_TABLE.into(), key: op.key.clone() };
+        let write_options = WriteOptions {
+            idempotency_key: Some(op.idempotency_key()),
+            fingerprint: Some(*blake3::hash(op.idempotency_key().as_bytes()).as_bytes()),
             ..WriteOptions::default()
         };
-        let owner = ("owner".to_owned(), Json::from(op.owner()));
-        let note = ("note".to_owned(), Json::from(op.note()));
+        let owner = ("owner".to_owned(), Json::from(op.owner_value()));
+        let note = ("note".to_owned(), Json::from(op.note_value()));
         let patch = |field| RecordChange::Patch(Patch { set: [field].into(), ..Patch::default() });
         // No entity tag is excluded, so this precondition always holds.
-        let anything = || Precondition::Differs(Vec::new());
+        let unconditional = || Precondition::Differs(Vec::new());
         let (change, precondition) = match &op.kind {
-            Kind::Put => (RecordChange::Put([owner, note].into_iter().collect()), anything()),
-            Kind::Patch => (patch(note), Precondition::Exists),
-            Kind::Delete => (RecordChange::Delete, Precondition::Exists),
-            Kind::Transact => {
-                let add = RecordChange::Patch(Patch { increment: [("n".to_owned(), 1)].into(), ..Patch::default() });
-                let operations = [(CALLS, patch(owner)), (METERS, add)].map(|(table, change)| TransactionOperation {
-                    table: table.into(),
-                    key: op.key.clone(),
-                    precondition: anything(),
-                    change: Some(change),
-                    written_ms: None,
+            ClientOpKind::Put => (RecordChange::Put([owner, note].into_iter().collect()), unconditional()),
+            ClientOpKind::Patch => (patch(note), Precondition::Exists),
+            ClientOpKind::Delete => (RecordChange::Delete, Precondition::Exists),
+            ClientOpKind::Transact => {
+                let increment =
+                    RecordChange::Patch(Patch { increment: [("n".to_owned(), 1)].into(), ..Patch::default() });
+                let operations = [(CALLS_TABLE, patch(owner)), (METERS_TABLE, increment)].map(|(table, change)| {
+                    TransactionOperation {
+                        table: table.into(),
+                        key: op.key.clone(),
+                        precondition: unconditional(),
+                        change: Some(change),
+                        written_ms: None,
+                    }
                 });
-                let done = topics.records.transact(&who, tenant, operations.into(), &write).await?;
-                return Ok(Done { replayed: done.replayed, ..Done::default() });
+                let success = topics.records.transact(&session, tenant, operations.into(), &write_options).await?;
+                return Ok(RequestSuccess { replayed: success.replayed, ..RequestSuccess::default() });
             }
-            Kind::Ingest(signal) => {
-                let key = signal.is_keyed.then(|| op.idempotency());
-                topics.ingestion.ingest(&who, "doors", vec![line(op, signal)], key.as_deref()).await?;
-                return Ok(Done::default());
+            ClientOpKind::Ingest(event) => {
+                let key = event.has_idempotency_key.then(|| op.idempotency_key());
+                topics.ingestion.ingest(&session, "doors", vec![encode_event(op, event)], key.as_deref()).await?;
+                return Ok(RequestSuccess::default());
             }
             _ => {
-                let level = if op.kind == Kind::Read { Level::Linearizable } else { Level::Local };
+                let level = if op.kind == ClientOpKind::Read { Level::Linearizable } else { Level::Local };
                 return match topics
                     .records
-                    .get_record(&who, &at, &ReadOptions { level, ..ReadOptions::default() })
+                    .get_record(&session, &record, &ReadOptions { level, ..ReadOptions::default() })
                     .await
                 {
-                    Ok(_) | Err(Problem::NotFound { object: "record" }) => Ok(Done::default()),
+                    Ok(_) | Err(Problem::NotFound { object: "record" }) => Ok(RequestSuccess::default()),
                     Err(problem) => Err(problem),
                 };
             }
         };
-        let written = topics.records.write_record(&who, &at, change, precondition, &write).await?;
-        Ok(Done { replayed: written.replayed, ..Done::default() })
+        let written = topics.records.write_record(&session, &record, change, precondition, &write_options).await?;
+        Ok(RequestSuccess { replayed: written.replayed, ..RequestSuccess::default() })
     }
 
-    async fn log_in(&self, topics: &Topics, caller: &Caller, op: &Op) -> ApiResult<Done> {
-        let right = op.kind == Kind::Login;
-        let login = if right { TENANTS[op.tenant].login.to_owned() } else { format!("mallory{}", op.id) };
-        let password = if right { PASSWORD } else { "Wrong-horse-8-battery" };
-        let caller = Caller { address: if right { caller.address } else { op_address(op) }, ..caller.clone() };
+    async fn log_in(&self, topics: &Topics, caller: &Caller, op: &ClientOp) -> ApiResult<RequestSuccess> {
+        let is_valid = op.kind == ClientOpKind::Login;
+        let login = if is_valid { TENANTS[op.tenant].login.to_owned() } else { format!("mallory{}", op.id) };
+        let password = if is_valid { PASSWORD } else { "Wrong-horse-8-battery" };
+        let caller =
+            Caller { address: if is_valid { caller.address } else { wrong_login_address(op) }, ..caller.clone() };
         let request = Login { login, password: password.into(), totp: None };
         match topics.accounts.login(&caller, request).await {
-            Ok(_) => Ok(Done::default()),
+            Ok(_) => Ok(RequestSuccess::default()),
             // This operation expects a refusal.
-            Err(Problem::Unauthenticated(_)) if !right => Ok(Done::default()),
+            Err(Problem::Unauthenticated(_)) if !is_valid => Ok(RequestSuccess::default()),
             Err(problem) => Err(problem),
         }
     }
@@ -186,22 +194,22 @@ impl ClientPool {
                 let handle = handles.values().next().ok_or_else(|| anyhow::anyhow!("no node is up"))?;
                 Arc::clone(&handle.topics)
             };
-            let caller = self.caller(None);
+            let caller = self.new_caller(None);
             let request = Login { login: login.into(), password: PASSWORD.into(), totp: None };
-            let begun = topics
+            let session = topics
                 .accounts
                 .login(&caller, request)
                 .await
                 .map_err(|problem| anyhow::anyhow!("{login}: {problem}"))?;
-            self.tokens.insert(login, begun.token);
+            self.tokens.insert(login, session.token);
         }
         Ok(())
     }
 }
 
 /// Returns the event as it is sent, the same bytes each time.
-fn line(op: &Op, signal: &Signal) -> Bytes {
-    let Signal { kind, host, at_ms, value, uid, copy, .. } = signal;
+fn encode_event(op: &ClientOp, event: &DoorEvent) -> Bytes {
+    let DoorEvent { kind, host, time_ms: at_ms, value, uid, copy, .. } = event;
     let mut line = serde_json::json!({
         "product": "doors", "kind": kind, "door": op.key, "value": value, "event": format!("ev~{}~", op.id),
         "device": {"hostname": format!("h{host}")}, "time": crate::clock::EPOCH_MS + at_ms,
@@ -214,15 +222,15 @@ fn line(op: &Op, signal: &Signal) -> Bytes {
 }
 
 /// Spreads wrong logins over many addresses, so that no address is locked out.
-fn op_address(op: &Op) -> std::net::IpAddr {
+fn wrong_login_address(op: &ClientOp) -> std::net::IpAddr {
     let [.., high, low] = op.id.to_be_bytes();
     std::net::IpAddr::from([198, 18, high, low])
 }
 
-pub const fn outcome_of(reply: &Reply) -> Outcome {
+pub const fn to_outcome(reply: &ClientReply) -> OpOutcome {
     match reply {
-        Reply::Ok(_) => Outcome::Ok,
-        Reply::Failed(_) => Outcome::Failed,
-        Reply::Unknown => Outcome::Unknown,
+        ClientReply::Ok(_) => OpOutcome::Ok,
+        ClientReply::Failed(_) => OpOutcome::Failed,
+        ClientReply::Unknown => OpOutcome::Unknown,
     }
 }

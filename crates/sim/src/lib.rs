@@ -9,30 +9,30 @@
 compile_error!("the simulator needs seeded scheduling: build with --cfg tokio_unstable (.cargo/config.toml sets it)");
 
 mod backups;
+pub mod bug_cases;
 pub mod check;
 pub mod client;
 pub mod clock;
 pub mod conditions;
-pub mod door;
+pub mod door_events;
 pub mod history;
 pub mod http;
 pub mod logging;
 pub mod monitor;
 pub mod nemesis;
-pub mod plant;
-pub mod plot;
+pub mod object_store;
+pub mod observer;
+pub mod planted_bug;
 pub mod populate;
 pub mod random;
 pub mod run;
 pub mod scenario;
 pub mod setup;
 pub mod sink;
-pub mod tier;
 pub mod trace;
-pub mod trial;
 pub mod workload;
 pub mod world;
 
-pub use plant::Plant;
-pub use run::options::{Load, Options, Report};
+pub use planted_bug::PlantedBug;
+pub use run::options::{RunOptions, RunReport, WorkloadKind};
 pub use run::run;

@@ -3,13 +3,13 @@
 mod batch;
 mod gate;
 
-use batch::{Budget, Job};
+use batch::{RunSpec, TimeBudget};
 use clap::{Parser, Subcommand};
 use node::host::data_folder::StartFlags;
-use sim::scenario::{Scenario, Script};
+use sim::bug_cases::BugCase;
+use sim::scenario::{Script, TopologyScenario};
 use sim::trace::Verbosity;
-use sim::trial::Trial;
-use sim::{Load, Options, Report, logging, run};
+use sim::{RunOptions, RunReport, WorkloadKind, logging, run};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -20,7 +20,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The limit of real time for a run on any machine, however busy. Most runs take seconds, and a few take minutes.
 const REAL_TIME_MAX: Duration = Duration::from_secs(1_800);
 /// The number of lines of a failed run that are printed.
-const TAIL: usize = 60;
+const TAIL_LINES: usize = 60;
 /// The most seeds that are run within a given time.
 const TIMED_SEEDS_MAX: u64 = 100_000;
 
@@ -35,30 +35,30 @@ struct Arguments {
     #[arg(long, global = true)]
     logs: bool,
     /// Applies each duty to the copies of two people's data, erases one, and looks for her everywhere, also in a restore.
-    #[arg(long, global = true, conflicts_with = "logs")]
+    #[arg(long, global = true, conflicts_with = "audit_logs")]
     subjects: bool,
     /// Kills nodes that hold leases, this many times, and injects no other faults.
-    #[arg(long, conflicts_with = "logs")]
+    #[arg(long, conflicts_with = "audit_logs")]
     hunt: Option<u64>,
     /// Plants this bug in the run.
-    #[arg(long, value_parser = Trial::named)]
-    plant: Option<Trial>,
+    #[arg(long, value_parser = BugCase::by_name)]
+    plant: Option<BugCase>,
     /// Prints what happens as it happens; given twice, each request and the nodes' logs too.
     #[arg(long, short, global = true, action = clap::ArgAction::Count)]
     verbose: u8,
     /// Prints the nodes' logs with the virtual time and the node, without the requests. A filter is as in RUST_LOG.
     #[arg(long, global = true, value_name = "FILTER", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = logging::FILTER)]
+    #[arg(default_missing_value = logging::DEFAULT_FILTER)]
     tracing: Option<String>,
     /// Prints every event of the trace, to find where two runs diverge.
     #[arg(long, global = true)]
     dump: bool,
     #[command(subcommand)]
-    command: Option<Task>,
+    command: Option<SimCommand>,
 }
 
 #[derive(Subcommand)]
-enum Task {
+enum SimCommand {
     /// Runs many seeds, each in a process of its own.
     Seeds {
         /// The first seed.
@@ -80,7 +80,7 @@ enum Task {
         seconds: Option<u64>,
     },
     /// Runs the reference model while nodes, regions, partitions and tenants come, move and go.
-    Topology(Changes),
+    Topology(TopologyArguments),
     /// Grows a large cluster, and prints the messages and the memory of its idle nodes.
     Scale {
         #[arg(long, default_value_t = 5)]
@@ -94,7 +94,7 @@ enum Task {
         /// The bug's name, `all` for each of them, or `list` for their names.
         name: String,
         /// The number of seeds to try at most.
-        #[arg(long, default_value_t = gate::TRIAL_SEEDS)]
+        #[arg(long, default_value_t = gate::SEEDS_PER_BUG)]
         seeds: usize,
     },
     /// Runs everything that must pass: seeds, reproducible traces, planted bugs.
@@ -113,11 +113,11 @@ enum Task {
     },
     /// Runs a real node as `holdfast start` does, with a planted bug: for `chaos model --plant`.
     #[command(hide = true)]
-    Start(Host),
+    Start(StartArguments),
 }
 
 #[derive(clap::Args)]
-struct Changes {
+struct TopologyArguments {
     /// The seed, or the first one.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -128,8 +128,8 @@ struct Changes {
     #[arg(long, conflicts_with = "plant")]
     seconds: Option<u64>,
     /// Plants this bug, and by default runs the script that provokes it.
-    #[arg(long, value_parser = Trial::named)]
-    plant: Option<Trial>,
+    #[arg(long, value_parser = BugCase::by_name)]
+    plant: Option<BugCase>,
     #[arg(long, value_enum)]
     script: Option<Script>,
     /// Short for `--script walk`.
@@ -139,26 +139,26 @@ struct Changes {
     #[arg(long)]
     no_faults: bool,
     /// Draws only these operations, separated by commas.
-    #[arg(long, value_name = "OPERATIONS", value_parser = Scenario::parse_only, conflicts_with = "walk")]
+    #[arg(long, value_name = "OPERATIONS", value_parser = TopologyScenario::parse_operation_mask, conflicts_with = "walk")]
     only: Option<u32>,
 }
 
-impl Changes {
-    fn job(&self) -> Job {
-        let default = match self.plant.and_then(|trial| trial.load) {
+impl TopologyArguments {
+    fn to_run_spec(&self) -> RunSpec {
+        let default_script = match self.plant.and_then(|bug_case| bug_case.workload) {
             _ if self.walk => Script::Walk,
-            Some(Load::Topology(scenario)) if self.only.is_none() => scenario.script,
+            Some(WorkloadKind::Topology(scenario)) if self.only.is_none() => scenario.script,
             _ => Script::Drawn,
         };
-        let script = self.script.unwrap_or(default);
-        let only = self.only.unwrap_or(u32::MAX);
-        let scenario = Scenario { script, has_faults: !self.no_faults, only };
-        Job { seed: self.seed, load: Load::Topology(scenario), trial: self.plant }
+        let script = self.script.unwrap_or(default_script);
+        let operation_mask = self.only.unwrap_or(u32::MAX);
+        let scenario = TopologyScenario { script, has_faults: !self.no_faults, operation_mask };
+        RunSpec { seed: self.seed, workload: WorkloadKind::Topology(scenario), bug_case: self.plant }
     }
 }
 
 #[derive(clap::Args)]
-struct Host {
+struct StartArguments {
     #[arg(long)]
     config: PathBuf,
     #[arg(long)]
@@ -167,47 +167,53 @@ struct Host {
     rejoin: bool,
     #[arg(long)]
     bootstrap: Option<PathBuf>,
-    #[arg(long, value_parser = Trial::named)]
-    plant: Trial,
+    #[arg(long, value_parser = BugCase::by_name)]
+    plant: BugCase,
 }
 
 fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
-    let load = if arguments.subjects { Load::Subjects } else { Load::Model };
-    let load = arguments.hunt.map_or(if arguments.logs { Load::Logs } else { load }, Load::Hunt);
+    let workload = if arguments.subjects { WorkloadKind::Subjects } else { WorkloadKind::Model };
+    let workload = arguments
+        .hunt
+        .map_or(if arguments.logs { WorkloadKind::Logs } else { workload }, WorkloadKind::KillLeaseholders);
     let verbosity = match arguments.verbose {
         _ if arguments.dump => Verbosity::Events,
         0 if arguments.tracing.is_none() => Verbosity::Quiet,
         0 | 1 => Verbosity::Lines,
         _ => Verbosity::Requests,
     };
-    let filter = arguments.tracing.as_deref().or((verbosity == Verbosity::Requests).then_some(logging::FILTER));
-    let one = |job| run_one(job, verbosity, filter);
-    let is_good = match (arguments.command, arguments.seed) {
-        (Some(Task::Topology(changes)), _) if changes.seeds.or(changes.seconds).is_none() => one(changes.job()),
-        (Some(Task::Topology(changes)), _) => {
-            let count = changes.seeds.unwrap_or(TIMED_SEEDS_MAX);
-            let budget = Budget::new(1, changes.seconds);
-            gate::seeds(changes.job().load, changes.seed, count, &budget)?.is_some()
+    let filter = arguments.tracing.as_deref().or((verbosity == Verbosity::Requests).then_some(logging::DEFAULT_FILTER));
+    let run_single = |spec| run_one(spec, verbosity, filter);
+    let is_success = match (arguments.command, arguments.seed) {
+        (Some(SimCommand::Topology(topology)), _) if topology.seeds.or(topology.seconds).is_none() => {
+            run_single(topology.to_run_spec())
         }
-        (Some(Task::Scale { regions, nodes }), _) => {
-            one(Job { seed: 1, load: Load::Scale { regions, nodes }, trial: None })
+        (Some(SimCommand::Topology(topology)), _) => {
+            let count = topology.seeds.unwrap_or(TIMED_SEEDS_MAX);
+            let budget = TimeBudget::new(1, topology.seconds);
+            gate::run_seeds(topology.to_run_spec().workload, topology.seed, count, &budget)?.is_some()
         }
-        (Some(Task::Seeds { from, count }), _) => gate::seeds(load, from, count, &Budget::new(count, None))?.is_some(),
-        (Some(Task::Takeovers { kills, from, seconds }), _) => {
-            gate::takeovers(from, kills, &Budget::new(kills / 2, seconds))?
+        (Some(SimCommand::Scale { regions, nodes }), _) => {
+            run_single(RunSpec { seed: 1, workload: WorkloadKind::Scale { regions, nodes }, bug_case: None })
         }
-        (Some(Task::Plant { name, seeds }), _) => gate::plants(&name, seeds)?,
-        (Some(Task::Gate { seeds, slice: Some(slice), .. }), _) => gate::slice(slice, seeds, None)?,
-        (Some(Task::Gate { seeds, seconds, .. }), _) => gate::all(seeds, seconds)?,
-        (Some(Task::Start(options)), _) => host(&options).map(|()| true)?,
-        (None, Some(seed)) => one(Job { seed, load, trial: arguments.plant }),
+        (Some(SimCommand::Seeds { from, count }), _) => {
+            gate::run_seeds(workload, from, count, &TimeBudget::new(count, None))?.is_some()
+        }
+        (Some(SimCommand::Takeovers { kills, from, seconds }), _) => {
+            gate::run_takeovers(from, kills, &TimeBudget::new(kills / 2, seconds))?
+        }
+        (Some(SimCommand::Plant { name, seeds }), _) => gate::run_planted_bugs(&name, seeds)?,
+        (Some(SimCommand::Gate { seeds, slice: Some(slice), .. }), _) => gate::run_slice(slice, seeds, None)?,
+        (Some(SimCommand::Gate { seeds, seconds, .. }), _) => gate::run_gate(seeds, seconds)?,
+        (Some(SimCommand::Start(options)), _) => start_real_node(&options).map(|()| true)?,
+        (None, Some(seed)) => run_single(RunSpec { seed, workload, bug_case: arguments.plant }),
         (None, None) => anyhow::bail!("pass --seed N, or `seeds`, `topology`, `plant` or `gate` (see --help)"),
     };
-    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn host(options: &Host) -> anyhow::Result<()> {
+fn start_real_node(options: &StartArguments) -> anyhow::Result<()> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let flags = StartFlags {
         first: options.first,
@@ -215,7 +221,7 @@ fn host(options: &Host) -> anyhow::Result<()> {
         rescue: false,
         secrets: options.bootstrap.as_deref(),
     };
-    cli::start::run(&options.config, flags, |prepared| prepared.defect = options.plant.plant.defect().into())
+    cli::start::run(&options.config, flags, |prepared| prepared.defect = options.plant.bug.defect().into())
 }
 
 /// Ends the process with a violation if the run takes too long: virtual time stands still when a task of the node spins
@@ -230,36 +236,36 @@ fn start_watchdog(seed: u64) {
 }
 
 /// Runs a seed, and prints the nodes' logs that `filter` selects.
-fn run_one(job: Job, verbosity: Verbosity, filter: Option<&str>) -> bool {
-    if !matches!(job.load, Load::Scale { .. }) {
-        start_watchdog(job.seed);
+fn run_one(spec: RunSpec, verbosity: Verbosity, filter: Option<&str>) -> bool {
+    if !matches!(spec.workload, WorkloadKind::Scale { .. }) {
+        start_watchdog(spec.seed);
     }
-    filter.into_iter().for_each(logging::print);
-    let report = run(Options { verbosity, ..job.options() });
-    let is_good = report.findings.is_empty();
-    if !is_good && verbosity == Verbosity::Quiet {
-        let skipped = report.lines.len().saturating_sub(TAIL);
-        report.lines[skipped..].iter().for_each(|line| println!("{line}"));
+    filter.into_iter().for_each(logging::enable);
+    let report = run(RunOptions { verbosity, ..spec.options() });
+    let is_success = report.violations.is_empty();
+    if !is_success && verbosity == Verbosity::Quiet {
+        let skipped = report.log_lines.len().saturating_sub(TAIL_LINES);
+        report.log_lines[skipped..].iter().for_each(|line| println!("{line}"));
     }
     report.notes.iter().for_each(|line| println!("{line}"));
-    for finding in &report.findings {
-        println!("VIOLATION {finding}");
+    for violation in &report.violations {
+        println!("VIOLATION {violation}");
     }
     println!("routes {}", report.routes.iter().map(|route| format!("{route:?}")).collect::<Vec<_>>().join(" "));
     println!("{}", summary(&report));
-    if !is_good {
-        println!("repeat with: ./dev sim {} --verbose", job.arguments().join(" "));
+    if !is_success {
+        println!("repeat with: ./dev sim {} --verbose", spec.arguments().join(" "));
     }
-    is_good
+    is_success
 }
 
-fn summary(report: &Report) -> String {
+fn summary(report: &RunReport) -> String {
     format!(
         "seed {} {} trace {} events {} operations {} acknowledged {} kills {} alerts {} rules {} virtual_ms {}",
         report.seed,
-        if report.findings.is_empty() { "ok" } else { "FAILED" },
-        report.trace,
-        report.events,
+        if report.violations.is_empty() { "ok" } else { "FAILED" },
+        report.trace_hash,
+        report.trace_event_count,
         report.operations,
         report.acknowledged,
         report.kills,

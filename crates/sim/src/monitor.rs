@@ -4,7 +4,7 @@
 //! Invariant: all nodes store the same change under a partition, origin and sequence number, wherever the partition
 //! moves.
 
-use crate::conditions::Conditions;
+use crate::conditions::LinkConditions;
 use crate::trace::Trace;
 use model::codec::decode;
 use model::{GroupId, NodeId, Origin, PartitionId};
@@ -15,48 +15,48 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The position of a region, and the name of a tenant.
-pub type Stay = (usize, &'static str);
+pub type TenantInRegion = (usize, &'static str);
 
 /// The messages that a node has sent and received.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Traffic {
+pub struct TrafficCounters {
     pub messages: u64,
     pub bytes: u64,
 }
 
-pub struct Monitor {
-    conditions: Arc<Conditions>,
+pub struct ClusterMonitor {
+    conditions: Arc<LinkConditions>,
     trace: Arc<Trace>,
-    pub traffic: Mutex<BTreeMap<NodeId, Traffic>>,
+    pub traffic: Mutex<BTreeMap<NodeId, TrafficCounters>>,
     /// The times from which a tenant's values must not be sent to a region.
-    pub forbidden: Mutex<BTreeMap<Stay, Instant>>,
+    pub forbidden_since: Mutex<BTreeMap<TenantInRegion, Instant>>,
     /// A sender and a receiver of such values. The caller checks them again, because the list above may have been
     /// outdated.
-    pub suspects: Mutex<BTreeMap<Stay, (NodeId, NodeId)>>,
+    pub suspect_messages: Mutex<BTreeMap<TenantInRegion, (NodeId, NodeId)>>,
     /// The replicas that get no messages of their groups.
     pub withheld: Mutex<BTreeSet<(NodeId, GroupId)>>,
     /// The hash of each change that any node has stored, with the first such node.
     chains: Mutex<BTreeMap<(PartitionId, Origin, u64), (Digest, NodeId)>>,
 }
 
-impl Monitor {
-    pub fn new(conditions: Arc<Conditions>, trace: Arc<Trace>) -> Self {
+impl ClusterMonitor {
+    pub fn new(conditions: Arc<LinkConditions>, trace: Arc<Trace>) -> Self {
         Self {
             conditions,
             trace,
             traffic: Mutex::default(),
-            forbidden: Mutex::default(),
-            suspects: Mutex::default(),
+            forbidden_since: Mutex::default(),
+            suspect_messages: Mutex::default(),
             withheld: Mutex::default(),
             chains: Mutex::default(),
         }
     }
 
     /// Counts a message, and looks for tenants' values in it if it crosses regions.
-    pub fn message(&self, from: NodeId, to: NodeId, bytes: &[u8]) {
+    pub fn record_message(&self, from: NodeId, to: NodeId, bytes: &[u8]) {
         for node in [from, to] {
-            let mut all = self.traffic.lock();
-            let traffic = all.entry(node).or_default();
+            let mut counters = self.traffic.lock();
+            let traffic = counters.entry(node).or_default();
             traffic.messages += 1;
             traffic.bytes += bytes.len() as u64;
         }
@@ -64,9 +64,9 @@ impl Monitor {
         if region == self.conditions.region_of(from) {
             return;
         }
-        for (stay, since) in self.forbidden.lock().iter() {
-            if stay.0 == region && *since <= Instant::now() && has_value_of(stay.1, bytes) {
-                self.suspects.lock().insert(*stay, (from, to));
+        for (placement, since) in self.forbidden_since.lock().iter() {
+            if placement.0 == region && *since <= Instant::now() && contains_tenant_value(placement.1, bytes) {
+                self.suspect_messages.lock().insert(*placement, (from, to));
             }
         }
     }
@@ -78,21 +78,24 @@ impl Monitor {
         let partition = header.partition;
         let origin = header.origin;
         let sequence = header.sequence;
-        let (known, first) = *self.chains.lock().entry((partition, origin, sequence)).or_insert((chain, node));
-        if known != chain {
+        let (first_chain, first_node) =
+            *self.chains.lock().entry((partition, origin, sequence)).or_insert((chain, node));
+        if first_chain != chain {
             let change = format!("{partition} {origin} {sequence}");
-            self.trace.finding(format!("ownership: {first} and {node} have stored different changes as {change}"));
+            self.trace.record_violation(format!(
+                "ownership: {first_node} and {node} have stored different changes as {change}"
+            ));
         }
     }
 
     /// Returns whether a node must not get a Raft message.
-    pub fn withholds(&self, node: NodeId, request: &[u8]) -> bool {
+    pub fn is_withheld(&self, node: NodeId, request: &[u8]) -> bool {
         let withheld = self.withheld.lock();
         !withheld.is_empty() && consensus::peek_group(request).is_some_and(|group| withheld.contains(&(node, group)))
     }
 }
 
 /// Returns whether bytes have a value that the workload wrote for a tenant: its name and `~`.
-pub fn has_value_of(tenant: &str, bytes: &[u8]) -> bool {
+pub fn contains_tenant_value(tenant: &str, bytes: &[u8]) -> bool {
     bytes.windows(tenant.len() + 1).any(|window| window[tenant.len()] == b'~' && window.starts_with(tenant.as_bytes()))
 }

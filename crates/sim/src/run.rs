@@ -1,6 +1,5 @@
 //! One run: sets up a cluster, injects faults under load, repairs everything and checks the invariants.
 
-mod changes;
 mod fleet;
 mod logs;
 mod model;
@@ -8,15 +7,16 @@ pub mod options;
 mod scale;
 mod settle;
 mod subjects;
+mod topology_changes;
 
 use crate::check::{events, status};
 use crate::logging;
 use crate::trace::Trace;
-use crate::world::{World, groups_of};
-pub use model::nodes_of;
+use crate::world::{SimWorld, raft_groups};
 #[cfg(test)]
-pub(crate) use model::shape;
-use options::{Load, Options, Report};
+pub(crate) use model::cluster_shape;
+pub use model::nodes_per_region;
+use options::{RunOptions, RunReport, WorkloadKind};
 use parking_lot::Mutex;
 use reference::topology::ChangeSequence;
 use std::sync::Arc;
@@ -24,27 +24,27 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time that a new cluster has until it serves.
-const SETUP_WITHIN: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Runs one seed on this thread.
-pub fn run(options: Options) -> Report {
+pub fn run(options: RunOptions) -> RunReport {
     // A panic in a task of the node would end only that task. Here it is a violation.
     std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
-    let runtime = runtime(options.seed);
-    let performed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.block_on(perform(options))));
-    let mut report = performed.unwrap_or_else(|_| Report { seed: options.seed, ..Report::default() });
+    let runtime = seeded_runtime(options.seed);
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.block_on(simulate(options))));
+    let mut report = result.unwrap_or_else(|_| RunReport { seed: options.seed, ..RunReport::default() });
     drop(runtime);
     let _ = std::panic::take_hook();
-    report.findings.extend(PANICS.lock().drain(..).map(|panic| format!("panic: {panic}")));
+    report.violations.extend(PANICS.lock().drain(..).map(|panic| format!("panic: {panic}")));
     report
 }
 
 /// Returns a runtime with virtual time, whose scheduling follows from the seed.
-pub(crate) fn runtime(seed: u64) -> tokio::runtime::Runtime {
+pub(crate) fn seeded_runtime(seed: u64) -> tokio::runtime::Runtime {
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    logging::follow_tasks(&mut builder);
+    logging::track_tasks(&mut builder);
     builder
         .enable_time()
         .start_paused(true)
@@ -54,71 +54,83 @@ pub(crate) fn runtime(seed: u64) -> tokio::runtime::Runtime {
 }
 
 /// Runs inside the runtime, where the virtual clocks start.
-async fn perform(options: Options) -> Report {
+async fn simulate(options: RunOptions) -> RunReport {
     let trace = Arc::new(Trace::new(options.verbosity));
-    let mut report = Report::default();
-    logging::begin();
-    let (shape, empty_kib) = match options.load {
-        Load::Model => (model::shape(&options.swarm()), None),
-        Load::Subjects => (subjects::shape(&options), None),
-        Load::Logs | Load::Hunt(_) => (logs::shape(options.seed), None),
-        Load::Topology(scenario) => (changes::shape(&options, scenario), None),
-        Load::Scale { regions, nodes } => (scale::shape(&options, regions, nodes), scale::resident_kib()),
+    let mut report = RunReport::default();
+    logging::start_clock();
+    let (shape, baseline_kib) = match options.workload {
+        WorkloadKind::Model => (model::cluster_shape(&options.swarm()), None),
+        WorkloadKind::Subjects => (subjects::cluster_shape(&options), None),
+        WorkloadKind::Logs | WorkloadKind::KillLeaseholders(_) => (logs::cluster_shape(options.seed), None),
+        WorkloadKind::Topology(scenario) => (topology_changes::cluster_shape(&options, scenario), None),
+        WorkloadKind::Scale { regions, nodes } => {
+            (scale::cluster_shape(&options, regions, nodes), scale::resident_kib())
+        }
     };
-    if shape.is_elastic {
+    if shape.changes_topology {
         trace.log(format!("{} initial regions", shape.regions));
     }
     trace.log(format!("{} nodes in a region, {} groups; {}", shape.nodes, shape.groups, options.nemesis().describe()));
-    let mut world = World::new(options.seed, shape, options.plant, Arc::clone(&trace));
-    let outcome = match (bootstrap(&mut world).await, options.load) {
-        (Err(why), _) => Err(why),
-        (Ok(()), Load::Model) => model::play(options, &mut world, &mut report).await,
-        (Ok(()), Load::Topology(scenario)) => Box::pin(changes::play(options, scenario, &mut world, &mut report)).await,
-        (Ok(()), Load::Scale { regions, nodes }) => {
-            Box::pin(scale::play(options, ChangeSequence::Grow { regions, nodes }, empty_kib, &mut world, &mut report))
-                .await
+    let mut world = SimWorld::new(options.seed, shape, options.planted_bug, Arc::clone(&trace));
+    let outcome = match (bootstrap(&mut world).await, options.workload) {
+        (Err(violation), _) => Err(violation),
+        (Ok(()), WorkloadKind::Model) => model::run(options, &mut world, &mut report).await,
+        (Ok(()), WorkloadKind::Topology(scenario)) => {
+            Box::pin(topology_changes::run(options, scenario, &mut world, &mut report)).await
         }
-        (Ok(()), Load::Subjects) => Box::pin(subjects::play(options, &mut world, &mut report)).await,
-        (Ok(()), Load::Logs | Load::Hunt(_)) => logs::play(options, &mut world, &mut report).await,
+        (Ok(()), WorkloadKind::Scale { regions, nodes }) => {
+            Box::pin(scale::run(
+                options,
+                ChangeSequence::Grow { regions, nodes },
+                baseline_kib,
+                &mut world,
+                &mut report,
+            ))
+            .await
+        }
+        (Ok(()), WorkloadKind::Subjects) => Box::pin(subjects::run(options, &mut world, &mut report)).await,
+        (Ok(()), WorkloadKind::Logs | WorkloadKind::KillLeaseholders(_)) => {
+            logs::run(options, &mut world, &mut report).await
+        }
     };
-    outcome.unwrap_or_else(|finding| trace.finding(finding));
-    let alerts = world.any_node().map(|node| events::stored(&node)).unwrap_or_default();
+    outcome.unwrap_or_else(|violation| trace.record_violation(violation));
+    let alerts = world.any_node().map(|node| events::stored_alerts(&node)).unwrap_or_default();
     let kills = world.crashes.len() as u64;
-    if trace.findings().is_empty() && reference::uses_object_store(options.seed) {
-        let checked = Box::pin(crate::check::archive::has_each_event_once(&world)).await;
-        checked.unwrap_or_else(|finding| trace.finding(finding));
+    if trace.violations().is_empty() && reference::uses_object_store(options.seed) {
+        let result = Box::pin(crate::check::archive::has_each_event_once(&world)).await;
+        result.unwrap_or_else(|violation| trace.record_violation(violation));
     }
-    if trace.findings().is_empty() && !matches!(options.load, Load::Scale { .. }) {
-        let checked = Box::pin(status::follows_the_truth(&mut world, options.seed)).await;
-        checked.unwrap_or_else(|finding| trace.finding(finding));
+    if trace.violations().is_empty() && !matches!(options.workload, WorkloadKind::Scale { .. }) {
+        let result = Box::pin(status::status_reports_damage(&mut world, options.seed)).await;
+        result.unwrap_or_else(|violation| trace.record_violation(violation));
     }
     let (hash, events) = trace.digest();
-    Report {
+    RunReport {
         seed: options.seed,
-        findings: trace.findings(),
-        trace: hash,
-        events,
+        violations: trace.violations(),
+        trace_hash: hash,
+        trace_event_count: events,
         kills,
         alerts: alerts.len(),
         rules: alerts.into_values().map(|alert| alert.rule).collect(),
         virtual_ms: trace.now_us() / 1_000,
-        lines: trace.lines(),
+        log_lines: trace.lines(),
         ..report
     }
 }
 
 /// Starts all nodes of a new cluster, and waits until they serve.
-pub(crate) async fn bootstrap(world: &mut World) -> Result<(), String> {
-    for node in world.all() {
+pub(crate) async fn bootstrap(world: &mut SimWorld) -> Result<(), String> {
+    for node in world.node_ids() {
         world.start(node, true).await;
     }
-    let until = Instant::now() + SETUP_WITHIN;
+    let deadline = Instant::now() + SETUP_TIMEOUT;
     // The cluster is set up once the control group has a session key. A node gets its handle once it has recovered.
     let is_ready = |node: &replica::Node| {
-        !node.control().session_keys.is_empty() && groups_of(node).iter().all(|group| group.leader().is_some())
+        !node.control().session_keys.is_empty() && raft_groups(node).iter().all(|group| group.leader().is_some())
     };
-    while !world.nodes().all(|node| is_ready(&node)) || world.handles.lock().len() < world.all().len() {
-        if Instant::now() >= until {
+    while !world.running_nodes().all(|node| is_ready(&node)) || world.handles.lock().len() < world.node_ids().len() {
+        if Instant::now() >= deadline {
             return Err("setup: no leaders in time".into());
         }
         tokio::time::sleep(Duration::from_millis(50)).await;

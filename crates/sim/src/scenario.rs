@@ -1,6 +1,6 @@
 //! The kinds of runs that change the topology.
 
-use crate::nemesis::storm::Aim;
+use crate::nemesis::topology_faults::FaultTarget;
 use crate::random::Random;
 use reference::topology::{ChangeSequence, OPERATIONS, TopologyOperation};
 
@@ -22,35 +22,40 @@ pub enum Script {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Scenario {
+pub struct TopologyScenario {
     pub script: Script,
     pub has_faults: bool,
     /// The operations that may be drawn, with one bit for each of [`OPERATIONS`].
-    pub only: u32,
+    pub operation_mask: u32,
 }
 
-impl Scenario {
-    pub const fn of(script: Script) -> Self {
-        Self { script, has_faults: true, only: u32::MAX }
+impl TopologyScenario {
+    pub const fn new(script: Script) -> Self {
+        Self { script, has_faults: true, operation_mask: u32::MAX }
     }
 
     /// Parses names of operations, separated by commas, into a bit mask.
     ///
     /// # Errors
     /// A message that lists the valid names.
-    pub fn parse_only(names: &str) -> Result<u32, String> {
-        let known = || format!("the operations are {}", OPERATIONS.map(|(_, name)| name).join(", "));
-        let position = |name: &str| OPERATIONS.iter().position(|(_, known)| *known == name).ok_or_else(known);
-        names.split(',').try_fold(0_u32, |only, name| position(name).map(|at| only | (1_u32 << at)))
+    pub fn parse_operation_mask(names: &str) -> Result<u32, String> {
+        let error_message = || format!("the operations are {}", OPERATIONS.map(|(_, name)| name).join(", "));
+        let position = |name: &str| {
+            OPERATIONS.iter().position(|(_, error_message)| *error_message == name).ok_or_else(error_message)
+        };
+        names.split(',').try_fold(0_u32, |mask, name| position(name).map(|index| mask | (1_u32 << index)))
     }
 
     /// Returns the operations that may be drawn, with their names.
     pub fn operations(&self) -> Vec<(TopologyOperation, &'static str)> {
-        (0..OPERATIONS.len()).filter(|at| (self.only >> at) & 1 == 1).map(|at| OPERATIONS[at]).collect()
+        (0..OPERATIONS.len())
+            .filter(|index| (self.operation_mask >> index) & 1 == 1)
+            .map(|index| OPERATIONS[index])
+            .collect()
     }
 
     /// Returns the initial numbers of regions, of nodes in each, and of groups.
-    pub(crate) fn size(&self, seed: u64) -> (usize, u64, u16) {
+    pub(crate) fn cluster_size(&self, seed: u64) -> (usize, u64, u16) {
         let sizes = [(1, 1), (1, 3), (1, 4), (2, 1), (2, 3), (3, 1), (3, 1), (3, 3)];
         let mut random = Random::new(seed, 0x512e);
         let (regions, nodes) = sizes[random.index(sizes.len())];
@@ -66,15 +71,16 @@ impl Scenario {
         }
     }
 
-    pub(crate) fn course(&self, seed: u64) -> ChangeSequence {
+    pub(crate) fn change_sequence(&self, seed: u64) -> ChangeSequence {
         match self.script {
-            Script::Drawn => {
-                ChangeSequence::generate(seed, &self.operations().into_iter().map(|(one, _)| one).collect::<Vec<_>>())
-            }
+            Script::Drawn => ChangeSequence::generate(
+                seed,
+                &self.operations().into_iter().map(|(operation, _)| operation).collect::<Vec<_>>(),
+            ),
             Script::Walk => ChangeSequence::Tour,
             Script::Healing => {
-                let all = self.operations();
-                ChangeSequence::Healing(vec![all[seed as usize % all.len()].0])
+                let operations = self.operations();
+                ChangeSequence::Healing(vec![operations[seed as usize % operations.len()].0])
             }
             Script::Seals => ChangeSequence::Operations(vec![TopologyOperation::MovePartition; 2]),
             Script::Learners => ChangeSequence::Operations(vec![TopologyOperation::AddNode, TopologyOperation::Drain]),
@@ -82,13 +88,13 @@ impl Scenario {
         }
     }
 
-    pub(crate) const fn aim(&self) -> Aim {
+    pub(crate) const fn fault_target(&self) -> FaultTarget {
         match self.script {
-            _ if !self.has_faults => Aim::Nothing,
-            Script::Drawn | Script::Walk | Script::Healing => Aim::Anything,
-            Script::Seals => Aim::Seals,
-            Script::Learners => Aim::Learners,
-            Script::Leaver => Aim::Nothing,
+            _ if !self.has_faults => FaultTarget::Nothing,
+            Script::Drawn | Script::Walk | Script::Healing => FaultTarget::Anything,
+            Script::Seals => FaultTarget::Seals,
+            Script::Learners => FaultTarget::Learners,
+            Script::Leaver => FaultTarget::Nothing,
         }
     }
 }

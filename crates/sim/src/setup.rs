@@ -2,7 +2,7 @@
 //!
 //! Everything is created through the node's own commands, never written to its storage directly.
 
-use crate::plot;
+use crate::door_events;
 use crate::random::{Random, SeededEntropy};
 use identity::password::{HashCost, PasswordHash};
 use identity::token::KeyId;
@@ -17,7 +17,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 /// The regions of a cluster that does not change, in order of their ids.
 pub const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 /// The highest number of nodes in each of them.
-pub const NODES: u64 = 3;
+pub const NODES_PER_REGION: u64 = 3;
 /// The number of partitions of the tenants' data.
 const PARTITIONS: u16 = 8;
 /// The number of detection shards in each region.
@@ -25,7 +25,7 @@ const DETECTION_SHARDS: u16 = 2;
 
 /// A tenant of the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TenantPlan {
+pub struct TenantSpec {
     pub name: &'static str,
     /// The login that works with the tenant's data.
     pub login: &'static str,
@@ -34,21 +34,21 @@ pub struct TenantPlan {
 }
 
 /// A tenant with data in all regions, and one that is pinned to two.
-pub const TENANTS: [TenantPlan; 2] = [
-    TenantPlan { name: "acme", login: "alice", regions: &[0, 1, 2] },
-    TenantPlan { name: "globex", login: "bob", regions: &[0, 1] },
+pub const TENANTS: [TenantSpec; 2] = [
+    TenantSpec { name: "acme", login: "alice", regions: &[0, 1, 2] },
+    TenantSpec { name: "globex", login: "bob", regions: &[0, 1] },
 ];
 
 /// The position of the tenant whose tables combine their reads in the audit log.
-pub const COMBINING: usize = 1;
+pub const COMBINED_READS_TENANT: usize = 1;
 
 /// The login of the platform's analyst, who sends events.
 pub const ANALYST: &str = "carol";
 pub const PASSWORD: &str = "Unlikely-horse-7-battery";
 /// The table of records with many concurrent writers.
-pub const CALLS: &str = "calls";
+pub const CALLS_TABLE: &str = "calls";
 /// The table of counters, which are never deleted.
-pub const METERS: &str = "meters";
+pub const METERS_TABLE: &str = "meters";
 
 /// A rule for five events of one kind at one door, and one for six at any doors of all regions.
 const RULES: &str = "title: Door forced
@@ -81,11 +81,12 @@ correlation:
 level: high
 ";
 /// The title of the rule that correlates across regions.
-pub const ACROSS: &str = "forced_anywhere";
+pub const CROSS_REGION_RULE: &str = "forced_anywhere";
 
 /// Returns the rules of every node, with each type of correlation.
 pub fn rules() -> detection::rules::RuleSet {
-    let (rules, errors) = detection::rules::load_texts(vec![("sim.yml".to_owned(), RULES.to_owned() + &plot::rules())]);
+    let (rules, errors) =
+        detection::rules::load_texts(vec![("sim.yml".to_owned(), RULES.to_owned() + &door_events::rules())]);
     assert!(errors.is_empty(), "the simulator's rules are invalid: {errors:?}");
     rules
 }
@@ -95,7 +96,7 @@ pub fn region_id(position: usize) -> RegionId {
     RegionId::new(u16::try_from(position + 1).unwrap_or(u16::MAX))
 }
 
-pub fn position(region: RegionId) -> usize {
+pub fn region_position(region: RegionId) -> usize {
     usize::from(region.get()) - 1
 }
 
@@ -108,7 +109,7 @@ pub fn addresses(number: u64) -> [Address; 3] {
 /// Returns the description of a cluster with this many nodes in each region.
 pub fn cluster(regions: usize, nodes: u64, groups: u16) -> Cluster {
     let node = |region: usize, index: u64| {
-        let id = region as u64 * nodes.max(NODES) + index + 1;
+        let id = region as u64 * nodes.max(NODES_PER_REGION) + index + 1;
         let [link, api, metrics] = addresses(id);
         let name = format!("{}-{}", region_name(region), index + 1);
         Node { id: NodeId::new(id), name, zone: "protected".into(), link, api, metrics }
@@ -131,10 +132,10 @@ pub fn cluster(regions: usize, nodes: u64, groups: u16) -> Cluster {
 }
 
 /// Returns the first session key and the analyst's account. An administrator's account has a second factor.
-pub fn bootstrap(seed: u64, is_administrator: bool) -> (SessionKey, Account) {
+pub fn bootstrap_identity(seed: u64, is_administrator: bool) -> (SessionKey, Account) {
     let entropy = SeededEntropy::new(Random::new(seed, 0xb007));
     let key = SessionKey::generate(KeyId::FIRST, &entropy);
-    let mut account = account(ANALYST, TenantId::PLATFORM, &[Role::Soc, Role::Auditor], &entropy);
+    let mut account = new_account(ANALYST, TenantId::PLATFORM, &[Role::Soc, Role::Auditor], &entropy);
     if is_administrator {
         account.grants.push(Grant::unrestricted(Role::PlatformAdmin));
         account.totp = Some(TotpSecret::generate(&entropy));
@@ -142,7 +143,7 @@ pub fn bootstrap(seed: u64, is_administrator: bool) -> (SessionKey, Account) {
     (key, account)
 }
 
-pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &SeededEntropy) -> Account {
+pub(crate) fn new_account(login: &str, tenant: TenantId, roles: &[Role], entropy: &SeededEntropy) -> Account {
     Account {
         id: UserId::new(0),
         login: Login::parse(login).expect("the simulator's logins are valid"),
@@ -160,6 +161,6 @@ pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &S
 }
 
 /// Returns the source address of all clients.
-pub const fn address() -> IpAddr {
+pub const fn client_address() -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7))
 }

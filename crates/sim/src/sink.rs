@@ -11,18 +11,18 @@ const REFUSED_PERCENT: u64 = 20;
 
 /// The notifications that were received under one key.
 #[derive(Clone, Debug)]
-pub struct Received {
+pub struct ReceivedNotification {
     /// The topic of the first notification.
     pub topic: Topic,
-    pub times: u64,
+    pub count: u64,
     /// Whether a later notification had another body than the first.
-    pub differs: bool,
+    pub has_conflicting_bodies: bool,
     body: String,
 }
 
 /// The notification target that all nodes share.
 pub struct ExternalSink {
-    received: Mutex<BTreeMap<String, Received>>,
+    received: Mutex<BTreeMap<String, ReceivedNotification>>,
     random: Mutex<Random>,
 }
 
@@ -31,17 +31,17 @@ impl ExternalSink {
         Self { received: Mutex::default(), random: Mutex::new(Random::new(seed, 0x0075)) }
     }
 
-    pub fn received(&self) -> BTreeMap<String, Received> {
+    pub fn received(&self) -> BTreeMap<String, ReceivedNotification> {
         self.received.lock().clone()
     }
 
     fn record(&self, notification: &Notification) {
         let Notification { topic, body, .. } = notification;
-        let new = Received { topic: *topic, times: 0, differs: false, body: body.clone() };
-        let mut all = self.received.lock();
-        let received = all.entry(notification.key.clone()).or_insert(new);
-        received.times += 1;
-        received.differs |= received.body != *body;
+        let first = ReceivedNotification { topic: *topic, count: 0, has_conflicting_bodies: false, body: body.clone() };
+        let mut by_key = self.received.lock();
+        let received = by_key.entry(notification.key.clone()).or_insert(first);
+        received.count += 1;
+        received.has_conflicting_bodies |= received.body != *body;
     }
 }
 
@@ -54,12 +54,12 @@ impl Sink for ExternalSink {
         matches!(notification.topic, Topic::Alert | Topic::Incident)
     }
     async fn deliver(&self, batch: &[Notification]) -> (usize, Result<(), SinkError>) {
-        let (is_refused, takes_one) = {
+        let (is_refused, accepts_first) = {
             let mut random = self.random.lock();
             (random.chance(REFUSED_PERCENT), random.chance(50))
         };
-        let taken = if is_refused { usize::from(takes_one).min(batch.len()) } else { batch.len() };
-        batch[..taken].iter().for_each(|notification| self.record(notification));
-        (taken, if is_refused { Err(SinkError::Temporary("busy".into())) } else { Ok(()) })
+        let accepted = if is_refused { usize::from(accepts_first).min(batch.len()) } else { batch.len() };
+        batch[..accepted].iter().for_each(|notification| self.record(notification));
+        (accepted, if is_refused { Err(SinkError::Temporary("busy".into())) } else { Ok(()) })
     }
 }

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 /// The number of newest log lines that are kept.
 const LINES_MAX: usize = 400;
 /// The number of violations that are retained. The first ones matter most.
-const FINDINGS_MAX: usize = 20;
+const VIOLATIONS_MAX: usize = 20;
 
-struct State {
+struct TraceState {
     hasher: blake3::Hasher,
-    events: u64,
+    event_count: u64,
     lines: VecDeque<String>,
-    findings: Vec<String>,
+    violations: Vec<String>,
 }
 
 /// The amount of output during a run.
@@ -36,13 +36,18 @@ pub enum Verbosity {
 pub struct Trace {
     start: Instant,
     verbosity: Verbosity,
-    state: Mutex<State>,
+    state: Mutex<TraceState>,
 }
 
 impl Trace {
     /// Creates an empty trace that begins now.
     pub fn new(verbosity: Verbosity) -> Self {
-        let state = State { hasher: blake3::Hasher::new(), events: 0, lines: VecDeque::new(), findings: Vec::new() };
+        let state = TraceState {
+            hasher: blake3::Hasher::new(),
+            event_count: 0,
+            lines: VecDeque::new(),
+            violations: Vec::new(),
+        };
         Self { start: Instant::now(), verbosity, state: Mutex::new(state) }
     }
 
@@ -52,10 +57,10 @@ impl Trace {
     }
 
     /// Adds an event of this kind with its numbers and bytes to the hash.
-    pub fn event(&self, kind: &str, numbers: &[u64], bytes: &[u8]) {
+    pub fn record_event(&self, kind: &str, numbers: &[u64], bytes: &[u8]) {
         let now = self.now_us();
         let mut state = self.state.lock();
-        state.events += 1;
+        state.event_count += 1;
         state.hasher.update(&now.to_le_bytes());
         state.hasher.update(kind.as_bytes());
         for number in numbers {
@@ -64,14 +69,14 @@ impl Trace {
         state.hasher.update(&(bytes.len() as u64).to_le_bytes());
         state.hasher.update(bytes);
         if self.verbosity >= Verbosity::Events {
-            let short = blake3::hash(bytes).to_hex();
-            println!("{now} {kind} {numbers:?} {} {}", bytes.len(), &short[..8]);
+            let hash = blake3::hash(bytes).to_hex();
+            println!("{now} {kind} {numbers:?} {} {}", bytes.len(), &hash[..8]);
         }
     }
 
     /// Adds a line to the log of the run, such as a fault or a phase.
     pub fn log(&self, text: String) {
-        self.event("tell", &[], text.as_bytes());
+        self.record_event("tell", &[], text.as_bytes());
         let line = format!("{:>10.3} s  {text}", self.now_us() as f64 / 1e6);
         if self.verbosity >= Verbosity::Lines {
             println!("{line}");
@@ -84,24 +89,24 @@ impl Trace {
     }
 
     /// Prints a request, if requests are printed.
-    pub fn detail(&self, text: impl FnOnce() -> String) {
+    pub fn log_request(&self, text: impl FnOnce() -> String) {
         if self.verbosity >= Verbosity::Requests {
             println!("{:>10.3} s    {}", self.now_us() as f64 / 1e6, text());
         }
     }
 
     /// Records that an invariant does not hold.
-    pub fn finding(&self, text: String) {
+    pub fn record_violation(&self, text: String) {
         self.log(format!("VIOLATION: {text}"));
         let mut state = self.state.lock();
-        if state.findings.len() < FINDINGS_MAX {
-            state.findings.push(text);
+        if state.violations.len() < VIOLATIONS_MAX {
+            state.violations.push(text);
         }
     }
 
     /// Returns the violations found so far, at most the first 20.
-    pub fn findings(&self) -> Vec<String> {
-        self.state.lock().findings.clone()
+    pub fn violations(&self) -> Vec<String> {
+        self.state.lock().violations.clone()
     }
 
     pub fn lines(&self) -> Vec<String> {
@@ -111,6 +116,6 @@ impl Trace {
     /// Returns the hash so far and the number of events in it.
     pub fn digest(&self) -> (String, u64) {
         let state = self.state.lock();
-        (state.hasher.finalize().to_hex()[..32].to_owned(), state.events)
+        (state.hasher.finalize().to_hex()[..32].to_owned(), state.event_count)
     }
 }

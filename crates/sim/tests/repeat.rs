@@ -1,25 +1,30 @@
 //! Runs are reproducible: the same seed gives the same trace.
 
-use sim::{Load, Options, Plant, run};
+use sim::{PlantedBug, RunOptions, WorkloadKind, run};
 
 #[test]
-fn a_seed_gives_the_same_trace_again_and_holds() {
-    let first = run(Options { seed: 3, ..Options::default() });
-    let second = run(Options { seed: 3, ..Options::default() });
-    assert_eq!(first.findings, Vec::<String>::new());
+fn same_seed_passes_with_same_trace() {
+    let first = run(RunOptions { seed: 3, ..RunOptions::default() });
+    let second = run(RunOptions { seed: 3, ..RunOptions::default() });
+    assert_eq!(first.violations, Vec::<String>::new());
     assert!(first.acknowledged > 100, "only {} operations were acknowledged", first.acknowledged);
-    assert_eq!((first.trace, first.events), (second.trace, second.events));
+    assert_eq!((first.trace_hash, first.trace_event_count), (second.trace_hash, second.trace_event_count));
 }
 
 #[test]
-fn another_seed_is_another_run() {
-    let first = run(Options { seed: 3, ..Options::default() });
-    let second = run(Options { seed: 5, ..Options::default() });
-    assert_ne!(first.trace, second.trace);
+fn different_seeds_give_different_traces() {
+    let first = run(RunOptions { seed: 3, ..RunOptions::default() });
+    let second = run(RunOptions { seed: 5, ..RunOptions::default() });
+    assert_ne!(first.trace_hash, second.trace_hash);
 }
 
 #[test]
-fn a_leaf_that_is_not_written_is_missed() {
-    let report = run(Options { seed: 1, load: Load::Logs, plant: Some(Plant::AuditLeafDropped), ..Options::default() });
-    assert!(report.findings.iter().any(|finding| finding.starts_with("audit")), "{:?}", report.findings);
+fn dropped_audit_leaf_is_detected() {
+    let report = run(RunOptions {
+        seed: 1,
+        workload: WorkloadKind::Logs,
+        planted_bug: Some(PlantedBug::AuditLeafDropped),
+        ..RunOptions::default()
+    });
+    assert!(report.violations.iter().any(|violation| violation.starts_with("audit")), "{:?}", report.violations);
 }

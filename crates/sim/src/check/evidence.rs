@@ -1,8 +1,8 @@
 //! The data that the checks read after a run: the clients' history and the state of each region.
 
-use crate::history::Op;
-use crate::setup::{CALLS, TENANTS};
-use crate::world::World;
+use crate::history::ClientOp;
+use crate::setup::{CALLS_TABLE, TENANTS};
+use crate::world::SimWorld;
 use machine::keys;
 use model::codec::decode;
 use model::{TableId, TenantId, UserId};
@@ -14,11 +14,11 @@ use std::sync::Arc;
 use storage::{Keyspace, StateStore};
 
 /// Descriptions of violated invariants.
-pub type Findings = Vec<String>;
+pub type Violations = Vec<String>;
 
 /// The ids of a workload tenant and its tables.
 #[derive(Clone, Copy, Debug)]
-pub struct Ids {
+pub struct TenantTableIds {
     pub tenant: TenantId,
     pub calls: TableId,
 }
@@ -33,9 +33,9 @@ pub struct RegionState {
 }
 
 /// The input of all checks.
-pub struct Evidence {
-    pub history: Vec<Op>,
-    pub ids: Vec<Ids>,
+pub struct RunEvidence {
+    pub history: Vec<ClientOp>,
+    pub ids: Vec<TenantTableIds>,
     /// The user who works with each tenant's data.
     pub users: Vec<UserId>,
     pub regions: Vec<RegionState>,
@@ -46,72 +46,77 @@ pub struct Evidence {
 }
 
 /// Returns every row of a keyspace.
-pub fn rows(space: &dyn StateStore, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>)> {
-    space.scan(keyspace, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap_or_default()
+pub fn all_rows(state_store: &dyn StateStore, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>)> {
+    state_store.scan(keyspace, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap_or_default()
 }
 
 /// Returns the ids of the workload's tenants, or none before all exist.
-pub(super) fn ids(node: &Node) -> Option<Vec<Ids>> {
+pub(super) fn workload_ids(node: &Node) -> Option<Vec<TenantTableIds>> {
     let control = node.control();
-    let of = |name: &str| {
+    let lookup = |name: &str| {
         let tenant = control.tenant(name)?;
-        Some(Ids { tenant: tenant.id, calls: tenant.table(CALLS)?.id })
+        Some(TenantTableIds { tenant: tenant.id, calls: tenant.table(CALLS_TABLE)?.id })
     };
-    TENANTS.iter().map(|plan| of(plan.name)).collect()
+    TENANTS.iter().map(|plan| lookup(plan.name)).collect()
 }
 
-pub(super) type Log = BTreeMap<Vec<u8>, Change>;
+pub(super) type ChangeLog = BTreeMap<Vec<u8>, Change>;
 
 /// Returns every change of a region that is or was in its log, by key.
-pub(super) fn log(world: &World, region: usize, node: &Node) -> Log {
-    let spaces = node.data_groups.values().map(|data| data.machine.read_store());
-    let here = spaces.flat_map(|space: Arc<dyn StateStore>| rows(&*space, keys::CHANGE));
-    let removed = world.removed[region].lock().clone();
-    let all = removed.into_iter().chain(here);
-    all.filter_map(|(key, value)| Some((key, decode::<Change>(&value).ok()?))).collect()
+pub(super) fn region_change_log(world: &SimWorld, region: usize, node: &Node) -> ChangeLog {
+    let state_stores = node.data_groups.values().map(|data| data.machine.read_store());
+    let retained = state_stores.flat_map(|state_store: Arc<dyn StateStore>| all_rows(&*state_store, keys::CHANGE));
+    let removed = world.removed_changes[region].lock().clone();
+    let rows = removed.into_iter().chain(retained);
+    rows.filter_map(|(key, value)| Some((key, decode::<Change>(&value).ok()?))).collect()
 }
 
 /// Returns every change that a node has applied, in order of stamps: those of its region's log, and those of `removed`
 /// that its version vectors cover, which came with a snapshot.
-pub(super) fn changes(node: &Node, own: &Log, removed: &Log) -> Vec<Change> {
+pub(super) fn applied_changes(node: &Node, region_log: &ChangeLog, removed: &ChangeLog) -> Vec<Change> {
     let is_applied = |change: &&Change| {
         let header = &change.header;
         let vector = node.tenant_group(header.tenant).machine.vector(header.partition);
         vector.get(header.origin) >= header.sequence
     };
-    let joined = removed.iter().filter(|(key, _)| !own.contains_key(*key)).map(|(_, change)| change).filter(is_applied);
-    let mut all: Vec<Change> = own.values().chain(joined).cloned().collect();
-    all.sort_by_key(|change| change.header.stamp());
-    all
+    let from_snapshots =
+        removed.iter().filter(|(key, _)| !region_log.contains_key(*key)).map(|(_, change)| change).filter(is_applied);
+    let mut changes: Vec<Change> = region_log.values().chain(from_snapshots).cloned().collect();
+    changes.sort_by_key(|change| change.header.stamp());
+    changes
 }
 
 /// Returns whether any region has removed a change from its log.
-pub(super) fn is_removed(world: &World, key: &[u8]) -> bool {
-    world.removed.iter().any(|removed| removed.lock().contains_key(key))
+pub(super) fn is_removed(world: &SimWorld, key: &[u8]) -> bool {
+    world.removed_changes.iter().any(|removed| removed.lock().contains_key(key))
 }
 
-impl Evidence {
+impl RunEvidence {
     /// Reads the current state; none if a region has no running node.
-    pub fn gather(world: &World, history: Vec<Op>) -> Option<Self> {
+    pub fn gather(world: &SimWorld, history: Vec<ClientOp>) -> Option<Self> {
         let mut regions = Vec::new();
         let nodes = (0..crate::setup::REGIONS.len()).map(|region| world.node_in(region)).collect::<Option<Vec<_>>>()?;
-        let logs: Vec<Log> = nodes.iter().enumerate().map(|(region, node)| log(world, region, node)).collect();
+        let logs: Vec<ChangeLog> =
+            nodes.iter().enumerate().map(|(region, node)| region_change_log(world, region, node)).collect();
         // Merge the logs of all regions. A copy of a change that has its content wins over one that is withheld.
-        let mut all = Log::new();
+        let mut merged = ChangeLog::new();
         for (key, change) in logs.iter().flatten() {
-            if change.body().is_some() || !all.contains_key(key) {
-                all.insert(key.clone(), change.clone());
+            if change.body().is_some() || !merged.contains_key(key) {
+                merged.insert(key.clone(), change.clone());
             }
         }
         for (region, node) in nodes.into_iter().enumerate() {
             // A change that was not removed must be there: only the removed ones are taken from other regions.
-            let gone: Log =
-                all.iter().filter(|(key, _)| is_removed(world, key)).map(|(k, c)| (k.clone(), c.clone())).collect();
-            let changes = changes(&node, &logs[region], &gone);
+            let removed: ChangeLog = merged
+                .iter()
+                .filter(|(key, _)| is_removed(world, key))
+                .map(|(key, change)| (key.clone(), change.clone()))
+                .collect();
+            let changes = applied_changes(&node, &logs[region], &removed);
             regions.push(RegionState { region, node, changes });
         }
         let node = world.any_node()?;
-        let ids = ids(&node)?;
+        let ids = workload_ids(&node)?;
         let control = node.control();
         let users = TENANTS.iter().map(|plan| Some(control.user(plan.login)?.id)).collect::<Option<_>>()?;
         Some(Self {
@@ -125,8 +130,8 @@ impl Evidence {
     }
 
     /// Returns the request id in the change of an operation: a hash of the user and the idempotency key.
-    pub fn request_id(&self, op: &Op) -> String {
+    pub fn request_id(&self, op: &ClientOp) -> String {
         let user = self.users[op.tenant].get().to_be_bytes();
-        blake3::hash(&[user.as_slice(), op.idempotency().as_bytes()].concat()).to_hex().to_string()
+        blake3::hash(&[user.as_slice(), op.idempotency_key().as_bytes()].concat()).to_hex().to_string()
     }
 }

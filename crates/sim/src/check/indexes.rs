@@ -1,7 +1,7 @@
 //! Checks of secondary indexes: in every replica, their entries match the records exactly.
 
-use super::evidence::{Findings, rows};
-use crate::world::World;
+use super::evidence::{Violations, all_rows};
+use crate::world::SimWorld;
 use machine::keys;
 use machine::records::index::{IndexPhase, record_entries};
 use model::Record;
@@ -11,29 +11,29 @@ use replication::evolve::resolve_record;
 use std::collections::BTreeMap;
 
 /// Returns a table whose indexes are not ready on a node that has its records.
-pub fn unready(node: &Node) -> Option<String> {
+pub fn find_unready_table(node: &Node) -> Option<String> {
     let control = node.control();
     let mut tables = control.table_details.iter();
     tables.find_map(|((tenant, table), details)| {
-        let is_here = control.tenants.get(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id));
-        let is_here = is_here && !control.is_deleted(*tenant) && node.serves(*tenant);
+        let is_local = control.tenants.get(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id));
+        let is_local = is_local && !control.is_deleted(*tenant) && node.serves(*tenant);
         let states = node.tenant_group(*tenant).machine.indexes(*tenant, *table).unwrap_or_default();
-        let ready = states.iter().filter(|state| state.phase == IndexPhase::Ready).count();
+        let ready_count = states.iter().filter(|state| state.phase == IndexPhase::Ready).count();
         // Every index of the table must be ready, and the node must have no other.
-        let is_unready = is_here && (ready != details.indexes.len() || ready != states.len());
+        let is_unready = is_local && (ready_count != details.indexes.len() || ready_count != states.len());
         is_unready.then(|| format!("{tenant} {table}: {states:?} for {:?}", details.indexes))
     })
 }
 
 /// Compares the stored entries of all indexes with those of the records.
 // Invariant (clients): Indexes have exactly the entries of the records, in every replica.
-pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
-    for node in world.nodes() {
+pub fn indexes_match_records(world: &SimWorld, violations: &mut Violations) {
+    for node in world.running_nodes() {
         let control = node.control();
         for (group, data) in node.data_groups.iter().filter(|(group, _)| node.holds(**group)) {
-            let space = data.machine.read_store();
-            let records = rows(&*space, keys::DATA);
-            let stored = rows(&*space, keys::AUXILIARY);
+            let state_store = data.machine.read_store();
+            let records = all_rows(&*state_store, keys::DATA);
+            let stored = all_rows(&*state_store, keys::AUXILIARY);
             // The keys of index entries begin with `y`, see `keys::index_entries`.
             let stored: BTreeMap<_, _> = stored.into_iter().filter(|(key, _)| key.starts_with(b"y")).collect();
             let mut expected = BTreeMap::new();
@@ -42,10 +42,10 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
             {
                 // `derived` has the table's indexes and its changed fields; `seen` gives a record as readers see it.
                 let derived = data.machine.table_state(*tenant, *table).unwrap_or_default();
-                let start = keys::record(*tenant, *table, "");
-                for (key, row) in records.iter().filter(|(key, _)| key.starts_with(&start)) {
+                let prefix = keys::record(*tenant, *table, "");
+                for (key, row) in records.iter().filter(|(key, _)| key.starts_with(&prefix)) {
                     let Ok(record) = decode::<Record>(row) else { continue };
-                    let of = |state: &machine::records::index::IndexState| {
+                    let index_entries = |state: &machine::records::index::IndexState| {
                         record_entries(
                             *tenant,
                             *table,
@@ -54,14 +54,16 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
                             &resolve_record(&record, &derived.evolved),
                         )
                     };
-                    expected.extend(derived.indexes.iter().flat_map(of).map(|(row, place)| (row, place.to_vec())));
+                    expected.extend(
+                        derived.indexes.iter().flat_map(index_entries).map(|(row, position)| (row, position.to_vec())),
+                    );
                 }
             }
             if stored != expected {
                 let stored = stored.len();
                 let expected = expected.len();
                 let name = &node.local.name;
-                findings.push(format!("index: {name} {group}: {stored} entries differ from the {expected} expected"));
+                violations.push(format!("index: {name} {group}: {stored} entries differ from the {expected} expected"));
             }
         }
     }

@@ -3,7 +3,7 @@
 //! Invariant: once faults stop, every change ends, and each node has exactly the replicas, members and partitions that
 //! the topology assigns to it.
 
-use crate::world::{World, groups_of};
+use crate::world::{SimWorld, raft_groups};
 use consensus::RaftGroup;
 use machine::partitions::OwnershipStage;
 use model::{PartitionId, Topology};
@@ -16,25 +16,27 @@ fn partitions(topology: &Topology) -> impl Iterator<Item = PartitionId> + use<> 
 
 /// Describes the first part of a change that is unfinished.
 // Invariant (topology): Every change of the topology ends after crashes and cuts.
-pub fn every_change_ends(world: &World) -> Option<String> {
+pub fn every_change_ends(world: &SimWorld) -> Option<String> {
     let topology = world.topology()?;
-    let is_moving = topology.residences.values().any(|one| !one.filling.is_empty());
-    let why = if topology.running.is_some() || !topology.unsettled.is_empty() || is_moving {
+    let is_moving = topology.residences.values().any(|residence| !residence.filling.is_empty());
+    let reason = if topology.running.is_some() || !topology.unsettled.is_empty() || is_moving {
         Some("a change has not ended".to_owned())
-    } else if !world.all().iter().eq(topology.members.keys()) {
-        Some(format!("the machines are {:?}, and the members {:?}", world.all(), topology.members.keys()))
+    } else if !world.node_ids().iter().eq(topology.members.keys()) {
+        Some(format!("the machines are {:?}, and the members {:?}", world.node_ids(), topology.members.keys()))
     } else {
-        world.nodes().find_map(|node| Some(format!("{} {}", node.local.name, misplaced(&node, &topology)?)))
+        world
+            .running_nodes()
+            .find_map(|node| Some(format!("{} {}", node.local.name, find_misplacement(&node, &topology)?)))
     };
-    why.map(|why| format!("progress: {why}"))
+    reason.map(|reason| format!("progress: {reason}"))
 }
 
 /// Returns how a node differs from the topology.
-fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
+fn find_misplacement(node: &Node, topology: &Topology) -> Option<String> {
     if node.control().topology.epoch != topology.epoch {
         return Some("has an outdated topology".into());
     }
-    for group in groups_of(node) {
+    for group in raft_groups(node) {
         let id = group.id();
         let members = group.members();
         let wanted = topology.target_members(node.region.id, id);
@@ -58,63 +60,72 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
             return Some(format!("has {partition} in group {name} as {:?}", data.machine.ownership(partition)));
         }
     }
-    let partition = partitions(topology).find(|one| node.partition_group_id(*one) != topology.partition_group(*one))?;
+    let partition = partitions(topology)
+        .find(|partition| node.partition_group_id(*partition) != topology.partition_group(*partition))?;
     Some(format!("routes {partition} to {}", node.partition_group_id(partition)))
 }
 
 /// Describes the newest topology, and the groups on each node.
-pub fn describe(world: &World) -> Vec<String> {
+pub fn describe(world: &SimWorld) -> Vec<String> {
     let Some(topology) = world.topology() else { return vec!["no node runs".into()] };
-    let running = topology.running.as_ref().map(|one| (one.id, &one.title, &one.change, one.stage));
+    let running = topology.running.as_ref().map(|item| (item.id, &item.title, &item.change, item.stage));
     let mut lines = vec![
         format!("epoch {}; running (id, title, change, stage): {running:?}", topology.epoch),
         format!("wanted voters: control {:?}, data {:?}", topology.layout.control, topology.layout.replicas),
         format!("moved partitions {:?}, unsettled {:?}", topology.layout.moved_partitions, topology.unsettled),
         format!("regions {:.400}; residences {:?}", format!("{:?}", topology.regions), topology.residences),
     ];
-    for tenant in world.newest().iter().flat_map(|node| node.control().tenants.values().cloned().collect::<Vec<_>>()) {
+    for tenant in
+        world.newest_node().iter().flat_map(|node| node.control().tenants.values().cloned().collect::<Vec<_>>())
+    {
         let partition = topology.cluster.partition(tenant.id);
         lines
             .push(format!("tenant {} {} in {partition}, regions {:?}", tenant.name, tenant.id, tenant.allowed_regions));
     }
-    for id in topology.members.keys().copied().chain(world.all()).collect::<BTreeSet<_>>() {
-        let head = format!("{} {id} {:?}", topology.node_name(id), topology.node_state(id));
-        let Some(node) = world.nodes().find(|node| node.local.id == id) else {
-            lines.push(format!("{head}: {}", if world.all().contains(&id) { "down" } else { "destroyed" }));
+    for id in topology.members.keys().copied().chain(world.node_ids()).collect::<BTreeSet<_>>() {
+        let heading = format!("{} {id} {:?}", topology.node_name(id), topology.node_state(id));
+        let Some(node) = world.running_nodes().find(|node| node.local.id == id) else {
+            lines.push(format!("{heading}: {}", if world.node_ids().contains(&id) { "down" } else { "destroyed" }));
             continue;
         };
-        let known = node.topology().epoch;
-        let applied = node.control().topology.epoch;
+        let known_epoch = node.topology().epoch;
+        let applied_epoch = node.control().topology.epoch;
         let serves = world.is_serving(id);
-        let routes: Vec<u16> = partitions(&topology).map(|one| node.partition_group_id(one).get()).collect();
-        lines.push(format!("{head}: serves {serves}, epoch {known} (applied {applied}), routes {routes:?}"));
-        lines.extend(groups_of(&node).iter().map(|group| replica(&node, group, &topology)));
+        let routes: Vec<u16> = partitions(&topology).map(|item| node.partition_group_id(item).get()).collect();
+        lines.push(format!(
+            "{heading}: serves {serves}, epoch {known_epoch} (applied {applied_epoch}), routes {routes:?}"
+        ));
+        lines.extend(raft_groups(&node).iter().map(|group| describe_replica(&node, group, &topology)));
     }
     lines
 }
 
-fn replica(node: &Node, group: &RaftGroup, topology: &Topology) -> String {
+fn describe_replica(node: &Node, group: &RaftGroup, topology: &Topology) -> String {
     let id = group.id();
     let status = group.status();
     let members = group.members();
     if status.last_log_index.is_none() && status.applied.is_none() {
         return format!("  {}: empty, joined {}", id.name(), group.has_joined());
     }
-    let marks = [
+    let flags = [
         (!node.holds(id), " NOT-HELD"),
         (!group.has_joined(), " JOINING"),
         (!status.has_live_leader, " UNLED"),
         (!members.is_settled, " UNSETTLED"),
     ];
-    let marks: String = marks.into_iter().filter(|(is, _)| *is).map(|(_, mark)| mark).collect();
+    let flags: String = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
     let mut line =
-        format!("  {}: {:?}{marks}, term {}, leader {:?}", id.name(), status.role, status.term, status.leader);
+        format!("  {}: {:?}{flags}, term {}, leader {:?}", id.name(), status.role, status.term, status.leader);
     line += &format!(", applied {:?} of {:?}", status.applied, status.last_log_index);
     line += &format!(", voters {:?}, learners {:?}", members.voters, members.learners);
     if let Some(data) = node.data_groups.get(&id) {
-        let open: Vec<PartitionId> = partitions(topology).filter(|one| data.machine.owns(*one)).collect();
-        let moving: Vec<(PartitionId, OwnershipStage)> =
-            data.machine.moving_partitions().into_iter().map(|one| (one, data.machine.ownership(one).stage)).collect();
+        let open: Vec<PartitionId> = partitions(topology).filter(|partition| data.machine.owns(*partition)).collect();
+        let moving: Vec<(PartitionId, OwnershipStage)> = data
+            .machine
+            .moving_partitions()
+            .into_iter()
+            .map(|partition| (partition, data.machine.ownership(partition).stage))
+            .collect();
         line += &format!(", open {open:?}, moving {moving:?}");
         if group.is_leader() {
             line += &format!(", vectors {:?}", data.machine.vectors());

@@ -3,10 +3,10 @@
 //! Invariant: a tenant's values are sent only to regions that have the tenant, copy it or still have to erase it. A
 //! region that the tenant has left retains them only in its audit log.
 
-use super::evidence::{Findings, rows};
-use crate::monitor::{Stay, has_value_of};
+use super::evidence::{Violations, all_rows};
+use crate::monitor::{TenantInRegion, contains_tenant_value};
 use crate::setup::{self, TENANTS};
-use crate::world::World;
+use crate::world::SimWorld;
 use machine::keys::{self, KEYSPACES};
 use model::{RegionId, Topology};
 use replica::Node;
@@ -19,9 +19,9 @@ use tokio::time::Instant;
 pub const IN_FLIGHT_MAX: Duration = Duration::from_secs(4);
 
 #[derive(Default)]
-pub struct Residency {
+pub struct ResidencyChecker {
     /// The regions that were ever permitted to have a tenant.
-    permitted: BTreeSet<Stay>,
+    permitted: BTreeSet<TenantInRegion>,
 }
 
 /// Returns whether a region has a tenant, copies it or still has to erase it, as far as a node knows.
@@ -30,32 +30,32 @@ fn is_permitted(node: &Node, tenant: &str, region: RegionId) -> bool {
     let Some(tenant) = control.tenant(tenant) else { return false };
     let is_moving = |topology: &Topology| {
         let residence = topology.residences.get(&tenant.id);
-        residence.is_some_and(|moving| moving.filling.contains(&region) || moving.leaving.contains(&region))
+        residence.is_some_and(|residence| residence.filling.contains(&region) || residence.leaving.contains(&region))
     };
     tenant.allows_region(region) || is_moving(&control.topology) || is_moving(&node.topology())
 }
 
-impl Residency {
+impl ResidencyChecker {
     /// Updates the values that the monitor looks for, and reports those that it has found in messages.
     // Invariant (tenants): Content reaches only permitted regions, also while they change.
-    pub fn content_reaches_only_permitted_regions(&mut self, world: &World, findings: &mut Findings) {
+    pub fn content_reaches_only_permitted_regions(&mut self, world: &SimWorld, violations: &mut Violations) {
         let Some(monitor) = &world.monitor else { return };
-        let mut forbidden = monitor.forbidden.lock();
-        let are_all_up = world.nodes().count() == world.all().len();
-        for stay in world.regions().into_iter().flat_map(|region| TENANTS.map(|tenant| (region, tenant.name))) {
-            if world.nodes().any(|node| is_permitted(&node, stay.1, setup::region_id(stay.0))) {
-                forbidden.remove(&stay);
-                self.permitted.insert(stay);
+        let mut forbidden = monitor.forbidden_since.lock();
+        let are_all_up = world.running_nodes().count() == world.node_ids().len();
+        for placement in world.regions().into_iter().flat_map(|region| TENANTS.map(|tenant| (region, tenant.name))) {
+            if world.running_nodes().any(|node| is_permitted(&node, placement.1, setup::region_id(placement.0))) {
+                forbidden.remove(&placement);
+                self.permitted.insert(placement);
             } else if are_all_up {
-                let grace = if self.permitted.contains(&stay) { IN_FLIGHT_MAX } else { Duration::ZERO };
-                forbidden.entry(stay).or_insert(Instant::now() + grace);
+                let grace = if self.permitted.contains(&placement) { IN_FLIGHT_MAX } else { Duration::ZERO };
+                forbidden.entry(placement).or_insert(Instant::now() + grace);
             }
         }
-        for (stay, (from, to)) in std::mem::take(&mut *monitor.suspects.lock()) {
-            if forbidden.contains_key(&stay) {
-                let tenant = stay.1;
-                let region = reference::topology::region_name(stay.0);
-                findings
+        for (placement, (from, to)) in std::mem::take(&mut *monitor.suspect_messages.lock()) {
+            if forbidden.contains_key(&placement) {
+                let tenant = placement.1;
+                let region = reference::topology::region_name(placement.0);
+                violations
                     .push(format!("residency: {from} has sent values of {tenant} to {to}, and {region} may have none"));
             }
         }
@@ -63,20 +63,20 @@ impl Residency {
 
     /// Checks that no node of another region stores a tenant's values. One that it has left keeps its audit log.
     // Invariant (erasure): A region that a tenant has left keeps its values only in the audit log.
-    pub fn nothing_stays_behind(&self, world: &World, findings: &mut Findings) {
-        for (node, tenant) in world.nodes().flat_map(|node| TENANTS.map(|tenant| (node.clone(), tenant.name))) {
+    pub fn nothing_stays_behind(&self, world: &SimWorld, violations: &mut Violations) {
+        for (node, tenant) in world.running_nodes().flat_map(|node| TENANTS.map(|tenant| (node.clone(), tenant.name))) {
             if node.control().tenant(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id)) {
                 continue;
             }
-            let has_left = self.permitted.contains(&(setup::position(node.region.id), tenant));
+            let has_left = self.permitted.contains(&(setup::region_position(node.region.id), tenant));
             let keyspaces = (0..).map(Keyspace).zip(KEYSPACES);
             for (keyspace, name) in keyspaces.filter(|(keyspace, _)| !has_left || *keyspace != keys::AUDIT_DETAIL) {
                 for (group, data) in node.data_groups.iter() {
-                    let all = rows(&*data.machine.read_store(), keyspace);
-                    if let Some((key, _)) = all.iter().find(|(_, value)| has_value_of(tenant, value)) {
+                    let stored_rows = all_rows(&*data.machine.read_store(), keyspace);
+                    if let Some((key, _)) = stored_rows.iter().find(|(_, value)| contains_tenant_value(tenant, value)) {
                         let node = &node.local.name;
                         let key = key.escape_ascii();
-                        findings
+                        violations
                             .push(format!("residency: {node} has a value of {tenant} in {group} '{name}' under {key}"));
                     }
                 }

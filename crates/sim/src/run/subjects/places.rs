@@ -1,7 +1,7 @@
 //! Looks for a text in the storage of all nodes, and names the place of the inventory for each row that has it.
 
-use crate::check::evidence::rows;
-use crate::world::World;
+use crate::check::evidence::all_rows;
+use crate::world::SimWorld;
 use machine::control::ControlState;
 use machine::control::platform::SEARCHES;
 use machine::inventory::Place;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use storage::Keyspace;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Row {
+pub(super) struct MarkedRow {
     /// `None` if the inventory says that such rows have no data of tenants.
     pub place: Option<Place>,
     pub node: String,
@@ -21,7 +21,7 @@ pub(super) struct Row {
     value: Vec<u8>,
 }
 
-impl std::fmt::Display for Row {
+impl std::fmt::Display for MarkedRow {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let place = self.place.map_or("a row outside the inventory", Place::name);
         write!(f, "{place} of {}, {}: {}", self.node, self.key.escape_ascii(), self.value.escape_ascii())
@@ -29,28 +29,31 @@ impl std::fmt::Display for Row {
 }
 
 /// Returns the rows of all groups of all nodes that contain a text.
-pub(super) fn rows_with(world: &World, text: &str) -> BTreeSet<Row> {
-    let has = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text);
-    let mut found = BTreeSet::new();
-    for node in world.nodes() {
-        let of_data = node.data_groups.values().map(|data| (false, data.machine.read_store()));
-        for (is_control, space) in of_data.chain([(true, node.control.machine.read_store())]) {
+pub(super) fn rows_containing(world: &SimWorld, text: &str) -> BTreeSet<MarkedRow> {
+    let has_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text);
+    let mut marked = BTreeSet::new();
+    for node in world.running_nodes() {
+        let data_stores = node.data_groups.values().map(|data| (false, data.machine.read_store()));
+        for (is_control, state_store) in data_stores.chain([(true, node.control.machine.read_store())]) {
             for keyspace in (0..).map(Keyspace).take(KEYSPACES.len()) {
-                for (key, value) in rows(&*space, keyspace).into_iter().filter(|(key, value)| has(key) || has(value)) {
+                for (key, value) in all_rows(&*state_store, keyspace)
+                    .into_iter()
+                    .filter(|(key, value)| has_text(key) || has_text(value))
+                {
                     let (place, value) = match kinds::lookup(is_control, keyspace, &key).and_then(|kind| kind.3) {
                         Some(Place::Records) => (Some(place_of_record(&node.control(), &key)), Vec::new()),
                         other => (other, value),
                     };
-                    found.insert(Row { place, node: node.local.name.clone(), key, value });
+                    marked.insert(MarkedRow { place, node: node.local.name.clone(), key, value });
                 }
             }
         }
     }
-    found
+    marked
 }
 
-pub(super) fn places_with(world: &World, text: &str) -> BTreeSet<Place> {
-    rows_with(world, text).into_iter().filter_map(|row| row.place).collect()
+pub(super) fn places_containing(world: &SimWorld, text: &str) -> BTreeSet<Place> {
+    rows_containing(world, text).into_iter().filter_map(|row| row.place).collect()
 }
 
 /// Buckets, copies and the platform's own data are tables too.

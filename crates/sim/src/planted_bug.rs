@@ -6,9 +6,9 @@
 use model::Defect;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Plant {
+pub enum PlantedBug {
     /// A defect inside the node.
-    Inside(Defect),
+    InNode(Defect),
     /// Disks acknowledge syncs that they did not do.
     LyingFsync,
     /// The Raft log is acknowledged before it is durable.
@@ -28,7 +28,7 @@ pub enum Plant {
     /// The next leaseholder of a detection shard does not find the state of the shard's correlations.
     StateForgotten,
     /// A shard's read position and state are not stored atomically: sometimes only the position is stored.
-    CursorApart,
+    CursorNotAtomic,
     /// A crashed node forgets the reads that it has served and not yet written to the audit log.
     ReadsForgotten,
     /// Old and new values of erased data stay in the audit log.
@@ -37,11 +37,11 @@ pub enum Plant {
     RestrictionForgotten,
 }
 
-impl Plant {
+impl PlantedBug {
     /// Returns the name on the command line.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Inside(defect) => defect.name(),
+            Self::InNode(defect) => defect.name(),
             Self::ValuesLeft => "values-left",
             Self::RestrictionForgotten => "restriction-forgotten",
             Self::TenantMixed => "tenant-mixed",
@@ -54,12 +54,12 @@ impl Plant {
             Self::ReadsForgotten => "reads-forgotten",
             Self::AlertTwice => "alert-twice",
             Self::StateForgotten => "state-forgotten",
-            Self::CursorApart => "cursor-apart",
+            Self::CursorNotAtomic => "cursor-apart",
         }
     }
 
     /// Returns the defect to switch on inside the node; none if the bug sits in the node's environment.
     pub const fn defect(self) -> Option<Defect> {
-        if let Self::Inside(defect) = self { Some(defect) } else { None }
+        if let Self::InNode(defect) = self { Some(defect) } else { None }
     }
 }

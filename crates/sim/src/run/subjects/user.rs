@@ -1,9 +1,9 @@
 //! The users who work with the tenant, and their API requests.
 
-use crate::http::Endpoints;
+use crate::http::ClusterApi;
 use crate::random::{Random, SeededEntropy};
 use crate::setup::{self, PASSWORD};
-use crate::world::{NodeHandles, World};
+use crate::world::{NodeHandles, SimWorld};
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
 use machine::control::ControlCommand;
@@ -14,42 +14,42 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) const TENANT: &str = "/v1/tenants/acme";
+pub(super) const TENANT_PATH: &str = "/v1/tenants/acme";
 /// The number of attempts, a second apart, of a request that must succeed.
-const ATTEMPTS: usize = 90;
+const ATTEMPTS_MAX: usize = 90;
 
 /// A user with a session.
-pub(super) struct Desk {
-    pub api: Endpoints,
+pub(super) struct ApiUser {
+    pub api: ClusterApi,
     pub handles: NodeHandles,
     pub token: String,
     /// The ids of the copied parts, each after its person's name. They have no marker.
-    pub copies: parking_lot::Mutex<Vec<(&'static str, String)>>,
+    pub copied_parts: parking_lot::Mutex<Vec<(&'static str, String)>>,
     /// The ids of the copies that were made from the first bucket.
-    pub payments: parking_lot::Mutex<Vec<String>>,
+    pub payment_copies: parking_lot::Mutex<Vec<String>>,
     login: &'static str,
     totp: TotpSecret,
 }
 
-impl Desk {
-    pub async fn create(world: &World, login: &'static str, tenant: &str, roles: &[Role]) -> Result<Self, String> {
+impl ApiUser {
+    pub async fn create(world: &SimWorld, login: &'static str, tenant: &str, roles: &[Role]) -> Result<Self, String> {
         let node = world.any_node().ok_or("setup: no node")?;
         let tenant = node.control().tenant(tenant).ok_or("setup: no tenant")?.id;
         let entropy = SeededEntropy::new(Random::new(tenant.get(), 0));
         let totp = TotpSecret::generate(&entropy);
-        let account = Account { totp: Some(totp.clone()), ..setup::account(login, tenant, roles, &entropy) };
+        let account = Account { totp: Some(totp.clone()), ..setup::new_account(login, tenant, roles, &entropy) };
         let command = ControlCommand::CreateUser { account, draft: AuditDraft::new(audit::Action::UserCreate) };
         node.propose_control(&command).await.map_err(|error| format!("setup: {error}"))?;
-        let mut desk = Self {
-            api: Endpoints::of(world),
+        let mut user = Self {
+            api: ClusterApi::new(world),
             handles: Arc::clone(&world.handles),
             token: String::new(),
-            copies: Default::default(),
-            payments: Default::default(),
+            copied_parts: Default::default(),
+            payment_copies: Default::default(),
             totp,
             login,
         };
-        desk.log_in().await.map(|()| desk)
+        user.log_in().await.map(|()| user)
     }
 
     pub async fn log_in(&mut self) -> Result<(), String> {
@@ -57,7 +57,7 @@ impl Desk {
         let ahead_ms = if std::mem::take(&mut self.token).is_empty() { 0 } else { 30_000 };
         let body =
             json!({"login": self.login, "password": PASSWORD, "totp": self.totp.code(self.api.unix_ms() + ahead_ms)});
-        let session = self.must(0, "POST", "/v1/sessions", body).await?;
+        let session = self.send_until_ok(0, "POST", "/v1/sessions", body).await?;
         self.token = session["token"].as_str().unwrap_or_default().to_owned();
         Ok(())
     }
@@ -71,7 +71,7 @@ impl Desk {
             "PATCH" | "DELETE" if path.starts_with("tables/") => headers.push(("if-match", "*".into())),
             _ => {}
         }
-        let path = if path.starts_with('/') { path.to_owned() } else { format!("{TENANT}/{path}") };
+        let path = if path.starts_with('/') { path.to_owned() } else { format!("{TENANT_PATH}/{path}") };
         let request = Request { method, path, headers, body: Some(body).filter(|body| !body.is_null()) };
         match self.api.send(Node { region, index: 0 }, &request).await {
             SendResult::Response(response) => Some(response),
@@ -84,8 +84,8 @@ impl Desk {
     }
 
     /// Returns the first response to a `GET`, whatever its status. The node may still be starting after a fault.
-    pub async fn read(&self, region: usize, path: &str) -> Result<Response, String> {
-        for _ in 0..ATTEMPTS {
+    pub async fn get(&self, region: usize, path: &str) -> Result<Response, String> {
+        for _ in 0..ATTEMPTS_MAX {
             if let Some(response) = self.send(region, "GET", path, Value::Null).await {
                 return Ok(response);
             }
@@ -93,44 +93,51 @@ impl Desk {
         Err(format!("service: no response to {path}"))
     }
 
-    pub async fn must(&self, region: usize, method: &'static str, path: &str, body: Value) -> Result<Value, String> {
-        self.until(region, (method, path, body), |_| true).await
+    pub async fn send_until_ok(
+        &self,
+        region: usize,
+        method: &'static str,
+        path: &str,
+        body: Value,
+    ) -> Result<Value, String> {
+        self.send_until(region, (method, path, body), |_| true).await
     }
 
     /// Retries a request until it succeeds with the expected body.
-    pub async fn until(
+    pub async fn send_until(
         &self,
         region: usize,
         (method, path, body): (&'static str, &str, Value),
-        is_good: impl Fn(&Value) -> bool,
+        is_expected: impl Fn(&Value) -> bool,
     ) -> Result<Value, String> {
-        let mut last = Value::Null;
-        for _ in 0..ATTEMPTS {
+        let mut last_body = Value::Null;
+        for _ in 0..ATTEMPTS_MAX {
             match self.send(region, method, path, body.clone()).await {
-                Some(response) if response.status < 300 && is_good(&response.body) => return Ok(response.body),
-                response => last = response.map_or(last, |response| response.body),
+                Some(response) if response.status < 300 && is_expected(&response.body) => return Ok(response.body),
+                response => last_body = response.map_or(last_body, |response| response.body),
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        Err(format!("subject: {method} {path} {body} still gets {last}"))
+        Err(format!("subject: {method} {path} {body} still gets {last_body}"))
     }
 
     /// Backs both regions up, with the files of their recordings. Returns whether a backup is dated in the future.
     pub async fn back_up(&self) -> Result<bool, String> {
         let mut is_misdated = false;
         for region in 0..2 {
-            let requested_ms = self.must(region, "POST", "/v1/backups", Value::Null).await?["requested_ms"].as_u64();
-            let is_made = |now: &Value| {
-                now["last"]["moment_ms"].as_u64() >= requested_ms
-                    && now["recordings"]["through"].as_u64() >= now["last"]["number"].as_u64()
+            let requested_ms =
+                self.send_until_ok(region, "POST", "/v1/backups", Value::Null).await?["requested_ms"].as_u64();
+            let is_complete = |status: &Value| {
+                status["last"]["moment_ms"].as_u64() >= requested_ms
+                    && status["recordings"]["through"].as_u64() >= status["last"]["number"].as_u64()
             };
-            let made = self.until(region, ("GET", "/v1/backups", Value::Null), is_made).await?;
-            is_misdated |= made["last"]["moment_ms"].as_u64() > Some(self.api.unix_ms() + MINUTE_MS);
+            let status = self.send_until(region, ("GET", "/v1/backups", Value::Null), is_complete).await?;
+            is_misdated |= status["last"]["moment_ms"].as_u64() > Some(self.api.unix_ms() + MINUTE_MS);
         }
         Ok(is_misdated)
     }
 }
 
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn json_items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }

@@ -1,6 +1,6 @@
 //! The object store of a simulated region, with its faults.
 
-use crate::backups::Vault;
+use crate::backups::MemoryBackupStore;
 use crate::clock::EPOCH_MS;
 use crate::trace::Trace;
 use async_trait::async_trait;
@@ -17,77 +17,77 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const LATENCY: Duration = Duration::from_millis(15);
-const PAGE_OBJECTS: usize = 16;
+const OBJECTS_PER_PAGE: usize = 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Health {
+pub enum StoreHealth {
     #[default]
-    Well,
+    Healthy,
     /// Requests fail.
-    Away,
+    Unreachable,
     /// Requests take this long.
     Slow(Duration),
     /// Uploads and removals take effect, and their responses are lost.
-    Mute,
+    LosesResponses,
     /// Uploads succeed, but store corrupted bytes.
-    Garbling,
+    CorruptsUploads,
 }
 
-pub struct Objects {
+pub struct SimulatedObjectStore {
     /// The objects under the names of their blobs, as a restore uses them.
-    pub(crate) vault: Vault,
-    pub health: Mutex<Health>,
+    pub(crate) files: MemoryBackupStore,
+    pub health: Mutex<StoreHealth>,
     /// The times of the uploads of running nodes.
     written_ms: Mutex<BTreeMap<BlobName, u64>>,
     trace: Arc<Trace>,
 }
 
-impl Objects {
+impl SimulatedObjectStore {
     pub fn new(trace: Arc<Trace>) -> Self {
-        Self { vault: Vault::default(), health: Mutex::default(), written_ms: Mutex::default(), trace }
+        Self { files: MemoryBackupStore::default(), health: Mutex::default(), written_ms: Mutex::default(), trace }
     }
 
     pub fn names(&self) -> Vec<BlobName> {
-        self.vault.0.lock().keys().filter_map(|name| BlobName::parse(name)).collect()
+        self.files.0.lock().keys().filter_map(|name| BlobName::parse(name)).collect()
     }
 
     pub fn bytes(&self, name: BlobName) -> Option<Vec<u8>> {
-        self.vault.0.lock().get(&name.to_string()).cloned()
+        self.files.0.lock().get(&name.to_string()).cloned()
     }
 
     /// Replaces or removes an object.
     pub fn set(&self, name: BlobName, bytes: Option<Vec<u8>>) {
-        let mut all = self.vault.0.lock();
-        all.remove(&name.to_string());
-        all.extend(bytes.map(|bytes| (name.to_string(), bytes)));
+        let mut files = self.files.0.lock();
+        files.remove(&name.to_string());
+        files.extend(bytes.map(|bytes| (name.to_string(), bytes)));
     }
 
     /// Waits until a request arrives.
-    async fn arrive(&self) -> io::Result<Health> {
+    async fn await_arrival(&self) -> io::Result<StoreHealth> {
         let health = *self.health.lock();
-        tokio::time::sleep(if let Health::Slow(time) = health { time } else { LATENCY }).await;
-        if health == Health::Away { Err(io::ErrorKind::ConnectionRefused.into()) } else { Ok(health) }
+        tokio::time::sleep(if let StoreHealth::Slow(latency) = health { latency } else { LATENCY }).await;
+        if health == StoreHealth::Unreachable { Err(io::ErrorKind::ConnectionRefused.into()) } else { Ok(health) }
     }
 
-    async fn respond(health: Health) -> io::Result<()> {
+    async fn respond(health: StoreHealth) -> io::Result<()> {
         tokio::time::sleep(LATENCY).await;
-        if health == Health::Mute { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
+        if health == StoreHealth::LosesResponses { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
     }
 }
 
 #[async_trait]
-impl ObjectTier for Objects {
+impl ObjectTier for SimulatedObjectStore {
     async fn put(&self, name: BlobName, _size: u64, frames: Frames) -> io::Result<()> {
         let mut bytes = frames.try_collect::<Vec<_>>().await?.concat();
-        let health = self.arrive().await?;
-        bytes[0] ^= u8::from(health == Health::Garbling);
+        let health = self.await_arrival().await?;
+        bytes[0] ^= u8::from(health == StoreHealth::CorruptsUploads);
         self.set(name, Some(bytes));
         self.written_ms.lock().insert(name, EPOCH_MS + self.trace.now_us() / 1_000);
         Self::respond(health).await
     }
 
     async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<TierObject>> {
-        self.arrive().await?;
+        self.await_arrival().await?;
         let Some(bytes) = self.bytes(name) else { return Ok(None) };
         let size = bytes.len() as u64;
         let range = range.unwrap_or(0..size);
@@ -96,19 +96,19 @@ impl ObjectTier for Objects {
     }
 
     async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>> {
-        self.arrive().await?;
-        let all = self.vault.0.lock();
+        self.await_arrival().await?;
+        let files = self.files.0.lock();
         let written_ms = self.written_ms.lock();
-        let entries = all.iter().filter(|(name, _)| name.as_str() > after).filter_map(|(name, bytes)| {
+        let entries = files.iter().filter(|(name, _)| name.as_str() > after).filter_map(|(name, bytes)| {
             let name = BlobName::parse(name)?;
             let written_ms = written_ms.get(&name).copied().unwrap_or(EPOCH_MS);
             Some(BlobInfo { name, size: bytes.len() as u64, written_ms, is_stub: false })
         });
-        Ok(entries.take(PAGE_OBJECTS).collect())
+        Ok(entries.take(OBJECTS_PER_PAGE).collect())
     }
 
     async fn remove(&self, names: &[BlobName]) -> io::Result<()> {
-        let health = self.arrive().await?;
+        let health = self.await_arrival().await?;
         names.iter().for_each(|name| self.set(*name, None));
         Self::respond(health).await
     }
