@@ -6,14 +6,14 @@
 
 mod teller;
 
-use crate::access::Pass;
+use crate::auth::Session;
 use crate::check::Finding;
-use crate::check::bank::{Balances, Books, Page, Transfer, check_books, check_constraints, check_pages};
-use crate::client::{Client, Endpoint, call};
+use crate::check::bank::{BalancePage, Balances, Books, Transfer, check_books, check_constraints, check_pages};
+use crate::client::{ApiClient, Endpoint, api_request};
 use crate::history::OperationOutcome;
 use crate::probe;
-use crate::process::POLL;
-use crate::tenancy::Site;
+use crate::process::POLL_INTERVAL;
+use crate::setup::ClusterApi;
 use anyhow::{Context as _, Result, bail};
 use holdfast_client::Method;
 use serde::Serialize;
@@ -30,17 +30,17 @@ const ACCOUNTS: &str = "accounts";
 const RECEIPTS: &str = "receipts";
 /// The number of accounts, and the balance with which each is opened.
 const ACCOUNT_COUNT: u64 = 16;
-const OPENING: i64 = 1_000;
+const OPENING_BALANCE: i64 = 1_000;
 /// The sum of all balances.
-const TOTAL: i64 = OPENING * ACCOUNT_COUNT as i64;
+const TOTAL_BALANCE: i64 = OPENING_BALANCE * ACCOUNT_COUNT as i64;
 /// The time until the accounts must have reached every node.
-const OPENED_WITHIN: Duration = Duration::from_secs(20);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The constraints that the store enforces on the bank's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rules {
+pub enum BankMode {
     /// No constraints, so every region commits transfers independently.
-    Merged,
+    Unconstrained,
     /// Balances cannot fall below zero, and serial numbers of receipts are unique. Some transfers violate these
     /// constraints on purpose.
     Constrained,
@@ -48,30 +48,30 @@ pub enum Rules {
 
 /// The accounts, their clients, and the results that the clients recorded.
 pub struct Bank {
-    shared: Arc<Shared>,
+    state: Arc<BankState>,
     tellers: JoinSet<Vec<(Transfer, bool)>>,
-    readers: JoinSet<Vec<(Instant, Page)>>,
+    readers: JoinSet<Vec<(Instant, BalancePage)>>,
     transfers: Vec<Transfer>,
     /// The number of transfers that no node accepted or refused.
     unanswered: usize,
-    pages: Vec<Page>,
+    pages: Vec<BalancePage>,
 }
 
 /// The state that all clients share.
-struct Shared {
-    client: Client,
+struct BankState {
+    client: ApiClient,
     endpoints: Vec<Endpoint>,
     regions: Vec<String>,
     tenant: String,
     token: String,
-    rules: Rules,
-    number: AtomicU64,
+    mode: BankMode,
+    next_transfer: AtomicU64,
     is_stopping: AtomicBool,
 }
 
 /// The statistics of a bank workload, and the results of its checks.
 #[derive(Clone, Debug, Serialize)]
-pub struct Statement {
+pub struct BankReport {
     /// The sum with which the accounts were opened.
     pub total: i64,
     /// The number of acknowledged transfers.
@@ -92,7 +92,7 @@ pub struct Statement {
     pub findings: Vec<Finding>,
 }
 
-impl fmt::Display for Statement {
+impl fmt::Display for BankReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { total, acknowledged, failed, unknown, pages, pages_wrong, sums, .. } = self;
         let sums: Vec<String> = sums.iter().map(|(region, sum)| format!("{region} {sum}")).collect();
@@ -103,27 +103,33 @@ impl fmt::Display for Statement {
 
 impl Bank {
     /// Creates the tables and the accounts, and waits until every node has them.
-    pub async fn open(site: &Site, tenant: &str, manager: &Pass, agent: &Pass, rules: Rules) -> Result<Self> {
-        for table in tables(rules) {
-            let create = call(Method::POST, format!("/v1/tenants/{tenant}/tables"), &manager.token).json(&table);
-            site.client.must(site.front(), &create).await?;
+    pub async fn open(
+        api: &ClusterApi,
+        tenant: &str,
+        manager: &Session,
+        agent: &Session,
+        mode: BankMode,
+    ) -> Result<Self> {
+        for table in table_definitions(mode) {
+            let create = api_request(Method::POST, format!("/v1/tenants/{tenant}/tables"), &manager.token).json(&table);
+            api.client.send_ok(api.admin_endpoint(), &create).await?;
         }
         for table in [ACCOUNTS, RECEIPTS] {
-            site.everywhere(agent, tenant, table).await?;
+            api.wait_for_table(agent, tenant, table).await?;
         }
-        let shared = Shared {
-            client: site.client.clone(),
-            endpoints: site.endpoints.clone(),
-            regions: site.regions.clone(),
+        let state = BankState {
+            client: api.client.clone(),
+            endpoints: api.endpoints.clone(),
+            regions: api.regions.clone(),
             tenant: tenant.to_owned(),
             token: agent.token.clone(),
-            rules,
-            number: AtomicU64::new(1),
+            mode,
+            next_transfer: AtomicU64::new(1),
             is_stopping: AtomicBool::new(false),
         };
-        shared.fill(site.front()).await?;
+        state.create_accounts(api.admin_endpoint()).await?;
         Ok(Self {
-            shared: Arc::new(shared),
+            state: Arc::new(state),
             tellers: JoinSet::new(),
             readers: JoinSet::new(),
             transfers: Vec::new(),
@@ -134,112 +140,116 @@ impl Bank {
 
     /// Starts one transferring client in each region.
     pub fn start_transfers(&mut self) {
-        for region in 0..self.shared.regions.len() {
-            self.tellers.spawn(Arc::clone(&self.shared).transfer_in(region));
+        for region in 0..self.state.regions.len() {
+            self.tellers.spawn(Arc::clone(&self.state).run_transfers(region));
         }
     }
 
     /// Starts one client in each region that reads all accounts as a page.
-    pub fn start_pages(&mut self) {
-        for region in 0..self.shared.regions.len() {
-            self.readers.spawn(Arc::clone(&self.shared).read_in(region));
+    pub fn start_readers(&mut self) {
+        for region in 0..self.state.regions.len() {
+            self.readers.spawn(Arc::clone(&self.state).run_reader(region));
         }
     }
 
     /// Stops all clients, which can be started again. Returns the times at which they got their pages.
     pub async fn stop(&mut self) -> Vec<Instant> {
-        self.shared.is_stopping.store(true, Ordering::Relaxed);
+        self.state.is_stopping.store(true, Ordering::Relaxed);
         for (transfer, is_answered) in std::mem::take(&mut self.tellers).join_all().await.into_iter().flatten() {
             self.transfers.push(transfer);
             self.unanswered += usize::from(!is_answered);
         }
-        let read = std::mem::take(&mut self.readers).join_all().await;
-        let (times, pages): (Vec<_>, Vec<_>) = read.into_iter().flatten().unzip();
+        let timed_pages = std::mem::take(&mut self.readers).join_all().await;
+        let (times, pages): (Vec<_>, Vec<_>) = timed_pages.into_iter().flatten().unzip();
         self.pages.extend(pages);
-        self.shared.is_stopping.store(false, Ordering::Relaxed);
+        self.state.is_stopping.store(false, Ordering::Relaxed);
         times
     }
 
     /// Reads the final balances and receipts of every region, and runs all checkers. The clients must be stopped, and
     /// the replicas must have converged.
-    pub async fn judge(&self, site: &Site) -> Result<Statement> {
-        let mut found = BTreeMap::new();
-        for (index, region) in site.regions.iter().enumerate() {
-            found.insert(region.clone(), self.shared.books(site.endpoint(index)).await?);
+    pub async fn verify(&self, api: &ClusterApi) -> Result<BankReport> {
+        let mut books_by_region = BTreeMap::new();
+        for (index, region) in api.regions.iter().enumerate() {
+            books_by_region.insert(region.clone(), self.state.read_books(api.region_endpoint(index)).await?);
         }
-        let pages = check_pages(&opening(), &self.pages);
-        let mut findings = vec![pages.clone(), check_books(&opening(), &self.transfers, &found)];
-        if self.shared.rules == Rules::Constrained {
-            findings.push(check_constraints(&self.transfers, &self.pages, &found));
+        let page_finding = check_pages(&opening_balances(), &self.pages);
+        let mut findings =
+            vec![page_finding.clone(), check_books(&opening_balances(), &self.transfers, &books_by_region)];
+        if self.state.mode == BankMode::Constrained {
+            findings.push(check_constraints(&self.transfers, &self.pages, &books_by_region));
         }
         let count = |outcome| self.transfers.iter().filter(|transfer| transfer.outcome == outcome).count();
         if count(OperationOutcome::Ok) == 0 || self.pages.is_empty() {
             bail!("too little data to check: {} transfers, {} pages", count(OperationOutcome::Ok), self.pages.len());
         }
-        Ok(Statement {
-            total: TOTAL,
+        Ok(BankReport {
+            total: TOTAL_BALANCE,
             acknowledged: count(OperationOutcome::Ok),
             failed: count(OperationOutcome::Failed),
             unknown: count(OperationOutcome::Unknown),
             unanswered: self.unanswered,
-            pages: pages.examined,
-            pages_wrong: pages.violated,
-            sums: found.into_iter().map(|(region, books)| (region, books.balances.values().sum())).collect(),
+            pages: page_finding.examined,
+            pages_wrong: page_finding.violated,
+            sums: books_by_region.into_iter().map(|(region, books)| (region, books.balances.values().sum())).collect(),
             findings,
         })
     }
 }
 
-impl Shared {
-    fn table(&self, name: &str) -> String {
+impl BankState {
+    fn table_path(&self, name: &str) -> String {
         format!("/v1/tenants/{}/tables/{name}", self.tenant)
     }
 
-    fn transactions(&self) -> String {
+    fn transactions_path(&self) -> String {
         format!("/v1/tenants/{}/transactions", self.tenant)
     }
 
     /// Opens the accounts, and waits until every node has them.
-    async fn fill(&self, front: &Endpoint) -> Result<()> {
-        let put = |key| json!({"op": "put", "table": ACCOUNTS, "key": key, "fields": {"balance": OPENING}});
-        let body = json!({"operations": opening().into_keys().map(put).collect::<Value>()});
-        self.client.must(front, &call(Method::POST, self.transactions(), &self.token).json(&body)).await?;
-        let deadline = Instant::now() + OPENED_WITHIN;
+    async fn create_accounts(&self, admin_endpoint: &Endpoint) -> Result<()> {
+        let put = |key| json!({"op": "put", "table": ACCOUNTS, "key": key, "fields": {"balance": OPENING_BALANCE}});
+        let body = json!({"operations": opening_balances().into_keys().map(put).collect::<Value>()});
+        self.client
+            .send_ok(admin_endpoint, &api_request(Method::POST, self.transactions_path(), &self.token).json(&body))
+            .await?;
+        let deadline = Instant::now() + REPLICATION_TIMEOUT;
         for endpoint in &self.endpoints {
-            while self.page(endpoint, "local").await.is_none_or(|page| page.balances != opening()) {
+            while self.read_page(endpoint, "local").await.is_none_or(|page| page.balances != opening_balances()) {
                 if Instant::now() >= deadline {
-                    bail!("{} does not have the accounts after {OPENED_WITHIN:?}", endpoint.node);
+                    bail!("{} does not have the accounts after {REPLICATION_TIMEOUT:?}", endpoint.node);
                 }
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
     }
 
-    async fn books(&self, endpoint: &Endpoint) -> Result<Books> {
-        let records =
-            async |table: &str| probe::records(&self.client, endpoint, &self.token, &self.table(table), "").await;
+    async fn read_books(&self, endpoint: &Endpoint) -> Result<Books> {
+        let read_records = async |table: &str| {
+            probe::list_records(&self.client, endpoint, &self.token, &self.table_path(table), "").await
+        };
         let balance = |(key, fields): (String, Value)| Some((key, fields["balance"].as_i64()?));
-        let balances: Option<Balances> = records(ACCOUNTS).await?.into_iter().map(balance).collect();
-        let receipts = records(RECEIPTS).await?.into_keys().collect();
+        let balances: Option<Balances> = read_records(ACCOUNTS).await?.into_iter().map(balance).collect();
+        let receipts = read_records(RECEIPTS).await?.into_keys().collect();
         Ok(Books { balances: balances.context("an account has no balance")?, receipts })
     }
 }
 
-fn tables(rules: Rules) -> [Value; 2] {
+fn table_definitions(mode: BankMode) -> [Value; 2] {
     let mut balance = json!({"name": "balance", "kind": "int", "merge": "counter"});
     let mut receipts = json!({"name": RECEIPTS, "fields": [{"name": "serial", "kind": "int"}]});
-    if rules == Rules::Constrained {
+    if mode == BankMode::Constrained {
         balance["minimum"] = json!(0);
         receipts["unique_indexes"] = json!([["serial"]]);
     }
     [json!({"name": ACCOUNTS, "fields": [balance]}), receipts]
 }
 
-fn account(number: u64) -> String {
+fn account_key(number: u64) -> String {
     format!("a-{:02}", number % ACCOUNT_COUNT)
 }
 
-fn opening() -> Balances {
-    (0..ACCOUNT_COUNT).map(|number| (account(number), OPENING)).collect()
+fn opening_balances() -> Balances {
+    (0..ACCOUNT_COUNT).map(|number| (account_key(number), OPENING_BALANCE)).collect()
 }

@@ -13,7 +13,7 @@ pub mod session;
 use serde::Serialize;
 
 /// The number of violations that a checker keeps. Further ones are only counted.
-const VIOLATIONS_KEPT: usize = 20;
+const VIOLATIONS_MAX: usize = 20;
 
 /// The result of a checker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -33,10 +33,10 @@ impl Finding {
         Self { property, examined: 0, violated: 0, violations: Vec::new() }
     }
     /// Adds a violation.
-    pub fn violate(&mut self, what: impl FnOnce() -> String) {
+    pub fn add_violation(&mut self, describe: impl FnOnce() -> String) {
         self.violated += 1;
-        if self.violations.len() < VIOLATIONS_KEPT {
-            self.violations.push(what());
+        if self.violations.len() < VIOLATIONS_MAX {
+            self.violations.push(describe());
         }
     }
     /// Whether the property holds.

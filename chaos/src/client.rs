@@ -1,6 +1,6 @@
 //! An HTTPS client of the API. It returns the response, or else whether the request may have been applied.
 
-use crate::cluster::Lab;
+use crate::cluster::LocalCluster;
 use anyhow::{Context as _, Result};
 use holdfast_client::{Cluster, Failure, Method, Request};
 use serde_json::Value;
@@ -8,12 +8,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// The time limit of a request under load. Longer ones count as lost.
-pub const CALL_WITHIN: Duration = Duration::from_millis(1_500);
+pub const LOAD_REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The time limit of a read that may have to wait for another region's writes.
-pub const WAITING_CALL_WITHIN: Duration = Duration::from_secs(3);
+pub const SESSION_READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time limit of requests outside the load, which may do more work.
-pub const ERRAND_WITHIN: Duration = Duration::from_secs(20);
-const CONNECT_WITHIN: Duration = Duration::from_millis(500);
+pub const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The API endpoint of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,38 +23,38 @@ pub struct Endpoint {
     /// The node's name.
     pub node: String,
     /// The base URL, `https://…`.
-    pub base: String,
+    pub base_url: String,
 }
 
 /// Returns every node's endpoint, in the order of the description.
-pub fn endpoints(lab: &Lab) -> Vec<Endpoint> {
-    let regions = lab.description().regions.iter().enumerate();
-    let of = |(index, region): (usize, &model::cluster::Region)| {
+pub fn node_endpoints(cluster: &LocalCluster) -> Vec<Endpoint> {
+    let regions = cluster.description().regions.iter().enumerate();
+    let region_endpoints = |(index, region): (usize, &model::cluster::Region)| {
         let endpoint = |node: &model::cluster::Node| Endpoint {
             region: index,
             node: node.name.clone(),
-            base: format!("https://{}", node.api),
+            base_url: format!("https://{}", node.api),
         };
         region.nodes.iter().map(endpoint).collect::<Vec<_>>()
     };
-    regions.flat_map(of).collect()
+    regions.flat_map(region_endpoints).collect()
 }
 
 /// Creates a request with the session of this token. An empty token means none.
-pub fn call(method: Method, path: impl Into<String>, token: &str) -> Request {
-    let request = Request::new(method, path).within(ERRAND_WITHIN);
+pub fn api_request(method: Method, path: impl Into<String>, token: &str) -> Request {
+    let request = Request::new(method, path).within(DEFAULT_REQUEST_TIMEOUT);
     if token.is_empty() { request } else { request.bearer(token) }
 }
 
 /// A response of the API.
 #[derive(Clone, Debug, Default)]
-pub struct Answer {
+pub struct ApiResponse {
     /// The status code.
     pub status: u16,
     /// The server's id of the request.
-    pub request: String,
+    pub request_id: String,
     /// The session's consistency token (`Holdfast-Session`).
-    pub seen: Option<String>,
+    pub consistency_token: Option<String>,
     /// Whether this is the stored response to an earlier request with the same idempotency key.
     pub is_replayed: bool,
     /// The body if it is JSON, else null.
@@ -63,62 +63,62 @@ pub struct Answer {
     pub bytes: Vec<u8>,
 }
 
-impl Answer {
+impl ApiResponse {
     /// Whether the request succeeded.
     pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
     /// Formats the problem's kind and detail.
-    pub fn problem(&self) -> String {
+    pub fn describe_problem(&self) -> String {
         let kind = self.body["type"].as_str().unwrap_or_default().rsplit([':', '/']).next().unwrap_or_default();
         format!("{} {kind}: {}", self.status, self.body["detail"].as_str().unwrap_or_default())
     }
 }
 
-impl From<holdfast_client::Answer> for Answer {
-    fn from(answer: holdfast_client::Answer) -> Self {
-        let header = |name| answer.header(name).map(str::to_owned);
-        let is_json = answer.header("content-type").is_some_and(|kind| kind.ends_with("json"));
+impl From<holdfast_client::Answer> for ApiResponse {
+    fn from(response: holdfast_client::Answer) -> Self {
+        let header = |name| response.header(name).map(str::to_owned);
+        let is_json = response.header("content-type").is_some_and(|kind| kind.ends_with("json"));
         Self {
-            status: answer.status.as_u16(),
-            request: header("holdfast-request").unwrap_or_default(),
-            seen: header("holdfast-session"),
+            status: response.status.as_u16(),
+            request_id: header("holdfast-request").unwrap_or_default(),
+            consistency_token: header("holdfast-session"),
             is_replayed: header("idempotency-replayed").is_some(),
-            body: answer.json().unwrap_or_default(),
-            bytes: if is_json { Vec::new() } else { answer.body.to_vec() },
+            body: response.json().unwrap_or_default(),
+            bytes: if is_json { Vec::new() } else { response.body.to_vec() },
         }
     }
 }
 
 /// A client with one source address.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub struct ApiClient {
     http: reqwest::Client,
 }
 
-impl Client {
-    /// Creates a client that trusts only the cluster's certificate authority. With `from` it uses another loopback
+impl ApiClient {
+    /// Creates a client that trusts only the cluster's certificate authority. With `source_address` it uses another loopback
     /// address as its source.
-    pub fn new(authority: &[u8], from: Option<IpAddr>) -> Result<Self> {
+    pub fn new(authority: &[u8], source_address: Option<IpAddr>) -> Result<Self> {
         let authority = reqwest::Certificate::from_pem_bundle(authority).context("ca.pem is not a certificate")?;
         let builder = reqwest::Client::builder()
             .tls_certs_only(authority)
             .no_proxy()
-            .connect_timeout(CONNECT_WITHIN)
-            .local_address(from)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .local_address(source_address)
             .tcp_nodelay(true);
         Ok(Self { http: builder.build().context("the HTTP client cannot be built")? })
     }
 
     /// Sends a request once, so that the history has each attempt.
-    pub async fn send(&self, endpoint: &Endpoint, request: &Request) -> Result<Answer, Failure> {
-        request.attempt(&self.http, &endpoint.base).await.map(Answer::from)
+    pub async fn send(&self, endpoint: &Endpoint, request: &Request) -> Result<ApiResponse, Failure> {
+        request.attempt(&self.http, &endpoint.base_url).await.map(ApiResponse::from)
     }
 
     /// Sends a request, and returns an error unless it succeeds. Retries for a while where that is safe.
-    pub async fn must(&self, endpoint: &Endpoint, request: &Request) -> Result<Answer> {
-        let node = Cluster::over(self.http.clone(), &endpoint.base)?;
-        let answer = node.send(request.clone()).await;
-        Ok(answer.with_context(|| format!("{request} at {}", endpoint.node))?.into())
+    pub async fn send_ok(&self, endpoint: &Endpoint, request: &Request) -> Result<ApiResponse> {
+        let node = Cluster::over(self.http.clone(), &endpoint.base_url)?;
+        let response = node.send(request.clone()).await;
+        Ok(response.with_context(|| format!("{request} at {}", endpoint.node))?.into())
     }
 }

@@ -1,29 +1,29 @@
 //! The demonstration: seven timed steps through the whole platform.
 
+mod audit_log;
 mod controls;
 mod detect;
 mod log;
 mod outage;
-mod proof;
 mod recording;
+mod state;
 mod store;
 mod summary;
 mod telephony;
-mod tour;
 mod transfers;
 
-use crate::cluster::Lab;
-use crate::place;
-use crate::tenancy::Site;
+use crate::cluster::LocalCluster;
+use crate::paths;
+use crate::setup::ClusterApi;
 use anyhow::{Context as _, Result, bail};
+use state::Demo;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
-use tour::Tour;
 
 /// Options of the demonstration.
 #[derive(clap::Args, Debug)]
-pub struct Options {
+pub struct DemoOptions {
     /// Leave the clusters running afterwards.
     #[arg(long)]
     pub keep: bool,
@@ -39,58 +39,58 @@ pub struct Options {
 }
 
 /// Runs all seven steps. Fails if an expectation was not met.
-pub async fn run(binary: &Path, options: &Options) -> Result<()> {
+pub async fn run(binary: &Path, options: &DemoOptions) -> Result<()> {
     if let Some(log) = &options.log
         && !log.is_file()
     {
         bail!("{}: no such log file", log.display());
     }
-    let began = Instant::now();
-    let directory = place::scratch("demo")?;
-    let mut lab = Lab::create(binary, &directory, "demo")?;
-    match tour(&mut lab).await {
-        Ok((syslog, site, from_ms)) => {
-            let tour = Tour {
-                bia: place::analysis()?,
+    let started = Instant::now();
+    let directory = paths::scratch_directory("demo")?;
+    let mut cluster = LocalCluster::create(binary, &directory, "demo")?;
+    match start_cluster(&mut cluster).await {
+        Ok((syslog, api, start_ms)) => {
+            let demo = Demo {
+                bia: paths::load_bia()?,
                 rate: options.rate,
                 group: String::new(),
                 agents: Vec::new(),
-                kept: Vec::new(),
+                expected_audit: Vec::new(),
                 outages: Vec::new(),
                 transfers: None,
                 steps: Vec::new(),
-                count: None,
+                measures_summary: None,
                 log: options.log.clone(),
-                shortfalls: Vec::new(),
-                lab,
-                site,
-                from_ms,
+                failures: Vec::new(),
+                cluster,
+                api,
+                start_ms,
                 syslog,
             };
-            walk(tour, binary, options, began).await
+            run_and_report(demo, binary, options, started).await
         }
         Err(error) => {
-            lab.keep_files();
+            cluster.keep_files();
             Err(error.context(format!("the nodes' logs are in {}", directory.join("logs").display())))
         }
     }
 }
 
 /// Starts the cluster and logs the administrator in.
-async fn tour(lab: &mut Lab) -> Result<(SocketAddr, Site, u64)> {
-    let syslog = listen_for_syslog(lab.directory())?;
+async fn start_cluster(cluster: &mut LocalCluster) -> Result<(SocketAddr, ClusterApi, u64)> {
+    let syslog = configure_syslog(cluster.directory())?;
     println!("Holdfast: three regions of three nodes, as processes on this machine");
-    println!("   {}", lab.directory().display());
-    let from_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis());
-    let ready = lab.found().await?;
-    println!("   nine nodes ready after {:.1} s", ready.as_secs_f64());
-    let site = Site::enter(lab).await?;
-    println!("   before anybody has set anything up, {}", controls::count(&site).await?);
-    Ok((syslog, site, u64::try_from(from_ms).unwrap_or(0)))
+    println!("   {}", cluster.directory().display());
+    let start_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis());
+    let startup_time = cluster.start_first_time().await?;
+    println!("   nine nodes ready after {:.1} s", startup_time.as_secs_f64());
+    let api = ClusterApi::connect(cluster).await?;
+    println!("   before anybody has set anything up, {}", controls::summarise_measures(&api).await?);
+    Ok((syslog, api, u64::try_from(start_ms).unwrap_or(0)))
 }
 
 /// Configures the first node to receive syslog over TCP, as an operator would.
-fn listen_for_syslog(directory: &Path) -> Result<SocketAddr> {
+fn configure_syslog(directory: &Path) -> Result<SocketAddr> {
     let path = directory.join("nodes/eu-1/node.toml");
     let text = std::fs::read_to_string(&path).with_context(|| format!("{}: cannot be read", path.display()))?;
     let mut config: toml::Table = toml::from_str(&text)?;
@@ -103,52 +103,54 @@ fn listen_for_syslog(directory: &Path) -> Result<SocketAddr> {
     Ok(address)
 }
 
-async fn walk(mut tour: Tour, binary: &Path, options: &Options, began: Instant) -> Result<()> {
-    let outcome = steps(&mut tour, binary, options, began).await;
+async fn run_and_report(mut demo: Demo, binary: &Path, options: &DemoOptions, started: Instant) -> Result<()> {
+    let outcome = run_steps(&mut demo, binary, options, started).await;
     if let Some(path) = &options.report {
-        summary::write(&tour, path, began.elapsed())?;
+        summary::write_report(&demo, path, started.elapsed())?;
         println!("   report: {}", path.display());
     }
-    let is_sound = outcome.is_ok() && tour.shortfalls.is_empty();
+    let passed = outcome.is_ok() && demo.failures.is_empty();
     if options.keep {
-        let pids = tour.lab.release()?;
+        let pids = demo.cluster.detach()?;
         println!("   the cluster is still running; stop it with: xargs kill < {}", pids.display());
-    } else if !is_sound {
-        tour.lab.keep_files();
-        println!("   the nodes' logs are kept in {}", tour.lab.directory().join("logs").display());
+    } else if !passed {
+        demo.cluster.keep_files();
+        println!("   the nodes' logs are kept in {}", demo.cluster.directory().join("logs").display());
     }
-    if let Some(count) = &tour.count {
-        println!("\n{count}");
+    if let Some(measures_summary) = &demo.measures_summary {
+        println!("\n{measures_summary}");
     }
     outcome?;
-    if is_sound { Ok(()) } else { bail!("expectations not met:\n- {}", tour.shortfalls.join("\n- ")) }
+    if passed { Ok(()) } else { bail!("expectations not met:\n- {}", demo.failures.join("\n- ")) }
 }
 
-async fn steps(tour: &mut Tour, binary: &Path, options: &Options, began: Instant) -> Result<()> {
-    let step = tour.begin("A tenant, a table, users; writes in each region, read in the others");
-    let manager = store::step(tour).await?;
-    let mut bank = transfers::open(tour, &manager).await?;
-    tour.end(step);
-    let step = tour.begin("A node that leads is killed while clients write");
-    outage::leader(tour, &mut bank).await?;
-    tour.end(step);
-    let step = tour.begin("A whole region is killed, and returns; a call that it recorded is played meanwhile");
-    recording::upload(tour, &manager).await?;
-    outage::region(tour, &mut bank).await?;
-    recording::listeners(tour).await?;
-    transfers::judge(tour, &bank).await?;
-    tour.end(step);
-    let step = tour.begin("Attacks: failed logins here, a log of another machine, and toll fraud");
-    detect::step(tour).await?;
-    tour.end(step);
-    let step = tour.begin("The audit log is intact and complete");
-    proof::step(tour).await?;
-    tour.end(step);
-    let step = tour.begin("Measured recovery against its targets (cluster/bia.toml)");
-    summary::step(tour, began.elapsed());
-    tour.end(step);
-    let step = tour.begin("The measures of the specification, with a sample company (cluster/controls/sample)");
-    controls::step(tour, binary, options.keep).await?;
-    tour.end(step);
+async fn run_steps(demo: &mut Demo, binary: &Path, options: &DemoOptions, started: Instant) -> Result<()> {
+    let step_start = demo.start_step("A tenant, a table, users; writes in each region, read in the others");
+    let manager = store::run(demo).await?;
+    let mut bank = transfers::open_bank(demo, &manager).await?;
+    demo.end_step(step_start);
+    let step_start = demo.start_step("A node that leads is killed while clients write");
+    outage::kill_leader(demo, &mut bank).await?;
+    demo.end_step(step_start);
+    let step_start =
+        demo.start_step("A whole region is killed, and returns; a call that it recorded is played meanwhile");
+    recording::upload(demo, &manager).await?;
+    outage::kill_region(demo, &mut bank).await?;
+    recording::check_listens(demo).await?;
+    transfers::verify(demo, &bank).await?;
+    demo.end_step(step_start);
+    let step_start = demo.start_step("Attacks: failed logins here, a log of another machine, and toll fraud");
+    detect::run(demo).await?;
+    demo.end_step(step_start);
+    let step_start = demo.start_step("The audit log is intact and complete");
+    audit_log::run(demo).await?;
+    demo.end_step(step_start);
+    let step_start = demo.start_step("Measured recovery against its targets (cluster/bia.toml)");
+    summary::run(demo, started.elapsed());
+    demo.end_step(step_start);
+    let step_start =
+        demo.start_step("The measures of the specification, with a sample company (cluster/controls/sample)");
+    controls::run(demo, binary, options.keep).await?;
+    demo.end_step(step_start);
     Ok(())
 }

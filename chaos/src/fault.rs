@@ -1,9 +1,9 @@
 //! Injects faults, proves that they had an effect, and heals them.
 
-use crate::cluster::Lab;
-use crate::network::Cut;
-use crate::probe::{Leader, leader};
-use crate::tenancy::Site;
+use crate::cluster::LocalCluster;
+use crate::network::LinkCut;
+use crate::probe::{Leader, find_leader};
+use crate::setup::ClusterApi;
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
@@ -31,34 +31,35 @@ pub enum Fault {
 }
 
 /// A fault that was injected.
-pub struct Injected {
+pub struct InjectedFault {
     /// The time of the injection.
-    pub at: Instant,
+    pub injected_at: Instant,
     /// The description of what was hit.
-    pub what: String,
+    pub description: String,
     /// Nodes that do not run and must be started again.
-    pub down: Vec<String>,
+    pub killed_nodes: Vec<String>,
     is_wiped: bool,
-    paused: Option<String>,
-    cut: Option<Cut>,
-    before: Option<Leader>,
+    paused_node: Option<String>,
+    cut: Option<LinkCut>,
+    previous_leader: Option<Leader>,
 }
 
 /// The evidence that a fault had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Bite {
+pub struct FaultEffect {
     /// Whether it had an effect.
-    pub did_bite: bool,
+    #[serde(rename = "did_bite")]
+    pub had_effect: bool,
     /// The observation.
     pub evidence: String,
 }
 
 /// The cluster into which a fault is injected.
-pub struct Scene<'a> {
+pub struct FaultContext<'a> {
     /// The processes.
-    pub lab: &'a mut Lab,
+    pub cluster: &'a mut LocalCluster,
     /// The client of the cluster's API.
-    pub site: &'a Site,
+    pub api: &'a ClusterApi,
     /// The tenant's Raft group.
     pub group: String,
 }
@@ -77,67 +78,69 @@ impl Fault {
     }
 
     /// Returns the reason why this machine cannot inject the fault, if there is one.
-    pub fn impossible(&self) -> Option<String> {
+    pub fn unsupported_reason(&self) -> Option<String> {
         match self {
-            Self::CutRegion { .. } => crate::network::can_cut().err(),
+            Self::CutRegion { .. } => crate::network::check_nftables().err(),
             _ => None,
         }
     }
 
-    pub async fn inject(&self, scene: &mut Scene<'_>) -> Result<Injected> {
-        let region = scene.region(self.region())?;
-        let before = leader(scene.site, region, &scene.group, None).await;
-        let led_by =
-            before.clone().with_context(|| format!("group {} of {} has no leader", scene.group, self.region()))?;
-        let nodes = scene.lab.nodes_of(self.region());
-        let follower = nodes.iter().find(|name| **name != led_by.node).context("the region has no follower")?.clone();
-        let mut injected = Injected {
-            at: Instant::now(),
-            what: String::new(),
-            down: Vec::new(),
+    pub async fn inject(&self, ctx: &mut FaultContext<'_>) -> Result<InjectedFault> {
+        let region = ctx.region_index(self.region())?;
+        let previous_leader = find_leader(ctx.api, region, &ctx.group, None).await;
+        let leader = previous_leader
+            .clone()
+            .with_context(|| format!("group {} of {} has no leader", ctx.group, self.region()))?;
+        let nodes = ctx.cluster.nodes_in_region(self.region());
+        let follower = nodes.iter().find(|name| **name != leader.node).context("the region has no follower")?.clone();
+        let mut injected = InjectedFault {
+            injected_at: Instant::now(),
+            description: String::new(),
+            killed_nodes: Vec::new(),
             is_wiped: false,
-            paused: None,
+            paused_node: None,
             cut: None,
-            before,
+            previous_leader,
         };
         match self {
-            Self::KillLeader { .. } => injected.kill(scene.lab, &[led_by.node], "leader")?,
-            Self::KillFollower { .. } => injected.kill(scene.lab, &[follower], "follower")?,
-            Self::KillRegion { .. } => injected.kill(scene.lab, &nodes, "region")?,
+            Self::KillLeader { .. } => injected.kill(ctx.cluster, &[leader.node], "leader")?,
+            Self::KillFollower { .. } => injected.kill(ctx.cluster, &[follower], "follower")?,
+            Self::KillRegion { .. } => injected.kill(ctx.cluster, &nodes, "region")?,
             Self::LoseDisk { .. } => {
-                injected.kill(scene.lab, std::slice::from_ref(&follower), "node and its disk")?;
-                scene.lab.node(&follower)?.wipe()?;
+                injected.kill(ctx.cluster, std::slice::from_ref(&follower), "node and its disk")?;
+                ctx.cluster.node(&follower)?.wipe()?;
                 injected.is_wiped = true;
             }
             Self::PauseLeader { .. } => {
-                injected.at = Instant::now();
-                scene.lab.node(&led_by.node)?.pause()?;
-                injected.what = format!("stopped the leader {}", led_by.node);
-                injected.paused = Some(led_by.node);
+                injected.injected_at = Instant::now();
+                ctx.cluster.node(&leader.node)?.pause()?;
+                injected.description = format!("stopped the leader {}", leader.node);
+                injected.paused_node = Some(leader.node);
             }
             Self::CutRegion { one_way, .. } => {
-                let (inside, outside) = scene.link_ports(self.region());
+                let (inside, outside) = ctx.link_ports(self.region());
                 // With a one-way cut, packets to the region are dropped, and those from it arrive.
-                injected.at = Instant::now();
-                injected.cut = Some(Cut::between(&outside, &inside, !one_way)?);
-                let how = if *one_way { "nothing arrives in it" } else { "nothing passes" };
-                injected.what = format!("cut region {} off: {how}", self.region());
+                injected.injected_at = Instant::now();
+                injected.cut = Some(LinkCut::between(&outside, &inside, !one_way)?);
+                let direction = if *one_way { "nothing arrives in it" } else { "nothing passes" };
+                injected.description = format!("cut region {} off: {direction}", self.region());
             }
         }
         Ok(injected)
     }
 }
 
-impl Scene<'_> {
-    fn region(&self, name: &str) -> Result<usize> {
-        let mut names = self.site.regions.iter();
+impl FaultContext<'_> {
+    fn region_index(&self, name: &str) -> Result<usize> {
+        let mut names = self.api.regions.iter();
         names.position(|region| region == name).with_context(|| format!("the cluster has no region '{name}'"))
     }
 
     /// Returns the UDP link ports of a region's nodes, and those of all others.
     fn link_ports(&self, region: &str) -> (Vec<u16>, Vec<u16>) {
-        let description = self.lab.description();
-        let (inside, outside): (Vec<_>, Vec<_>) = description.nodes().partition(|(of, _)| of.name == region);
+        let description = self.cluster.description();
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            description.nodes().partition(|(node_region, _)| node_region.name == region);
         let ports = |nodes: Vec<(&model::cluster::Region, &model::cluster::Node)>| {
             nodes.into_iter().map(|(_, node)| node.link.port).collect()
         };
@@ -145,61 +148,68 @@ impl Scene<'_> {
     }
 }
 
-impl Injected {
-    fn kill(&mut self, lab: &mut Lab, names: &[String], what: &str) -> Result<()> {
-        self.at = lab.kill(names)?;
-        self.what = format!("killed the {what}: {}", names.join(", "));
-        self.down = names.to_vec();
+impl InjectedFault {
+    fn kill(&mut self, cluster: &mut LocalCluster, names: &[String], role: &str) -> Result<()> {
+        self.injected_at = cluster.kill(names)?;
+        self.description = format!("killed the {role}: {}", names.join(", "));
+        self.killed_nodes = names.to_vec();
         Ok(())
     }
 
     /// Checks during the fault whether it has an effect.
-    pub async fn bite(&self, fault: &Fault, scene: &Scene<'_>) -> Result<Bite> {
-        let region = scene.region(fault.region())?;
+    pub async fn check_effect(&self, fault: &Fault, ctx: &FaultContext<'_>) -> Result<FaultEffect> {
+        let region = ctx.region_index(fault.region())?;
         match fault {
             Fault::KillLeader { .. } | Fault::PauseLeader { .. } => {
-                let before = self.before.as_ref().context("no leader was recorded before the fault")?;
-                let now = leader(scene.site, region, &scene.group, Some(&before.node)).await;
-                let did_bite = now.as_ref().is_some_and(|now| now.node != before.node && now.term > before.term);
-                let of = |one: &Leader| format!("{} in term {}", one.node, one.term);
-                let after = now.as_ref().map_or("nobody".to_owned(), of);
-                Ok(Bite {
-                    did_bite,
-                    evidence: format!("group {} was led by {}, then by {after}", scene.group, of(before)),
+                let previous_leader =
+                    self.previous_leader.as_ref().context("no leader was recorded before the fault")?;
+                let new_leader = find_leader(ctx.api, region, &ctx.group, Some(&previous_leader.node)).await;
+                let had_effect = new_leader.as_ref().is_some_and(|new_leader| {
+                    new_leader.node != previous_leader.node && new_leader.term > previous_leader.term
+                });
+                let format_leader = |leader: &Leader| format!("{} in term {}", leader.node, leader.term);
+                let new_leader_text = new_leader.as_ref().map_or("nobody".to_owned(), format_leader);
+                Ok(FaultEffect {
+                    had_effect,
+                    evidence: format!(
+                        "group {} was led by {}, then by {new_leader_text}",
+                        ctx.group,
+                        format_leader(previous_leader)
+                    ),
                 })
             }
             Fault::KillFollower { .. } | Fault::LoseDisk { .. } | Fault::KillRegion { .. } => {
-                let mut refusing = Vec::new();
-                for endpoint in scene.site.endpoints.iter().filter(|endpoint| self.down.contains(&endpoint.node)) {
-                    let call = crate::client::call(holdfast_client::Method::GET, "/healthz", "");
-                    if scene.site.client.send(endpoint, &call.within(Duration::from_secs(1))).await.is_err() {
-                        refusing.push(endpoint.node.as_str());
+                let mut unreachable = Vec::new();
+                for endpoint in ctx.api.endpoints.iter().filter(|endpoint| self.killed_nodes.contains(&endpoint.node)) {
+                    let request = crate::client::api_request(holdfast_client::Method::GET, "/healthz", "");
+                    if ctx.api.client.send(endpoint, &request.within(Duration::from_secs(1))).await.is_err() {
+                        unreachable.push(endpoint.node.as_str());
                     }
                 }
-                let did_bite = refusing.len() == self.down.len();
-                Ok(Bite { did_bite, evidence: format!("no response from {}", refusing.join(", ")) })
+                let had_effect = unreachable.len() == self.killed_nodes.len();
+                Ok(FaultEffect { had_effect, evidence: format!("no response from {}", unreachable.join(", ")) })
             }
             Fault::CutRegion { .. } => {
-                let dropped = self.cut.as_ref().context("no link cut is active")?.dropped()?;
-                let did_bite = !dropped.is_empty() && dropped.iter().all(|count| *count > 0);
-                Ok(Bite { did_bite, evidence: format!("packets dropped in each direction: {dropped:?}") })
+                let dropped = self.cut.as_ref().context("no link cut is active")?.dropped_packets()?;
+                let had_effect = !dropped.is_empty() && dropped.iter().all(|count| *count > 0);
+                Ok(FaultEffect { had_effect, evidence: format!("packets dropped in each direction: {dropped:?}") })
             }
         }
     }
 
     /// Heals the fault and returns the time.
-    pub fn heal(&mut self, scene: &mut Scene<'_>) -> Result<Instant> {
-        let healed = Instant::now();
+    pub fn heal(&mut self, ctx: &mut FaultContext<'_>) -> Result<Instant> {
+        let healed_at = Instant::now();
         self.cut = None;
-        if let Some(name) = self.paused.take() {
-            scene.lab.node(&name)?.resume()?;
+        if let Some(name) = self.paused_node.take() {
+            ctx.cluster.node(&name)?.resume()?;
         }
-        let down = std::mem::take(&mut self.down);
+        let killed_nodes = std::mem::take(&mut self.killed_nodes);
         if self.is_wiped {
-            scene.lab.rejoin(&down)?;
+            ctx.cluster.rejoin(&killed_nodes)?;
         } else {
-            scene.lab.restart(&down)?;
+            ctx.cluster.restart(&killed_nodes)?;
         }
-        Ok(healed)
+        Ok(healed_at)
     }
 }

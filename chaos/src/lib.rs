@@ -4,9 +4,10 @@
 //! checks the recorded history. It must never touch a production cluster, never leave a process, a firewall rule or a
 //! directory behind without `--keep` or a failure, and never count a fault that had no effect.
 
-pub mod access;
+pub mod auth;
 pub mod bank;
 pub mod check;
+pub mod cli;
 pub mod client;
 pub mod cluster;
 pub mod demo;
@@ -16,15 +17,14 @@ pub mod fault;
 pub mod firewall;
 pub mod lock;
 pub mod network;
-pub mod place;
+pub mod paths;
 pub mod probe;
 pub mod process;
 pub mod report;
-pub mod run;
 pub mod scenario;
+pub mod setup;
 pub mod soak;
 pub mod takeover;
-pub mod tenancy;
 pub mod upgrade;
 pub mod verdict;
 pub mod workload;

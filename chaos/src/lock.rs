@@ -12,7 +12,7 @@ pub struct MachineLock {
 
 impl MachineLock {
     /// Takes the lock. Waits while another drill has it.
-    pub fn take() -> Result<Self> {
+    pub fn acquire() -> Result<Self> {
         let path = std::env::temp_dir().join("holdfast-drill.lock");
         let file = File::options()
             .create(true)

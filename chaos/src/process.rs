@@ -14,11 +14,11 @@ const LOG_TAIL_BYTES: usize = 2_000;
 
 /// The stored state with which a node starts.
 #[derive(Clone, Copy, Debug)]
-pub enum Birth<'a> {
+pub enum StartMode<'a> {
     /// No data, in a new cluster. The path is that of the first administrator's file.
-    First(&'a Path),
+    Bootstrap(&'a Path),
     /// The data that it had stored.
-    Again,
+    Restart,
     /// No data, because its disk was lost.
     Rejoin,
 }
@@ -39,28 +39,28 @@ pub struct NodeProcess {
     /// The network namespace that it runs in, if not in this program's.
     pub namespace: Option<String>,
     /// A folder whose files it sees in place of those with the same names in `/etc`.
-    pub etc: Option<PathBuf>,
+    pub etc_overlay: Option<PathBuf>,
 }
 
 impl NodeProcess {
     /// Creates the process of a node in a cluster's folder, without starting it.
     pub fn new(binary: &Path, directory: &Path, name: &str) -> Self {
-        let home = directory.join("nodes").join(name);
+        let node_directory = directory.join("nodes").join(name);
         Self {
             name: name.to_owned(),
             binary: binary.to_owned(),
-            config: home.join("node.toml"),
-            data: home.join("data"),
+            config: node_directory.join("node.toml"),
+            data: node_directory.join("data"),
             log: directory.join("logs").join(format!("{name}.log")),
             child: None,
             arguments: Vec::new(),
             environment: Vec::new(),
             namespace: None,
-            etc: None,
+            etc_overlay: None,
         }
     }
 
-    pub fn start(&mut self, birth: Birth<'_>) -> Result<()> {
+    pub fn start(&mut self, mode: StartMode<'_>) -> Result<()> {
         if self.child.is_some() {
             bail!("{} is already running", self.name);
         }
@@ -72,16 +72,16 @@ impl NodeProcess {
             command = Command::new("ip");
             command.args(["netns", "exec"]).arg(namespace).arg(&self.binary);
         }
-        if let Some(folder) = &self.etc {
+        if let Some(folder) = &self.etc_overlay {
             let script = r#"for file in "$0"/*; do mount --bind "$file" "/etc/${file##*/}" || exit; done; exec "$@""#;
             command = Command::new("unshare");
             command.args(["--mount", "sh", "-c", script]).arg(folder).arg(&self.binary);
         }
         command.arg("start").arg("--config").arg(&self.config).args(&self.arguments).envs(self.environment.clone());
-        match birth {
-            Birth::First(bootstrap) => drop(command.arg("--first").arg("--bootstrap").arg(bootstrap)),
-            Birth::Again => {}
-            Birth::Rejoin => drop(command.arg("--rejoin")),
+        match mode {
+            StartMode::Bootstrap(bootstrap) => drop(command.arg("--first").arg("--bootstrap").arg(bootstrap)),
+            StartMode::Restart => {}
+            StartMode::Rejoin => drop(command.arg("--rejoin")),
         }
         // In its own process group the node does not get an interrupt from the terminal. Only this program does, and
         // cleans up in order.
@@ -101,30 +101,30 @@ impl NodeProcess {
     }
 
     /// Asks the process to end (SIGTERM), and waits until it has.
-    pub async fn stop(&mut self, within: Duration) -> Result<()> {
-        self.signal(libc::SIGTERM)?;
-        let deadline = Instant::now() + within;
+    pub async fn stop(&mut self, timeout: Duration) -> Result<()> {
+        self.send_signal(libc::SIGTERM)?;
+        let deadline = Instant::now() + timeout;
         while let Some(child) = self.child.as_mut() {
             match child.try_wait().context("cannot read the process's status")? {
                 Some(status) if status.success() => self.child = None,
-                Some(status) => bail!("{} did not end cleanly ({status}):\n{}", self.name, self.tail()),
+                Some(status) => bail!("{} did not end cleanly ({status}):\n{}", self.name, self.log_tail()),
                 None if Instant::now() >= deadline => {
-                    bail!("{} still runs after {within:?}:\n{}", self.name, self.tail())
+                    bail!("{} still runs after {timeout:?}:\n{}", self.name, self.log_tail())
                 }
-                None => tokio::time::sleep(POLL).await,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
         Ok(())
     }
 
     /// Kills the process without a warning (SIGKILL). Does not wait for its end.
-    pub fn strike(&mut self) -> Result<()> {
+    pub fn kill(&mut self) -> Result<()> {
         let child = self.child.as_mut().with_context(|| format!("{} does not run", self.name))?;
         child.kill().with_context(|| format!("{} cannot be killed", self.name))
     }
 
     /// Waits for the end of a killed process.
-    pub fn bury(&mut self) -> Result<()> {
+    pub fn reap(&mut self) -> Result<()> {
         match self.child.take() {
             Some(mut child) => child.wait().map(drop).with_context(|| format!("{} cannot be waited for", self.name)),
             None => Ok(()),
@@ -133,12 +133,12 @@ impl NodeProcess {
 
     /// Suspends the process (SIGSTOP). Its connections stay open, but it does not respond.
     pub fn pause(&self) -> Result<()> {
-        self.signal(libc::SIGSTOP)
+        self.send_signal(libc::SIGSTOP)
     }
 
     /// Continues a stopped process (SIGCONT).
     pub fn resume(&self) -> Result<()> {
-        self.signal(libc::SIGCONT)
+        self.send_signal(libc::SIGCONT)
     }
 
     /// Removes everything that the node stored. The process must not run.
@@ -150,7 +150,7 @@ impl NodeProcess {
     }
 
     /// Returns the exit code if the process has exited. The exit then does not count as unexpected.
-    pub fn ended(&mut self) -> Option<i32> {
+    pub fn exit_code(&mut self) -> Option<i32> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
         Some(status.code().unwrap_or(-1))
@@ -158,13 +158,18 @@ impl NodeProcess {
 
     /// Whether the process runs or is stopped. Returns an error with the end of the log if it ended without being
     /// killed.
-    pub fn check(&mut self) -> Result<bool> {
+    pub fn check_running(&mut self) -> Result<bool> {
         let Some(child) = self.child.as_mut() else { return Ok(false) };
         match child.try_wait().context("cannot read the process's status")? {
             None => Ok(true),
             Some(status) => {
                 self.child = None;
-                bail!("{} exited unexpectedly ({status}); tail of {}:\n{}", self.name, self.log.display(), self.tail())
+                bail!(
+                    "{} exited unexpectedly ({status}); tail of {}:\n{}",
+                    self.name,
+                    self.log.display(),
+                    self.log_tail()
+                )
             }
         }
     }
@@ -175,26 +180,26 @@ impl NodeProcess {
     }
 
     /// Lets the process outlive this program, and returns its id.
-    pub fn release(&mut self) -> Option<u32> {
+    pub fn detach(&mut self) -> Option<u32> {
         self.child.take().map(|child| child.id())
     }
 
-    pub fn log(&self) -> &Path {
+    pub fn log_path(&self) -> &Path {
         &self.log
     }
 
     /// Returns the end of the node's log.
-    pub fn tail(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let bytes = std::fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned()
     }
 
-    fn signal(&self, signal: libc::c_int) -> Result<()> {
+    fn send_signal(&self, signal: libc::c_int) -> Result<()> {
         let child = self.child.as_ref().with_context(|| format!("{} does not run", self.name))?;
-        let id = libc::pid_t::try_from(child.id()).context("process id does not fit pid_t")?;
+        let pid = libc::pid_t::try_from(child.id()).context("process id does not fit pid_t")?;
         #[expect(unsafe_code, reason = "the standard library can only kill")]
         // SAFETY: `kill` takes two numbers; the child has not been waited for, so its id is still its own.
-        let result = unsafe { libc::kill(id, signal) };
+        let result = unsafe { libc::kill(pid, signal) };
         if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()).context("cannot send the signal") }
     }
 }
@@ -210,63 +215,63 @@ impl Drop for NodeProcess {
 }
 
 /// The interval of polling.
-pub const POLL: Duration = Duration::from_millis(50);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn sleeper() -> (tempfile::TempDir, NodeProcess) {
+    fn sleeping_process() -> (tempfile::TempDir, NodeProcess) {
         let folder = tempfile::tempdir().unwrap();
         let binary = folder.path().join("sleeper");
         // Another process writes the file. If this one had it open for writing while another test forks, the file could
         // not be executed.
         let script = "printf '#!/bin/sh\\nexec sleep 600\\n' >\"$0\" && chmod 755 \"$0\"";
-        let written = std::process::Command::new("sh").args(["-c", script]).arg(&binary).status().unwrap();
-        assert!(written.success());
+        let status = std::process::Command::new("sh").args(["-c", script]).arg(&binary).status().unwrap();
+        assert!(status.success());
         std::fs::create_dir_all(folder.path().join("logs")).unwrap();
         std::fs::create_dir_all(folder.path().join("nodes/eu-1/data/x")).unwrap();
         let process = NodeProcess::new(&binary, folder.path(), "eu-1");
         (folder, process)
     }
 
-    fn state(id: u32) -> Option<char> {
-        let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
+    fn process_state(pid: u32) -> Option<char> {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         stat.rsplit_once(") ")?.1.chars().next()
     }
 
     #[test]
-    fn a_dropped_process_is_gone() {
-        let (_folder, mut process) = sleeper();
-        process.start(Birth::Again).unwrap();
-        let id = process.child.as_ref().unwrap().id();
-        assert!(process.check().unwrap());
+    fn drop_kills_process() {
+        let (_folder, mut process) = sleeping_process();
+        process.start(StartMode::Restart).unwrap();
+        let pid = process.child.as_ref().unwrap().id();
+        assert!(process.check_running().unwrap());
         drop(process);
-        assert_eq!(state(id), None);
+        assert_eq!(process_state(pid), None);
     }
 
     #[test]
-    fn a_disk_is_only_taken_from_a_dead_node() {
-        let (folder, mut process) = sleeper();
-        process.start(Birth::Again).unwrap();
+    fn wipe_requires_stopped_process() {
+        let (folder, mut process) = sleeping_process();
+        process.start(StartMode::Restart).unwrap();
         assert!(process.wipe().is_err());
-        process.strike().unwrap();
-        process.bury().unwrap();
+        process.kill().unwrap();
+        process.reap().unwrap();
         process.wipe().unwrap();
         assert!(!folder.path().join("nodes/eu-1/data").exists());
-        assert!(!process.check().unwrap());
+        assert!(!process.check_running().unwrap());
     }
 
     #[test]
-    fn a_process_that_ends_by_itself_is_an_error() {
-        let (_folder, mut process) = sleeper();
-        process.start(Birth::Again).unwrap();
-        process.strike().unwrap();
-        let id = process.child.as_ref().unwrap().id();
-        while state(id) != Some('Z') {
+    fn unexpected_exit_returns_error() {
+        let (_folder, mut process) = sleeping_process();
+        process.start(StartMode::Restart).unwrap();
+        process.kill().unwrap();
+        let pid = process.child.as_ref().unwrap().id();
+        while process_state(pid) != Some('Z') {
             std::thread::yield_now();
         }
-        let ended = process.check().err();
-        assert!(ended.is_some_and(|error| error.to_string().contains("exited unexpectedly")));
+        let error = process.check_running().err();
+        assert!(error.is_some_and(|error| error.to_string().contains("exited unexpectedly")));
     }
 }

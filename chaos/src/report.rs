@@ -3,7 +3,7 @@
 //!
 //! It includes failed and void runs.
 
-use crate::drill::Run;
+use crate::drill::RunResult;
 use crate::scenario::Scenario;
 use crate::verdict::{RecoveryVerdict, reliability_lower_bound};
 use anyhow::{Context as _, Result};
@@ -18,7 +18,7 @@ const DAY_SECONDS: u64 = 86_400;
 
 /// The machine on which the drill ran.
 #[derive(Clone, Debug, Serialize)]
-pub struct Machine {
+pub struct MachineInfo {
     /// The number of available processors.
     pub processors: usize,
     /// The kernel and its release.
@@ -28,7 +28,7 @@ pub struct Machine {
 
 /// The distribution of a measurement over several runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Spread {
+pub struct Distribution {
     /// The number of runs.
     pub n: usize,
     /// The median.
@@ -41,7 +41,7 @@ pub struct Spread {
 
 /// A drill's report.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub struct DrillReport {
     /// The id: scenario and time.
     pub id: String,
     /// The time of the report, in seconds since 1970.
@@ -50,16 +50,16 @@ pub struct Report {
     pub date: String,
     /// The version of the program under test.
     pub build: String,
-    pub machine: Machine,
+    pub machine: MachineInfo,
     /// Whether the short phases for continuous integration were used.
     pub is_short: bool,
     pub scenario: Scenario,
     /// The conditions that abort a run.
     pub abort_rules: &'static str,
     /// The recovery times of the runs that are not void.
-    pub rto_slo: Spread,
+    pub rto_slo: Distribution,
     /// The times to the first write of the runs that are not void.
-    pub rto_first: Spread,
+    pub rto_first: Distribution,
     /// The probability in percent that the next run is clean, at 95 % confidence. It is 0 unless all runs were clean.
     pub confidence_percent: f64,
     /// The verdict of all runs together.
@@ -69,46 +69,47 @@ pub struct Report {
     /// The date by which findings must be repaired and tested again; `None` if there are none.
     pub retest_by: Option<String>,
     /// The previous drill, if its report was kept.
-    pub before: Option<Before>,
+    #[serde(rename = "before")]
+    pub previous: Option<PreviousDrill>,
     /// The runs, including void ones.
-    pub runs: Vec<Run>,
+    pub runs: Vec<RunResult>,
 }
 
 /// The previous drill of the same scenario.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Before {
+pub struct PreviousDrill {
     pub id: String,
     /// The recovery times.
-    pub rto_slo: Spread,
+    pub rto_slo: Distribution,
     pub verdict: RecoveryVerdict,
 }
 
-impl Report {
-    pub fn new(scenario: Scenario, is_short: bool, owner: String, build: String, runs: Vec<Run>) -> Self {
+impl DrillReport {
+    pub fn new(scenario: Scenario, is_short: bool, owner: String, build: String, runs: Vec<RunResult>) -> Self {
         let time_s = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let counted: Vec<&Run> = runs.iter().filter(|run| run.verdict != RecoveryVerdict::Void).collect();
-        let clean = counted.iter().filter(|run| run.verdict == RecoveryVerdict::Met).count();
-        let verdict = together(&runs);
-        let is_all_clean = clean == counted.len() && clean > 0;
+        let valid_runs: Vec<&RunResult> = runs.iter().filter(|run| run.verdict != RecoveryVerdict::Void).collect();
+        let clean_count = valid_runs.iter().filter(|run| run.verdict == RecoveryVerdict::Met).count();
+        let verdict = overall_verdict(&runs);
+        let is_all_clean = clean_count == valid_runs.len() && clean_count > 0;
         Self {
             id: format!("{}-{time_s}", scenario.name),
             time_s,
-            date: date(time_s),
+            date: format_date(time_s),
             build,
-            machine: machine(),
+            machine: machine_info(),
             is_short,
             abort_rules: "a node ends by itself; a node is not ready in time; the run is interrupted",
-            rto_slo: spread(counted.iter().filter_map(|run| run.recovery.rto_slo_ms).collect()),
-            rto_first: spread(counted.iter().filter_map(|run| run.recovery.rto_first_ms).collect()),
+            rto_slo: distribution(valid_runs.iter().filter_map(|run| run.recovery.rto_slo_ms).collect()),
+            rto_first: distribution(valid_runs.iter().filter_map(|run| run.recovery.rto_first_ms).collect()),
             confidence_percent: if is_all_clean {
-                reliability_lower_bound(u32::try_from(clean).unwrap_or(u32::MAX))
+                reliability_lower_bound(u32::try_from(clean_count).unwrap_or(u32::MAX))
             } else {
                 0.0
             },
             verdict,
             owner,
-            retest_by: (verdict != RecoveryVerdict::Met).then(|| date(time_s + RETEST_DAYS * DAY_SECONDS)),
-            before: None,
+            retest_by: (verdict != RecoveryVerdict::Met).then(|| format_date(time_s + RETEST_DAYS * DAY_SECONDS)),
+            previous: None,
             runs,
             scenario,
         }
@@ -118,20 +119,20 @@ impl Report {
     pub fn write(&mut self, folder: &Path) -> Result<PathBuf> {
         std::fs::create_dir_all(folder).with_context(|| format!("{}: cannot be created", folder.display()))?;
         let path = folder.join(format!("{}.json", self.scenario.name));
-        self.before = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        self.previous = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let json = serde_json::to_vec_pretty(self).context("cannot encode the report as JSON")?;
         std::fs::write(&path, json).with_context(|| format!("{}: cannot be written", path.display()))?;
         let markdown = path.with_extension("md");
-        std::fs::write(&markdown, self.markdown())
+        std::fs::write(&markdown, self.to_markdown())
             .with_context(|| format!("{}: cannot be written", markdown.display()))?;
         Ok(markdown)
     }
 
     /// Formats the report as Markdown.
-    pub fn markdown(&self) -> String {
+    pub fn to_markdown(&self) -> String {
         let mut text = String::new();
-        let s = &self.scenario;
-        let _ = writeln!(text, "# Drill {}: {}\n\nVerdict: **{}**\n", self.id, s.title, self.verdict);
+        let scenario = &self.scenario;
+        let _ = writeln!(text, "# Drill {}: {}\n\nVerdict: **{}**\n", self.id, scenario.title, self.verdict);
         let _ = writeln!(text, "| | |\n|---|---|\n| date | {} |\n| build | {} |", self.date, self.build);
         let machine = &self.machine;
         let memory_gib = machine.memory_kib / 1024 / 1024;
@@ -139,21 +140,24 @@ impl Report {
         let _ = writeln!(
             text,
             "| asset, disruption | {}, {} |\n| owner | {} |",
-            s.asset,
-            s.disruption.as_str(),
+            scenario.asset,
+            scenario.disruption.as_str(),
             self.owner
         );
         let _ = writeln!(
             text,
             "| hypothesis | {} |\n| blast radius | {} |\n| stop when | {} |",
-            s.hypothesis, s.blast_radius, self.abort_rules
+            scenario.hypothesis, scenario.blast_radius, self.abort_rules
         );
         if let Some(retest) = &self.retest_by {
             let _ = writeln!(text, "| retest by | {retest} |");
         }
-        if let Some(before) = &self.before {
-            let _ =
-                writeln!(text, "| before | {}: {}, RTO p95 {} ms |", before.id, before.verdict, before.rto_slo.p95_ms);
+        if let Some(previous) = &self.previous {
+            let _ = writeln!(
+                text,
+                "| before | {}: {}, RTO p95 {} ms |",
+                previous.id, previous.verdict, previous.rto_slo.p95_ms
+            );
         }
         let slo = self.rto_slo;
         let _ = writeln!(
@@ -167,31 +171,32 @@ impl Report {
             "Clean runs show that the next is clean too with at least {bound:.1} % (at 95 % confidence)."
         );
         for (index, run) in self.runs.iter().enumerate() {
-            describe(&mut text, index + 1, run);
+            write_run_section(&mut text, index + 1, run);
         }
         text
     }
 }
 
-fn describe(text: &mut String, number: usize, run: &Run) {
-    let ms = |value: Option<u64>| value.map_or("none".to_owned(), |value| format!("{value} ms"));
-    let target = run.promise.target;
+fn write_run_section(text: &mut String, number: usize, run: &RunResult) {
+    let format_ms = |value: Option<u64>| value.map_or("none".to_owned(), |value| format!("{value} ms"));
+    let target = run.objective.target;
     let _ = writeln!(text, "\n## Run {number}: {}\n", run.verdict);
     for milestone in &run.timeline {
-        let _ = writeln!(text, "- {:.3} s: {}", milestone.at_ms as f64 / 1_000.0, milestone.what);
+        let _ = writeln!(text, "- {:.3} s: {}", milestone.at_ms as f64 / 1_000.0, milestone.description);
     }
     let _ = writeln!(text, "\n| | measured | target | verdict |\n|---|---|---|---|");
     let _ = writeln!(
         text,
         "| RTO (level met again) | {} | {} ms | {} |",
-        ms(run.recovery.rto_slo_ms),
+        format_ms(run.recovery.rto_slo_ms),
         target.rto_ms,
         run.rto
     );
-    let _ = writeln!(text, "| RTO (first write) | {} | | |", ms(run.recovery.rto_first_ms));
+    let _ = writeln!(text, "| RTO (first write) | {} | | |", format_ms(run.recovery.rto_first_ms));
     let _ = writeln!(text, "| longest stop of writes | {} ms | | |", run.recovery.write_stop_ms);
     let healing = &run.healing;
-    let _ = writeln!(text, "| the same after the healing | {} | {} ms | |", ms(healing.rto_slo_ms), target.rto_ms);
+    let _ =
+        writeln!(text, "| the same after the healing | {} | {} ms | |", format_ms(healing.rto_slo_ms), target.rto_ms);
     let _ = writeln!(
         text,
         "| RPO | {} writes, {} ms | {} ms | {} |",
@@ -205,16 +210,16 @@ fn describe(text: &mut String, number: usize, run: &Run) {
         );
     }
     let _ = writeln!(text, "\n| operations | total | ok | failed | unknown | slow |\n|---|---|---|---|---|---|");
-    for (name, part) in [
+    for (name, recovery) in [
         ("faulty region, after the fault", &run.recovery),
         ("faulty region, after the healing", &run.healing),
         ("other regions, after the fault", &run.elsewhere),
     ] {
-        let counts = part.counts;
+        let counts = recovery.counts;
         let _ = writeln!(
             text,
             "| {name} | {} | {} | {} | {} | {} |",
-            counts.operations, counts.ok, counts.failed, counts.unknown, part.slow
+            counts.operations, counts.ok, counts.failed, counts.unknown, recovery.slow
         );
     }
     let _ = writeln!(
@@ -242,7 +247,7 @@ fn describe(text: &mut String, number: usize, run: &Run) {
 }
 
 /// Returns the worst verdict of all runs. Void runs count only if there are no others.
-fn together(runs: &[Run]) -> RecoveryVerdict {
+fn overall_verdict(runs: &[RunResult]) -> RecoveryVerdict {
     let has = |verdict| runs.iter().any(|run| run.verdict == verdict);
     match () {
         () if has(RecoveryVerdict::Breached) => RecoveryVerdict::Breached,
@@ -252,20 +257,20 @@ fn together(runs: &[Run]) -> RecoveryVerdict {
     }
 }
 
-fn spread(mut values: Vec<u64>) -> Spread {
+fn distribution(mut values: Vec<u64>) -> Distribution {
     values.sort_unstable();
-    let at = |share: f64| {
-        values.get(((values.len() as f64 * share).ceil() as usize).saturating_sub(1)).copied().unwrap_or(0)
+    let quantile = |fraction: f64| {
+        values.get(((values.len() as f64 * fraction).ceil() as usize).saturating_sub(1)).copied().unwrap_or(0)
     };
-    Spread { n: values.len(), p50_ms: at(0.5), p95_ms: at(0.95), max_ms: at(1.0) }
+    Distribution { n: values.len(), p50_ms: quantile(0.5), p95_ms: quantile(0.95), max_ms: quantile(1.0) }
 }
 
 /// Describes this machine.
-pub fn machine() -> Machine {
+pub fn machine_info() -> MachineInfo {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let memory = read("/proc/meminfo");
     let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().split(' ').next()?.parse().ok());
-    Machine {
+    MachineInfo {
         processors: std::thread::available_parallelism().map_or(1, usize::from),
         kernel: format!("Linux {}", read("/proc/sys/kernel/osrelease").trim()),
         memory_kib: total.unwrap_or(0),
@@ -273,16 +278,16 @@ pub fn machine() -> Machine {
 }
 
 /// Formats a day in UTC (Howard Hinnant, chrono-compatible low-level date algorithms).
-pub fn date(time_s: u64) -> String {
+pub fn format_date(time_s: u64) -> String {
     let days = time_s / DAY_SECONDS + 719_468;
     let era = days / 146_097;
-    let of_era = days % 146_097;
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let (month, later) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    format!("{:04}-{month:02}-{day:02}", year + era * 400 + later)
+    let day_of_era = days % 146_097;
+    let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
+    let month = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month + 2) / 5 + 1;
+    let (month, year_carry) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
+    format!("{:04}-{month:02}-{day:02}", year + era * 400 + year_carry)
 }
 
 #[cfg(test)]
@@ -290,15 +295,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_those_of_the_calendar() {
-        assert_eq!(date(0), "1970-01-01");
-        assert_eq!(date(951_782_400), "2000-02-29");
-        assert_eq!(date(1_795_478_399), "2026-11-23");
+    fn dates_match_calendar() {
+        assert_eq!(format_date(0), "1970-01-01");
+        assert_eq!(format_date(951_782_400), "2000-02-29");
+        assert_eq!(format_date(1_795_478_399), "2026-11-23");
     }
 
     #[test]
-    fn a_spread_is_of_its_values() {
-        assert_eq!(spread(vec![3, 1, 2]), Spread { n: 3, p50_ms: 2, p95_ms: 3, max_ms: 3 });
-        assert_eq!(spread(vec![]), Spread::default());
+    fn distribution_reports_percentiles() {
+        assert_eq!(distribution(vec![3, 1, 2]), Distribution { n: 3, p50_ms: 2, p95_ms: 3, max_ms: 3 });
+        assert_eq!(distribution(vec![]), Distribution::default());
     }
 }

@@ -7,7 +7,7 @@ use bia::Disruption;
 use serde::{Deserialize, Serialize};
 
 /// The scenarios that are part of the program.
-const SHIPPED: [&str; 7] = [
+const BUILT_IN: [&str; 7] = [
     include_str!("../scenarios/leader-kill.toml"),
     include_str!("../scenarios/node-kill.toml"),
     include_str!("../scenarios/region-kill.toml"),
@@ -76,8 +76,8 @@ impl Scenario {
 }
 
 /// Returns the scenarios that are part of the program, in order.
-pub fn all() -> Result<Vec<Scenario>> {
-    SHIPPED.iter().map(|text| Scenario::parse(text)).collect()
+pub fn built_in() -> Result<Vec<Scenario>> {
+    BUILT_IN.iter().map(|text| Scenario::parse(text)).collect()
 }
 
 /// Finds a scenario by its name, or reads it from a `.toml` file.
@@ -86,10 +86,10 @@ pub fn find(name: &str) -> Result<Scenario> {
         let text = std::fs::read_to_string(name).with_context(|| format!("{name}: cannot be read"))?;
         return Scenario::parse(&text).with_context(|| name.to_owned());
     }
-    let all = all()?;
-    let names: Vec<&str> = all.iter().map(|scenario| scenario.name.as_str()).collect();
-    let missing = format!("no scenario is named '{name}'; there are {}", names.join(", "));
-    all.into_iter().find(|scenario| scenario.name == name).context(missing)
+    let scenarios = built_in()?;
+    let names: Vec<&str> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
+    let message = format!("no scenario is named '{name}'; there are {}", names.join(", "));
+    scenarios.into_iter().find(|scenario| scenario.name == name).context(message)
 }
 
 #[cfg(test)]
@@ -97,25 +97,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_shipped_scenario_is_read_and_short_enough_for_integration() {
-        let all = all().unwrap();
-        for scenario in &all {
+    fn built_in_scenarios_parse_and_fit_ci() {
+        let scenarios = built_in().unwrap();
+        for scenario in &scenarios {
             let Phases { baseline_s, fault_s, settle_s, .. } = scenario.short;
             assert!(baseline_s + fault_s + settle_s <= 25, "{}", scenario.name);
             assert_eq!(find(&scenario.name).unwrap().name, scenario.name);
         }
-        assert_eq!(all.len(), SHIPPED.len());
+        assert_eq!(scenarios.len(), BUILT_IN.len());
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_a_reason() {
-        let text = SHIPPED[0];
+    fn invalid_or_unknown_scenario_is_rejected() {
+        let text = BUILT_IN[0];
         assert!(Scenario::parse(&text.replace("fault_s", "fault_h")).is_err());
         assert!(find("no-such").unwrap_err().to_string().contains("leader-kill"));
-        let never = toml::to_string(&Scenario {
+        let zero_rate = toml::to_string(&Scenario {
             short: Phases { rate: 0, ..find("pause").unwrap().short },
             ..find("pause").unwrap()
         });
-        assert!(Scenario::parse(&never.unwrap()).is_err());
+        assert!(Scenario::parse(&zero_rate.unwrap()).is_err());
     }
 }

@@ -7,17 +7,17 @@
 
 mod archive;
 
-use crate::bank::{Rules, Statement};
+use crate::bank::{BankMode, BankReport};
 use crate::check::Finding;
-use crate::client::call;
-use crate::cluster::{Lab, READY_WITHIN};
-use crate::doors::{Forcing, House, Judged};
-use crate::drill::{Stage, examine};
+use crate::client::api_request;
+use crate::cluster::{LocalCluster, READY_TIMEOUT};
+use crate::doors::{AlertReport, DetectionFixture, DoorLoad};
+use crate::drill::{DrillSetup, run_checkers};
 use crate::history::{Operation, OperationCounts};
-use crate::process::POLL;
-use crate::tenancy::Site;
+use crate::process::POLL_INTERVAL;
+use crate::setup::ClusterApi;
 use crate::workload::Load;
-use crate::{place, probe};
+use crate::{paths, probe};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use holdfast_client::Method;
@@ -28,21 +28,21 @@ use std::time::{Duration, Instant};
 /// The number of the drill's only load.
 const RUN: u64 = 1;
 /// The time limit for a node to stop.
-const STOPPED_WITHIN: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time that clients work before and after each replacement.
-const PHASE: Duration = Duration::from_secs(3);
+const PHASE_DURATION: Duration = Duration::from_secs(3);
 /// The time until replicas must be equal after the load.
-const CONVERGE_WITHIN: Duration = Duration::from_secs(60);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time within which the new feature version must become active, once all nodes run the new binary.
-const EDITION_WITHIN: Duration = Duration::from_secs(30);
+const FEATURE_VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which a node that should be refused is watched, unless it exits earlier.
-const REFUSED_FOR: Duration = Duration::from_secs(20);
+const REFUSAL_WAIT: Duration = Duration::from_secs(20);
 /// The advice in the refusal of a node that is too old.
-const WAY: &str = "upgrade all older nodes at once";
+const UPGRADE_ADVICE: &str = "upgrade all older nodes at once";
 
 /// Options of the drill.
 #[derive(Parser, Debug)]
-pub struct Upgrade {
+pub struct UpgradeOptions {
     /// The program from which the cluster is upgraded.
     #[arg(long, value_name = "PATH")]
     from: PathBuf,
@@ -61,206 +61,239 @@ pub struct Upgrade {
 }
 
 /// The result of the drill.
-struct Outcome {
+struct UpgradeReport {
     counts: OperationCounts,
     /// The number of operations that a client had to retry.
-    repeated: usize,
-    judged: Judged,
-    transfers: Option<Statement>,
+    retried: usize,
+    alerts: AlertReport,
+    transfers: Option<BankReport>,
     findings: Vec<Finding>,
 }
 
 /// Runs the drill. Returns whether it passed.
-pub async fn run(binary: &Path, options: &Upgrade) -> Result<bool> {
-    let from = place::binary(Some(&options.from))?;
-    let directory = place::scratch("upgrade")?;
-    let mut house = House::create(&from, &directory, "upgrade").await?;
-    let outcome = perform(&mut house, &from, binary, options).await;
-    let is_good = outcome
+pub async fn run(binary: &Path, options: &UpgradeOptions) -> Result<bool> {
+    let old_binary = paths::find_binary(Some(&options.from))?;
+    let directory = paths::scratch_directory("upgrade")?;
+    let mut fixture = DetectionFixture::create(&old_binary, &directory, "upgrade").await?;
+    let outcome = run_upgrade(&mut fixture, &old_binary, binary, options).await;
+    let passed = outcome
         .as_ref()
-        .is_ok_and(|outcome| outcome.judged.findings.is_empty() && outcome.findings.iter().all(Finding::holds));
-    if options.keep || !is_good {
-        house.lab.keep_files();
+        .is_ok_and(|outcome| outcome.alerts.findings.is_empty() && outcome.findings.iter().all(Finding::holds));
+    if options.keep || !passed {
+        fixture.cluster.keep_files();
         println!("  the nodes' files and logs are kept in {}", directory.display());
     }
-    let Outcome { counts, repeated, judged, transfers, findings } = outcome?;
+    let UpgradeReport { counts, retried, alerts, transfers, findings } = outcome?;
     println!(
-        "  {} operations: {} failed, {} unknown, {repeated} retried; {judged}",
+        "  {} operations: {} failed, {} unknown, {retried} retried; {alerts}",
         counts.operations, counts.failed, counts.unknown
     );
     if let Some(transfers) = transfers {
         println!("  {transfers}; {} without a response", transfers.unanswered);
     }
-    judged.findings.iter().for_each(|finding| println!("  VIOLATION {finding}"));
+    alerts.findings.iter().for_each(|finding| println!("  VIOLATION {finding}"));
     for finding in findings {
         let state = if finding.holds() { "holds" } else { "VIOLATED" };
         println!("  {state:<9} {} ({} examined)", finding.property, finding.examined);
         finding.violations.iter().take(3).for_each(|violation| println!("            {violation}"));
     }
-    Ok(is_good)
+    Ok(passed)
 }
 
-async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -> Result<Outcome> {
-    let stage = Stage::set(&mut house.lab, options.rate).await?;
-    let mut bank = if options.transfers { Some(stage.bank(Rules::Constrained).await?) } else { None };
-    let forcing = Forcing::start(&stage.site);
-    let load = Load::start(&stage.site, stage.settings.clone(), RUN);
+async fn run_upgrade(
+    fixture: &mut DetectionFixture,
+    old_binary: &Path,
+    new_binary: &Path,
+    options: &UpgradeOptions,
+) -> Result<UpgradeReport> {
+    let setup = DrillSetup::new(&mut fixture.cluster, options.rate).await?;
+    let mut bank = if options.transfers { Some(setup.open_bank(BankMode::Constrained).await?) } else { None };
+    let door_load = DoorLoad::start(&setup.api);
+    let load = Load::start(&setup.api, setup.settings.clone(), RUN);
     if let Some(bank) = &mut bank {
         bank.start_transfers();
     }
-    tokio::time::sleep(PHASE).await;
-    let lab = &mut house.lab;
+    tokio::time::sleep(PHASE_DURATION).await;
+    let cluster = &mut fixture.cluster;
     let now_us = || load.origin().elapsed().as_micros() as u64;
-    let nodes = lab.nodes_of("eu");
-    let mut of_upgrade = Vec::new();
-    let (last, first) = nodes.split_last().context("the region has no nodes")?;
+    let nodes = cluster.nodes_in_region("eu");
+    let mut upgrade_findings = Vec::new();
+    let (last, others) = nodes.split_last().context("the region has no nodes")?;
     // From the third release on, a new cluster also records its initial feature version.
-    let old_editions = editions(&stage.site).await?;
+    let old_feature_versions = feature_versions(&setup.api).await?;
     if options.with_stop {
-        of_upgrade.push(try_one_node(lab, last, from, to).await?);
+        upgrade_findings.push(check_single_upgrade_refused(cluster, last, old_binary, new_binary).await?);
     } else {
-        archive::await_files(lab, &nodes).await?;
-        let there = first.iter().map(|node| (node, to));
-        let back = first.iter().map(|node| (node, from));
-        for (node, version) in there.clone().chain(back).chain(there) {
-            lab.stoppable(node, READY_WITHIN).await?;
-            replace(lab, from_ref(node), version).await?;
+        archive::wait_for_node_archives(cluster, &nodes).await?;
+        let upgrades = others.iter().map(|node| (node, new_binary));
+        let downgrades = others.iter().map(|node| (node, old_binary));
+        for (node, binary) in upgrades.clone().chain(downgrades).chain(upgrades) {
+            cluster.wait_until_stoppable(node, READY_TIMEOUT).await?;
+            install_and_wait(cluster, from_ref(node), binary).await?;
         }
-        let said = status(&stage.site).await?;
-        ensure!(said.as_ref().is_some_and(|text| text.contains(last)), "the status does not name {last}: {said:?}");
+        let status = upgrade_status(&setup.api).await?;
+        ensure!(status.as_ref().is_some_and(|text| text.contains(last)), "the status does not name {last}: {status:?}");
     }
-    ensure!(editions(&stage.site).await? == old_editions, "the feature version rose while {last} was still old");
+    ensure!(
+        feature_versions(&setup.api).await? == old_feature_versions,
+        "the feature version rose while {last} was still old"
+    );
     let stopped_us = now_us();
     if options.with_stop {
-        replace(lab, &nodes, to).await?;
+        install_and_wait(cluster, &nodes, new_binary).await?;
     } else {
-        install(lab, from_ref(last), to).await?;
-        archive::disturb(lab, &nodes).await?;
+        install(cluster, from_ref(last), new_binary).await?;
+        archive::kill_during_takeover(cluster, &nodes).await?;
     }
     let outage_us = options.with_stop.then(|| stopped_us..now_us());
-    await_end(&stage.site, &old_editions).await?;
+    wait_for_completion(&setup.api, &old_feature_versions).await?;
     // Pages of earlier releases can show a part of a transaction.
     if let Some(bank) = &mut bank {
-        bank.start_pages();
+        bank.start_readers();
     }
-    tokio::time::sleep(PHASE).await;
-    of_upgrade.push(try_going_back(lab, last, from, to).await?);
+    tokio::time::sleep(PHASE_DURATION).await;
+    upgrade_findings.push(check_downgrade_refused(cluster, last, old_binary, new_binary).await?);
     let history = load.stop().await;
     if let Some(bank) = &mut bank {
         bank.stop().await;
     }
-    let judged = forcing.judge(house).await?;
-    let all: Vec<_> = stage.site.endpoints.iter().collect();
-    let (replicas, _) = probe::converge(&stage.site, &all, CONVERGE_WITHIN).await?;
-    let (mut findings, _) = examine(&stage, &history, &replicas).await?;
+    let alerts = door_load.stop_and_verify(fixture).await?;
+    let endpoints: Vec<_> = setup.api.endpoints.iter().collect();
+    let (replicas, _) = probe::wait_for_convergence(&setup.api, &endpoints, CONVERGENCE_TIMEOUT).await?;
+    let (mut findings, _) = run_checkers(&setup, &history, &replicas).await?;
     if !options.with_stop {
-        findings.push(archive::check(&stage.site, &nodes, judged.events).await?);
+        findings.push(archive::check(&setup.api, &nodes, alerts.events).await?);
     }
     let transfers = match &bank {
-        Some(bank) => Some(bank.judge(&stage.site).await?),
+        Some(bank) => Some(bank.verify(&setup.api).await?),
         None => None,
     };
-    let is_excused = |one: &&Operation| {
-        outage_us.as_ref().is_some_and(|outage| one.invoked_us < outage.end && one.completed_us >= outage.start)
+    let overlaps_outage = |operation: &&Operation| {
+        outage_us
+            .as_ref()
+            .is_some_and(|outage| operation.invoked_us < outage.end && operation.completed_us >= outage.start)
     };
-    let mut answered = Finding::new("no request fails while a majority runs");
-    for operation in history.iter().filter(|operation| !is_excused(operation)) {
-        answered.examined += 1;
+    let mut availability = Finding::new("no request fails while a majority runs");
+    for operation in history.iter().filter(|operation| !overlaps_outage(operation)) {
+        availability.examined += 1;
         if !operation.is_ok() {
-            answered.violate(|| format!("{:?} {:?}: {:?}", operation.outcome, operation.act, operation.error));
+            availability
+                .add_violation(|| format!("{:?} {:?}: {:?}", operation.outcome, operation.act, operation.error));
         }
     }
     if !options.with_stop && transfers.as_ref().is_some_and(|transfers| transfers.unanswered > 0) {
-        answered.violate(|| "some transfers got no response".to_owned());
+        availability.add_violation(|| "some transfers got no response".to_owned());
     }
-    findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain(of_upgrade));
-    findings.push(answered);
-    let repeated = history.iter().filter(|operation| operation.error.is_some()).count();
-    Ok(Outcome { counts: OperationCounts::from_operations(&history), repeated, judged, transfers, findings })
+    findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain(upgrade_findings));
+    findings.push(availability);
+    let retried = history.iter().filter(|operation| operation.error.is_some()).count();
+    Ok(UpgradeReport { counts: OperationCounts::from_operations(&history), retried, alerts, transfers, findings })
 }
 
 /// Upgrades a single node, checks that it is refused with advice on how to upgrade, and downgrades it again.
-async fn try_one_node(lab: &mut Lab, name: &String, from: &Path, to: &Path) -> Result<Finding> {
+async fn check_single_upgrade_refused(
+    cluster: &mut LocalCluster,
+    name: &String,
+    old_binary: &Path,
+    new_binary: &Path,
+) -> Result<Finding> {
     let mut finding = Finding { examined: 1, ..Finding::new("a node of this version is refused beside the old ones") };
-    install(lab, from_ref(name), to).await?;
-    let Err(why) = lab.ready(REFUSED_FOR).await else { bail!("{name} is ready beside {}", from.display()) };
+    install(cluster, from_ref(name), new_binary).await?;
+    let Err(error) = cluster.wait_until_ready(REFUSAL_WAIT).await else {
+        bail!("{name} is ready beside {}", old_binary.display())
+    };
     // The error has the response of `/readyz`, and then the end of the log.
-    let why = why.to_string();
-    match why.split_once("its log").filter(|(readyz, log)| readyz.contains(WAY) && log.contains(WAY)) {
+    let error = error.to_string();
+    match error
+        .split_once("its log")
+        .filter(|(readyz, log)| readyz.contains(UPGRADE_ADVICE) && log.contains(UPGRADE_ADVICE))
+    {
         Some((readyz, _)) => println!("  {name}: {}", readyz.lines().nth(1).unwrap_or_default()),
-        None => finding.violate(|| format!("the refusal gives no advice on upgrading: {why}")),
+        None => finding.add_violation(|| format!("the refusal gives no advice on upgrading: {error}")),
     }
-    replace(lab, from_ref(name), from).await?;
+    install_and_wait(cluster, from_ref(name), old_binary).await?;
     Ok(finding)
 }
 
 /// Waits until a new feature version is active, and the status no longer reports an upgrade.
-async fn await_end(site: &Site, old_editions: &[String]) -> Result<()> {
-    let began = Instant::now();
-    while status(site).await?.is_some() || editions(site).await? == old_editions {
-        if began.elapsed() > EDITION_WITHIN {
-            bail!("the upgrade is not complete after {EDITION_WITHIN:?}: {:?}", status(site).await?);
+async fn wait_for_completion(api: &ClusterApi, old_feature_versions: &[String]) -> Result<()> {
+    let started = Instant::now();
+    while upgrade_status(api).await?.is_some() || feature_versions(api).await? == old_feature_versions {
+        if started.elapsed() > FEATURE_VERSION_TIMEOUT {
+            bail!("the upgrade is not complete after {FEATURE_VERSION_TIMEOUT:?}: {:?}", upgrade_status(api).await?);
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
 /// Returns the text of the first node's status finding about an upgrade, if there is one.
-async fn status(site: &Site) -> Result<Option<String>> {
-    let answer = site.client.must(site.front(), &call(Method::GET, "/v1/status", &site.admin.token)).await?;
-    let mut findings = answer.body["findings"].as_array().into_iter().flatten();
-    Ok(findings.find(|one| one["area"] == "upgrade").and_then(|one| one["text"].as_str()).map(str::to_owned))
+async fn upgrade_status(api: &ClusterApi) -> Result<Option<String>> {
+    let response =
+        api.client.send_ok(api.admin_endpoint(), &api_request(Method::GET, "/v1/status", &api.admin.token)).await?;
+    let mut findings = response.body["findings"].as_array().into_iter().flatten();
+    Ok(findings
+        .find(|finding| finding["area"] == "upgrade")
+        .and_then(|finding| finding["text"].as_str())
+        .map(str::to_owned))
 }
 
 /// Returns the feature versions to which the cluster was upgraded, according to the audit log.
-async fn editions(site: &Site) -> Result<Vec<String>> {
-    let call = call(Method::GET, "/v1/audit/entries?action=cluster.upgrade&log=control-65535", &site.admin.token);
-    let answer = site.client.must(site.front(), &call).await?;
-    let entries = answer.body["entries"].as_array().into_iter().flatten();
+async fn feature_versions(api: &ClusterApi) -> Result<Vec<String>> {
+    let request =
+        api_request(Method::GET, "/v1/audit/entries?action=cluster.upgrade&log=control-65535", &api.admin.token);
+    let response = api.client.send_ok(api.admin_endpoint(), &request).await?;
+    let entries = response.body["entries"].as_array().into_iter().flatten();
     Ok(entries.filter_map(|entry| entry["event"]["resource"].as_str().map(str::to_owned)).collect())
 }
 
 /// Checks that a node does not serve with the old version any more, and gives it the new one again.
-async fn try_going_back(lab: &mut Lab, name: &str, from: &Path, to: &Path) -> Result<Finding> {
+async fn check_downgrade_refused(
+    cluster: &mut LocalCluster,
+    name: &str,
+    old_binary: &Path,
+    new_binary: &Path,
+) -> Result<Finding> {
     let mut finding = Finding { examined: 1, ..Finding::new("the old binary does not serve after the upgrade") };
     let names = [name.to_owned()];
-    install(lab, &names, from).await?;
-    let mut ready = lab.ready(REFUSED_FOR).await;
+    install(cluster, &names, old_binary).await?;
+    let mut ready = cluster.wait_until_ready(REFUSAL_WAIT).await;
     // It may stop only at the first entry that it cannot read.
     if ready.is_ok() {
-        tokio::time::sleep(PHASE).await;
-        ready = lab.ready(Duration::ZERO).await;
+        tokio::time::sleep(PHASE_DURATION).await;
+        ready = cluster.wait_until_ready(Duration::ZERO).await;
     }
     match ready {
-        Ok(()) => finding.violate(|| format!("{name} is ready with {}", from.display())),
-        Err(why) => println!("  {name}: refuses {}: {}", from.display(), why.to_string().lines().last().unwrap_or("")),
+        Ok(()) => finding.add_violation(|| format!("{name} is ready with {}", old_binary.display())),
+        Err(error) => {
+            println!("  {name}: refuses {}: {}", old_binary.display(), error.to_string().lines().last().unwrap_or(""))
+        }
     }
-    if lab.node(name)?.is_started() {
-        lab.kill(&names)?;
+    if cluster.node(name)?.is_started() {
+        cluster.kill(&names)?;
     }
-    replace(lab, &names, to).await?;
+    install_and_wait(cluster, &names, new_binary).await?;
     Ok(finding)
 }
 
 /// Stops those of the nodes that run, and starts all with another version.
-async fn install(lab: &mut Lab, names: &[String], version: &Path) -> Result<()> {
+async fn install(cluster: &mut LocalCluster, names: &[String], binary: &Path) -> Result<()> {
     for name in names {
-        let node = lab.node(name)?;
+        let node = cluster.node(name)?;
         if node.is_started() {
-            node.stop(STOPPED_WITHIN).await?;
+            node.stop(STOP_TIMEOUT).await?;
         }
-        node.install(version)?;
+        node.install(binary)?;
     }
-    lab.restart(names)
+    cluster.restart(names)
 }
 
 /// Installs another version, waits until the nodes are ready, and lets the clients work.
-async fn replace(lab: &mut Lab, names: &[String], version: &Path) -> Result<()> {
-    let began = Instant::now();
-    install(lab, names, version).await?;
-    lab.ready(READY_WITHIN).await?;
-    println!("  {}: ready with {} after {:.1} s", names.join(", "), version.display(), began.elapsed().as_secs_f64());
-    tokio::time::sleep(PHASE).await;
+async fn install_and_wait(cluster: &mut LocalCluster, names: &[String], binary: &Path) -> Result<()> {
+    let started = Instant::now();
+    install(cluster, names, binary).await?;
+    cluster.wait_until_ready(READY_TIMEOUT).await?;
+    println!("  {}: ready with {} after {:.1} s", names.join(", "), binary.display(), started.elapsed().as_secs_f64());
+    tokio::time::sleep(PHASE_DURATION).await;
     Ok(())
 }

@@ -8,7 +8,7 @@ pub use bia::recovery::verdict::{RecoveryVerdict, reliability_lower_bound, rpo_v
 
 /// A recovery target of the business impact analysis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Promise {
+pub struct RecoveryObjective {
     pub asset: String,
     /// The asset's class.
     pub class: u8,
@@ -18,13 +18,13 @@ pub struct Promise {
 }
 
 /// Returns the target of an asset for a disruption.
-pub fn promise(bia: &Bia, asset: &str, disruption: Disruption) -> Result<Promise> {
-    let found = bia.asset(asset).with_context(|| format!("cluster/bia.toml has no asset '{asset}'"))?;
-    Ok(Promise {
+pub fn find_objective(bia: &Bia, asset: &str, disruption: Disruption) -> Result<RecoveryObjective> {
+    let definition = bia.asset(asset).with_context(|| format!("cluster/bia.toml has no asset '{asset}'"))?;
+    Ok(RecoveryObjective {
         asset: asset.to_owned(),
-        class: found.class.number(),
+        class: definition.class.number(),
         disruption: disruption.as_str(),
-        target: bia.asset_target(found, disruption),
+        target: bia.asset_target(definition, disruption),
     })
 }
 
@@ -33,10 +33,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shipped_analysis_has_the_promises_of_the_drills() {
-        let bia = crate::place::analysis().unwrap();
-        for scenario in crate::scenario::all().unwrap() {
-            promise(&bia, &scenario.asset, scenario.disruption).unwrap();
+    fn shipped_bia_has_objective_for_each_scenario() {
+        let bia = crate::paths::load_bia().unwrap();
+        for scenario in crate::scenario::built_in().unwrap() {
+            find_objective(&bia, &scenario.asset, scenario.disruption).unwrap();
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// The relevant parts of an audit log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct AuditEntry {
     /// The name of the log.
     pub log: String,
     /// The index in the log.
@@ -15,98 +15,104 @@ pub struct Entry {
     pub outcome: String,
     pub resource: String,
     /// The id of the request that the action was part of.
-    pub request: String,
+    pub request_id: String,
 }
 
 /// An operation of a client that must be in the log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Expected {
+pub struct ExpectedEntry {
     /// The server's id of the request.
-    pub request: String,
+    pub request_id: String,
     /// The accepted prefixes of the action's name, such as `record.`.
-    pub actions: &'static [&'static str],
+    pub action_prefixes: &'static [&'static str],
     pub outcome: &'static str,
     /// The end of the resource's name, if it is known.
-    pub resource: Option<String>,
+    pub resource_suffix: Option<String>,
 }
 
 /// Checks the logs of all regions together.
-pub fn check(expected: &[Expected], entries: &[Entry]) -> Finding {
+pub fn check(expected_entries: &[ExpectedEntry], entries: &[AuditEntry]) -> Finding {
     let mut finding = Finding::new("audit complete");
-    let mut requests: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
-    let mut places: BTreeMap<(&str, u64), u64> = BTreeMap::new();
+    let mut by_request: BTreeMap<&str, Vec<&AuditEntry>> = BTreeMap::new();
+    let mut index_counts: BTreeMap<(&str, u64), u64> = BTreeMap::new();
     for entry in entries {
-        requests.entry(&entry.request).or_default().push(entry);
-        *places.entry((&entry.log, entry.index)).or_default() += 1;
+        by_request.entry(&entry.request_id).or_default().push(entry);
+        *index_counts.entry((&entry.log, entry.index)).or_default() += 1;
     }
-    for wanted in expected {
+    for expected in expected_entries {
         finding.examined += 1;
-        let of_request = requests.get(wanted.request.as_str()).map(Vec::as_slice).unwrap_or_default();
-        let matching = of_request.iter().filter(|entry| matches(wanted, entry)).count();
-        if matching == 0 {
-            let there: Vec<&str> = of_request.iter().map(|entry| entry.action.as_str()).collect();
-            finding.violate(|| {
+        let request_entries = by_request.get(expected.request_id.as_str()).map(Vec::as_slice).unwrap_or_default();
+        let match_count = request_entries.iter().filter(|entry| entry_matches(expected, entry)).count();
+        if match_count == 0 {
+            let logged_actions: Vec<&str> = request_entries.iter().map(|entry| entry.action.as_str()).collect();
+            finding.add_violation(|| {
                 format!(
-                    "request {} ({:?}, {}) is not in the log: {there:?}",
-                    wanted.request, wanted.actions, wanted.outcome
+                    "request {} ({:?}, {}) is not in the log: {logged_actions:?}",
+                    expected.request_id, expected.action_prefixes, expected.outcome
                 )
             });
-        } else if matching > 1 && wanted.resource.is_some() {
-            finding.violate(|| format!("request {} is in the log {matching} times", wanted.request));
+        } else if match_count > 1 && expected.resource_suffix.is_some() {
+            finding.add_violation(|| format!("request {} is in the log {match_count} times", expected.request_id));
         }
     }
-    for ((log, index), count) in places.iter().filter(|(_, count)| **count > 1) {
-        finding.violate(|| format!("entry {index} of {log} occurs {count} times"));
+    for ((log, index), count) in index_counts.iter().filter(|(_, count)| **count > 1) {
+        finding.add_violation(|| format!("entry {index} of {log} occurs {count} times"));
     }
     finding
 }
 
-fn matches(wanted: &Expected, entry: &Entry) -> bool {
-    wanted.actions.iter().any(|begin| entry.action.starts_with(begin))
-        && entry.outcome == wanted.outcome
-        && wanted.resource.as_ref().is_none_or(|end| entry.resource.ends_with(end.as_str()))
+fn entry_matches(expected: &ExpectedEntry, entry: &AuditEntry) -> bool {
+    expected.action_prefixes.iter().any(|prefix| entry.action.starts_with(prefix))
+        && entry.outcome == expected.outcome
+        && expected.resource_suffix.as_ref().is_none_or(|suffix| entry.resource.ends_with(suffix.as_str()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn entry(index: u64, request: &str, action: &str, outcome: &str) -> Entry {
-        Entry {
+    fn entry(index: u64, request_id: &str, action: &str, outcome: &str) -> AuditEntry {
+        AuditEntry {
             log: "eu-0".into(),
             index,
             action: action.into(),
             outcome: outcome.into(),
             resource: "tables/orders/records/o-1".into(),
-            request: request.into(),
+            request_id: request_id.into(),
         }
     }
-    fn expected(request: &str) -> Expected {
-        let resource = Some("/records/o-1".to_owned());
-        Expected { request: request.into(), actions: &["record.put", "record.patch"], outcome: "success", resource }
+    fn expected(request_id: &str) -> ExpectedEntry {
+        let resource_suffix = Some("/records/o-1".to_owned());
+        ExpectedEntry {
+            request_id: request_id.into(),
+            action_prefixes: &["record.put", "record.patch"],
+            outcome: "success",
+            resource_suffix,
+        }
     }
 
     #[test]
-    fn a_complete_log_holds() {
+    fn complete_log_passes() {
         let entries = [entry(0, "r1", "record.put", "success"), entry(1, "r2", "record.patch", "success")];
         assert!(check(&[expected("r1"), expected("r2")], &entries).holds());
     }
 
     #[test]
-    fn a_dropped_entry_is_rejected() {
+    fn missing_entry_is_rejected() {
         assert!(!check(&[expected("r1"), expected("r2")], &[entry(0, "r1", "record.put", "success")]).holds());
     }
 
     #[test]
-    fn an_entry_of_another_act_outcome_or_record_is_rejected() {
+    fn mismatched_entry_is_rejected() {
         assert!(!check(&[expected("r1")], &[entry(0, "r1", "record.view", "success")]).holds());
         assert!(!check(&[expected("r1")], &[entry(0, "r1", "record.put", "denied")]).holds());
-        let other = Entry { resource: "tables/orders/records/o-2".into(), ..entry(0, "r1", "record.put", "success") };
+        let other =
+            AuditEntry { resource: "tables/orders/records/o-2".into(), ..entry(0, "r1", "record.put", "success") };
         assert!(!check(&[expected("r1")], &[other]).holds());
     }
 
     #[test]
-    fn an_act_recorded_twice_is_rejected() {
+    fn duplicate_entry_is_rejected() {
         let entries = [entry(0, "r1", "record.put", "success"), entry(1, "r1", "record.put", "success")];
         assert!(!check(&[expected("r1")], &entries).holds());
         let forked = [entry(0, "r1", "record.put", "success"), entry(0, "r2", "record.put", "success")];

@@ -25,7 +25,7 @@ pub struct Transfer {
 
 /// All balances, as one response returned them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Page {
+pub struct BalancePage {
     /// The node that responded.
     pub node: String,
     pub balances: Balances,
@@ -40,67 +40,71 @@ pub struct Books {
 }
 
 /// Checks that every page has all accounts, with the sum that they had when they were opened.
-pub fn check_pages(opening: &Balances, pages: &[Page]) -> Finding {
+pub fn check_pages(opening: &Balances, pages: &[BalancePage]) -> Finding {
     let mut finding = Finding::new("each page has the whole sum");
     let total: i64 = opening.values().sum();
-    for Page { node, balances } in pages {
+    for BalancePage { node, balances } in pages {
         finding.examined += 1;
         let sum: i64 = balances.values().sum();
         if sum != total || !balances.keys().eq(opening.keys()) {
-            finding.violate(|| format!("{node} showed {sum} in {} accounts, instead of {total}", balances.len()));
+            finding.add_violation(|| format!("{node} showed {sum} in {} accounts, instead of {total}", balances.len()));
         }
     }
     finding
 }
 
 /// Checks each region's receipts against the outcomes, and its balances against its receipts.
-pub fn check_books(opening: &Balances, transfers: &[Transfer], found: &BTreeMap<String, Books>) -> Finding {
+pub fn check_books(opening: &Balances, transfers: &[Transfer], books_by_region: &BTreeMap<String, Books>) -> Finding {
     let mut finding = Finding::new("each transfer counts once or not at all");
-    for (region, books) in found {
+    for (region, books) in books_by_region {
         let mut balances = opening.clone();
-        let mut unclaimed = books.receipts.clone();
+        let mut unmatched_receipts = books.receipts.clone();
         for Transfer { receipt, from, to, amount, outcome, .. } in transfers {
             finding.examined += 1;
-            let has_counted = unclaimed.remove(receipt);
-            if has_counted {
+            let is_applied = unmatched_receipts.remove(receipt);
+            if is_applied {
                 *balances.entry(from.clone()).or_default() -= amount;
                 *balances.entry(to.clone()).or_default() += amount;
             }
-            match (outcome, has_counted) {
+            match (outcome, is_applied) {
                 (OperationOutcome::Ok, false) => {
-                    finding.violate(|| format!("{receipt} was acknowledged and is not in {region}"))
+                    finding.add_violation(|| format!("{receipt} was acknowledged and is not in {region}"))
                 }
                 (OperationOutcome::Failed, true) => {
-                    finding.violate(|| format!("{receipt} was refused and is in {region}"))
+                    finding.add_violation(|| format!("{receipt} was refused and is in {region}"))
                 }
                 _ => {}
             }
         }
-        if !unclaimed.is_empty() {
-            finding.violate(|| format!("{region} has receipts that nobody wrote: {unclaimed:?}"));
+        if !unmatched_receipts.is_empty() {
+            finding.add_violation(|| format!("{region} has receipts that nobody wrote: {unmatched_receipts:?}"));
         }
         if balances != books.balances {
-            finding.violate(|| format!("{region} has {:?}, and its receipts give {balances:?}", books.balances));
+            finding.add_violation(|| format!("{region} has {:?}, and its receipts give {balances:?}", books.balances));
         }
     }
     finding
 }
 
 /// Checks that no balance was below zero, and that no two receipts have the same number.
-pub fn check_constraints(transfers: &[Transfer], pages: &[Page], found: &BTreeMap<String, Books>) -> Finding {
+pub fn check_constraints(
+    transfers: &[Transfer],
+    pages: &[BalancePage],
+    books_by_region: &BTreeMap<String, Books>,
+) -> Finding {
     let mut finding = Finding::new("no account overdrawn, no number used twice");
-    let at_end = found.iter().map(|(region, books)| (region, &books.balances));
-    for (place, balances) in pages.iter().map(|page| (&page.node, &page.balances)).chain(at_end) {
+    let final_balances = books_by_region.iter().map(|(region, books)| (region, &books.balances));
+    for (source, balances) in pages.iter().map(|page| (&page.node, &page.balances)).chain(final_balances) {
         for (account, balance) in balances.iter().filter(|(_, balance)| **balance < 0) {
-            finding.violate(|| format!("{place} showed {balance} for {account}"));
+            finding.add_violation(|| format!("{source} showed {balance} for {account}"));
         }
     }
-    for (region, books) in found {
+    for (region, books) in books_by_region {
         let mut serials = BTreeSet::new();
         for transfer in transfers.iter().filter(|transfer| books.receipts.contains(&transfer.receipt)) {
             finding.examined += 1;
             if !serials.insert(transfer.serial) {
-                finding.violate(|| format!("{region} has two receipts with the number {}", transfer.serial));
+                finding.add_violation(|| format!("{region} has two receipts with the number {}", transfer.serial));
             }
         }
     }
@@ -114,8 +118,8 @@ mod tests {
     fn balances(a: i64, b: i64) -> Balances {
         Balances::from([("a".into(), a), ("b".into(), b)])
     }
-    fn page(balances: Balances) -> Page {
-        Page { node: "eu-1".into(), balances }
+    fn page(balances: Balances) -> BalancePage {
+        BalancePage { node: "eu-1".into(), balances }
     }
     fn transfer(receipt: &str, amount: i64, outcome: OperationOutcome) -> Transfer {
         Transfer { receipt: receipt.into(), serial: 1, from: "a".into(), to: "b".into(), amount, outcome }
@@ -126,15 +130,16 @@ mod tests {
     }
 
     #[test]
-    fn a_page_with_a_wrong_sum_is_rejected() {
-        let holds = |shown| check_pages(&balances(10, 10), &[page(balances(10, 10)), page(shown)]).holds();
+    fn page_with_wrong_sum_is_rejected() {
+        let holds =
+            |page_balances| check_pages(&balances(10, 10), &[page(balances(10, 10)), page(page_balances)]).holds();
         assert!(holds(balances(7, 13)));
         assert!(!holds(balances(7, 10)), "half a transfer");
         assert!(!holds(Balances::from([("a".into(), 20)])), "an account is missing");
     }
 
     #[test]
-    fn a_lost_a_doubled_and_a_refused_transfer_are_rejected() {
+    fn books_must_match_transfer_outcomes() {
         let transfers = [
             transfer("ok", 1, OperationOutcome::Ok),
             transfer("open", 2, OperationOutcome::Unknown),
@@ -151,9 +156,11 @@ mod tests {
     }
 
     #[test]
-    fn an_overdraft_and_a_number_used_twice_are_rejected() {
+    fn overdraft_and_duplicate_serial_are_rejected() {
         let transfers = [transfer("one", 1, OperationOutcome::Ok), transfer("two", 1, OperationOutcome::Unknown)];
-        let holds = |shown, end, receipts| check_constraints(&transfers, &[page(shown)], &books(end, receipts)).holds();
+        let holds = |page_balances, final_balances, receipts| {
+            check_constraints(&transfers, &[page(page_balances)], &books(final_balances, receipts)).holds()
+        };
         assert!(holds(balances(0, 2), balances(0, 2), &["one"]));
         assert!(!holds(balances(-1, 3), balances(0, 2), &["one"]));
         assert!(!holds(balances(0, 2), balances(-1, 3), &["one"]));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of one partition on one node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Digest {
+pub struct PartitionDigest {
     /// The last applied change of each origin.
     pub vector: BTreeMap<String, u64>,
     /// The hash of all records with their merge state.
@@ -17,28 +17,29 @@ pub struct Digest {
 }
 
 /// The state of one node: a digest for each partition that has data.
-pub type Replica = BTreeMap<u64, Digest>;
+pub type ReplicaDigests = BTreeMap<u64, PartitionDigest>;
 
 /// Checks the replicas, by node name, after everything was healed.
-pub fn check(replicas: &BTreeMap<String, Replica>) -> Finding {
+pub fn check(replicas: &BTreeMap<String, ReplicaDigests>) -> Finding {
     let mut finding = Finding::new("replicas equal");
     let partitions: BTreeSet<u64> = replicas.values().flat_map(|replica| replica.keys().copied()).collect();
     for partition in partitions {
-        let mut contents: BTreeMap<Option<&BTreeMap<String, u64>>, BTreeMap<&str, &str>> = BTreeMap::new();
+        let mut hashes_by_vector: BTreeMap<Option<&BTreeMap<String, u64>>, BTreeMap<&str, &str>> = BTreeMap::new();
         for (node, replica) in replicas {
             finding.examined += 1;
             let digest = replica.get(&partition);
             let hash = digest.map_or("nothing", |digest| &digest.hash);
-            contents.entry(digest.map(|digest| &digest.vector)).or_default().insert(node, hash);
+            hashes_by_vector.entry(digest.map(|digest| &digest.vector)).or_default().insert(node, hash);
         }
-        if contents.len() > 1 {
+        if hashes_by_vector.len() > 1 {
             let sides: Vec<String> =
-                contents.iter().map(|(vector, nodes)| format!("{:?} have {vector:?}", nodes.keys())).collect();
-            finding.violate(|| format!("partition {partition}: version vectors differ: {}", sides.join("; ")));
+                hashes_by_vector.iter().map(|(vector, nodes)| format!("{:?} have {vector:?}", nodes.keys())).collect();
+            finding.add_violation(|| format!("partition {partition}: version vectors differ: {}", sides.join("; ")));
         }
-        for nodes in contents.values() {
+        for nodes in hashes_by_vector.values() {
             if nodes.values().collect::<BTreeSet<_>>().len() > 1 {
-                finding.violate(|| format!("partition {partition}: equal vectors, different contents: {nodes:?}"));
+                finding
+                    .add_violation(|| format!("partition {partition}: equal vectors, different contents: {nodes:?}"));
             }
         }
     }
@@ -49,27 +50,27 @@ pub fn check(replicas: &BTreeMap<String, Replica>) -> Finding {
 mod tests {
     use super::*;
 
-    fn replica(sequence: u64, hash: &str) -> Replica {
-        let digest = Digest { vector: BTreeMap::from([("1.0".into(), sequence)]), hash: hash.into() };
+    fn replica(sequence: u64, hash: &str) -> ReplicaDigests {
+        let digest = PartitionDigest { vector: BTreeMap::from([("1.0".into(), sequence)]), hash: hash.into() };
         BTreeMap::from([(7, digest)])
     }
-    fn holds(replicas: &[(&str, Replica)]) -> bool {
+    fn holds(replicas: &[(&str, ReplicaDigests)]) -> bool {
         check(&replicas.iter().map(|(name, replica)| ((*name).to_owned(), replica.clone())).collect()).holds()
     }
 
     #[test]
-    fn equal_replicas_hold() {
+    fn equal_replicas_pass() {
         assert!(holds(&[("eu-1", replica(3, "aa")), ("us-1", replica(3, "aa"))]));
     }
 
     #[test]
-    fn equal_vectors_with_different_contents_are_rejected() {
+    fn equal_vectors_with_different_hashes_are_rejected() {
         assert!(!holds(&[("eu-1", replica(3, "aa")), ("us-1", replica(3, "ab"))]));
     }
 
     #[test]
-    fn a_replica_that_stayed_behind_is_rejected() {
+    fn lagging_replica_is_rejected() {
         assert!(!holds(&[("eu-1", replica(3, "aa")), ("us-1", replica(2, "aa"))]));
-        assert!(!holds(&[("eu-1", replica(3, "aa")), ("us-1", Replica::new())]), "a partition is missing");
+        assert!(!holds(&[("eu-1", replica(3, "aa")), ("us-1", ReplicaDigests::new())]), "a partition is missing");
     }
 }

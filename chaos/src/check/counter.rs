@@ -5,27 +5,27 @@ use crate::history::{Operation, OperationKind, OperationOutcome};
 use std::collections::BTreeMap;
 
 /// Checks the counters' values in every region against the increments.
-pub fn check(history: &[Operation], found: &BTreeMap<String, BTreeMap<String, i64>>) -> Finding {
+pub fn check(history: &[Operation], values_by_region: &BTreeMap<String, BTreeMap<String, i64>>) -> Finding {
     let mut finding = Finding::new("counters exact");
-    let mut added: BTreeMap<&str, (i64, i64)> = BTreeMap::new();
+    let mut bounds: BTreeMap<&str, (i64, i64)> = BTreeMap::new();
     for operation in history {
         let OperationKind::Add { key } = &operation.act else { continue };
-        let (least, most) = added.entry(key).or_default();
+        let (min, max) = bounds.entry(key).or_default();
         match operation.outcome {
             OperationOutcome::Ok => {
-                *least += 1;
-                *most += 1;
+                *min += 1;
+                *max += 1;
             }
-            OperationOutcome::Unknown => *most += 1,
+            OperationOutcome::Unknown => *max += 1,
             OperationOutcome::Failed => {}
         }
     }
-    for (key, (least, most)) in added {
-        for (region, values) in found {
+    for (key, (min, max)) in bounds {
+        for (region, values) in values_by_region {
             finding.examined += 1;
             let value = values.get(key).copied().unwrap_or(0);
-            if !(least..=most).contains(&value) {
-                finding.violate(|| format!("{key} is {value} in {region}; between {least} and {most} were added"));
+            if !(min..=max).contains(&value) {
+                finding.add_violation(|| format!("{key} is {value} in {region}; between {min} and {max} were added"));
             }
         }
     }
@@ -47,24 +47,24 @@ mod tests {
             add(OperationOutcome::Unknown),
             add(OperationOutcome::Failed),
         ];
-        let found = BTreeMap::from([("eu".to_owned(), BTreeMap::from([("n".to_owned(), value)]))]);
-        check(&history, &found).holds()
+        let values_by_region = BTreeMap::from([("eu".to_owned(), BTreeMap::from([("n".to_owned(), value)]))]);
+        check(&history, &values_by_region).holds()
     }
 
     #[test]
-    fn exact_and_perhaps_the_unknown_holds() {
+    fn increment_with_unknown_outcome_may_count() {
         assert!(holds(2) && holds(3));
     }
 
     #[test]
-    fn a_lost_and_a_doubled_addition_are_rejected() {
+    fn lost_or_doubled_increment_is_rejected() {
         assert!(!holds(1), "an acknowledged addition is lost");
         assert!(!holds(4), "an addition counted twice, or one that failed counted");
     }
 
     #[test]
-    fn a_counter_that_is_not_there_is_rejected() {
-        let found = BTreeMap::from([("eu".to_owned(), BTreeMap::new())]);
-        assert!(!check(&[add(OperationOutcome::Ok)], &found).holds());
+    fn missing_counter_is_rejected() {
+        let values_by_region = BTreeMap::from([("eu".to_owned(), BTreeMap::new())]);
+        assert!(!check(&[add(OperationOutcome::Ok)], &values_by_region).holds());
     }
 }

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 /// The least value that a session must see, and the greatest that it can see.
 #[derive(Default)]
-struct Seen {
-    least: u64,
-    most: u64,
+struct ValueBounds {
+    min: u64,
+    max: u64,
 }
 
 /// Checks every session that moves between regions. The operations of a session do not overlap.
@@ -16,31 +16,31 @@ pub fn check(history: &[Operation]) -> Finding {
     let mut finding = Finding::new("session guarantees across regions");
     let mut roaming: Vec<&Operation> = history
         .iter()
-        .filter(|one| matches!(one.act, OperationKind::RoamWrite { .. } | OperationKind::RoamRead { .. }))
+        .filter(|operation| matches!(operation.act, OperationKind::RoamWrite { .. } | OperationKind::RoamRead { .. }))
         .collect();
     roaming.sort_by_key(|operation| operation.invoked_us);
-    let mut sessions: BTreeMap<&str, Seen> = BTreeMap::new();
+    let mut sessions: BTreeMap<&str, ValueBounds> = BTreeMap::new();
     for operation in roaming {
-        let seen = sessions.entry(operation.act.key()).or_default();
+        let bounds = sessions.entry(operation.act.key()).or_default();
         match (&operation.act, operation.outcome) {
             (_, OperationOutcome::Failed) => {}
             (OperationKind::RoamWrite { value, .. }, OperationOutcome::Ok) => {
-                seen.least = seen.least.max(*value);
-                seen.most = seen.most.max(*value);
+                bounds.min = bounds.min.max(*value);
+                bounds.max = bounds.max.max(*value);
             }
-            (OperationKind::RoamWrite { value, .. }, OperationOutcome::Unknown) => seen.most = seen.most.max(*value),
+            (OperationKind::RoamWrite { value, .. }, OperationOutcome::Unknown) => bounds.max = bounds.max.max(*value),
             (OperationKind::RoamRead { key, value }, OperationOutcome::Ok) => {
                 finding.examined += 1;
                 let value = value.unwrap_or(0);
-                if !(seen.least..=seen.most).contains(&value) {
-                    finding.violate(|| {
+                if !(bounds.min..=bounds.max).contains(&value) {
+                    finding.add_violation(|| {
                         format!(
                             "{key}: the session read {value}; it had seen {}, written up to {}",
-                            seen.least, seen.most
+                            bounds.min, bounds.max
                         )
                     });
                 }
-                seen.least = seen.least.max(value);
+                bounds.min = bounds.min.max(value);
             }
             _ => {}
         }
@@ -53,18 +53,18 @@ mod tests {
     use super::*;
     use crate::history::fixtures::operation;
 
-    fn write(value: u64, at: u64, outcome: OperationOutcome) -> Operation {
-        operation(OperationKind::RoamWrite { key: "s".into(), value }, at, at + 1, outcome)
+    fn write(value: u64, start_us: u64, outcome: OperationOutcome) -> Operation {
+        operation(OperationKind::RoamWrite { key: "s".into(), value }, start_us, start_us + 1, outcome)
     }
-    fn read(value: Option<u64>, at: u64) -> Operation {
-        operation(OperationKind::RoamRead { key: "s".into(), value }, at, at + 1, OperationOutcome::Ok)
+    fn read(value: Option<u64>, start_us: u64) -> Operation {
+        operation(OperationKind::RoamRead { key: "s".into(), value }, start_us, start_us + 1, OperationOutcome::Ok)
     }
     fn holds(history: &[Operation]) -> bool {
         check(history).holds()
     }
 
     #[test]
-    fn a_session_that_reads_its_writes_holds() {
+    fn session_reading_own_writes_passes() {
         assert!(holds(&[
             read(None, 1),
             write(1, 2, OperationOutcome::Ok),
@@ -80,14 +80,14 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_misses_its_write_is_rejected() {
+    fn session_missing_own_write_is_rejected() {
         assert!(!holds(&[write(1, 1, OperationOutcome::Ok), read(None, 3)]));
         assert!(!holds(&[write(1, 1, OperationOutcome::Ok), write(2, 3, OperationOutcome::Ok), read(Some(1), 5)]));
     }
 
     // Invariant (order): Sessions never go back.
     #[test]
-    fn a_session_that_goes_back_is_rejected() {
+    fn non_monotonic_read_is_rejected() {
         let history = [
             write(1, 1, OperationOutcome::Ok),
             write(2, 3, OperationOutcome::Unknown),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_reads_the_future_is_rejected() {
+    fn read_of_unwritten_session_value_is_rejected() {
         assert!(!holds(&[write(1, 1, OperationOutcome::Ok), read(Some(2), 3)]));
         assert!(!holds(&[write(1, 1, OperationOutcome::Failed), read(Some(1), 3)]));
     }

@@ -2,10 +2,10 @@
 //!
 //! The company has a cluster of its own, because strict mode would lock out the people of the other steps.
 
-use super::tour::{Outage, Tour};
-use crate::client::call;
-use crate::place;
-use crate::tenancy::Site;
+use super::state::{Demo, Outage};
+use crate::client::api_request;
+use crate::paths;
+use crate::setup::ClusterApi;
 use crate::verdict::worst_verdict;
 use anyhow::{Context as _, Result, ensure};
 use holdfast_client::Method;
@@ -19,62 +19,65 @@ use tokio::process::Command;
 const STATES: [&str; 4] = ["satisfied", "in part", "no-evidence", "failed"];
 
 /// Returns the line with the number of measures in each state.
-pub(super) async fn count(site: &Site) -> Result<String> {
-    let answer = site.client.must(site.front(), &call(Method::GET, "/v1/controls", &site.admin.token)).await?;
-    let measures = answer.body["measures"].as_array().context("controls status has no measures")?;
-    let states =
-        measures.iter().map(|one| if one["in_part"] == true { Some("in part") } else { one["state"].as_str() });
-    let counts = STATES.map(|state| format!("{} {state}", states.clone().filter(|one| *one == Some(state)).count()));
+pub(super) async fn summarise_measures(api: &ClusterApi) -> Result<String> {
+    let response =
+        api.client.send_ok(api.admin_endpoint(), &api_request(Method::GET, "/v1/controls", &api.admin.token)).await?;
+    let measures = response.body["measures"].as_array().context("controls status has no measures")?;
+    let states = measures
+        .iter()
+        .map(|measure| if measure["in_part"] == true { Some("in part") } else { measure["state"].as_str() });
+    let counts =
+        STATES.map(|state| format!("{} {state}", states.clone().filter(|measure| *measure == Some(state)).count()));
     Ok(format!("{} measures: {}", measures.len(), counts.join(", ")))
 }
 
 /// Runs the script of the sample company, which fails if a measure is unsatisfied.
-pub(super) async fn step(tour: &mut Tour, binary: &Path, is_kept: bool) -> Result<()> {
+pub(super) async fn run(demo: &mut Demo, binary: &Path, keep_running: bool) -> Result<()> {
     let mut command = Command::new("python3");
-    command.arg("-Bu").arg(place::data("cluster/controls/sample/company.py")?);
-    command.arg(tour.lab.directory().join("sample")).arg("--holdfast").arg(binary);
-    for outage in &tour.outages {
-        command.arg("--drill").arg(drill_report(outage, tour.lab.directory())?);
+    command.arg("-Bu").arg(paths::find_in_repository("cluster/controls/sample/company.py")?);
+    command.arg(demo.cluster.directory().join("sample")).arg("--holdfast").arg(binary);
+    for outage in &demo.outages {
+        command.arg("--drill").arg(write_drill_report(outage, demo.cluster.directory())?);
     }
-    if is_kept {
+    if keep_running {
         command.arg("--keep");
     } else {
-        let nodes: Vec<String> = tour.lab.description().nodes().map(|(_, node)| node.name.clone()).collect();
-        tour.lab.kill(&nodes)?;
+        let nodes: Vec<String> = demo.cluster.description().nodes().map(|(_, node)| node.name.clone()).collect();
+        demo.cluster.kill(&nodes)?;
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut script = command.spawn().context("python3 cannot be started")?;
     let mut lines = BufReader::new(script.stdout.take().context("the script has no output")?).lines();
     while let Some(line) = lines.next_line().await? {
-        if is_count(&line) {
-            tour.measured("count", &line);
-            tour.count = Some(line);
+        if is_summary_line(&line) {
+            demo.record_measurement("count", &line);
+            demo.measures_summary = Some(line);
         } else {
-            tour.say(line);
+            demo.print(line);
         }
     }
     let status = script.wait().await?;
-    ensure!(tour.count.is_some(), "the sample company was not set up ({status})");
+    ensure!(demo.measures_summary.is_some(), "the sample company was not set up ({status})");
     if !status.success() {
-        tour.fall_short("the sample company does not satisfy all measures");
+        demo.report_failure("the sample company does not satisfy all measures");
     }
     Ok(())
 }
 
 /// Whether a line is the last one of `holdfast controls status`.
-fn is_count(line: &str) -> bool {
+fn is_summary_line(line: &str) -> bool {
     line.split_once(" measures: ").is_some_and(|(number, _)| number.parse::<u32>().is_ok())
 }
 
 /// Writes the measurements of an outage as the report of a short drill, and returns its path.
-fn drill_report(outage: &Outage, directory: &Path) -> Result<PathBuf> {
-    let name = format!("demo-{}", outage.promise.disruption.replace('_', "-"));
+fn write_drill_report(outage: &Outage, directory: &Path) -> Result<PathBuf> {
+    let name = format!("demo-{}", outage.objective.disruption.replace('_', "-"));
     let verdict = worst_verdict([outage.rto, outage.rpo]);
     let report = json!({
         "time_s": SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs()),
         "build": concat!("holdfast ", env!("CARGO_PKG_VERSION")),
         "is_short": true,
-        "scenario": {"name": name, "asset": outage.promise.asset, "disruption": outage.promise.disruption},
+        "scenario": {"name": name, "asset": outage.objective.asset, "disruption": outage.objective.disruption},
         "verdict": verdict,
         "runs": [{"recovery": outage.recovery, "healing": outage.healing, "loss": outage.loss, "verdict": verdict}],
     });
@@ -88,8 +91,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_final_count_is_taken_for_it() {
-        assert!(is_count("134 measures: 134 satisfied, 0 failed (SAMPLE)"));
-        assert!(!is_count("fresh: 134 measures: 0 satisfied"));
+    fn only_final_summary_line_is_recognised() {
+        assert!(is_summary_line("134 measures: 134 satisfied, 0 failed (SAMPLE)"));
+        assert!(!is_summary_line("fresh: 134 measures: 0 satisfied"));
     }
 }

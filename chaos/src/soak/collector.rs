@@ -10,31 +10,31 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// The time in which a node delivers its buffer once the sink is back.
-const DELIVERED_WITHIN: Duration = Duration::from_secs(90);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
-struct State {
+struct CollectorState {
     is_down: bool,
     /// The messages of the events that are acknowledged, and have not arrived.
-    owed: BTreeSet<String>,
+    undelivered: BTreeSet<String>,
 }
 
 pub struct Collector {
     address: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<CollectorState>>,
     sources: BTreeMap<String, SocketAddr>,
-    count: u64,
+    event_count: u64,
     _server: JoinSet<()>,
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<CollectorState>) -> MutexGuard<'_, CollectorState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Collector {
     pub async fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let state = Arc::<Mutex<State>>::default();
+        let state = Arc::<Mutex<CollectorState>>::default();
         let address = listener.local_addr()?;
         let shared = Arc::clone(&state);
         let mut server = JoinSet::new();
@@ -44,12 +44,12 @@ impl Collector {
                 let _ = tokio::time::timeout(Duration::from_secs(2), serve(stream, &shared)).await;
             }
         });
-        Ok(Self { address, state, sources: BTreeMap::new(), count: 0, _server: server })
+        Ok(Self { address, state, sources: BTreeMap::new(), event_count: 0, _server: server })
     }
 
     /// Returns a node's pipeline configuration. Its source reuses the node's API port on 127.0.0.2, where that port is
     /// free.
-    pub fn pipeline(&mut self, node: &model::cluster::Node) -> String {
+    pub fn pipeline_config(&mut self, node: &model::cluster::Node) -> String {
         let source = SocketAddr::from(([127, 0, 0, 2], node.api.port));
         self.sources.insert(node.name.clone(), source);
         format!(
@@ -60,37 +60,40 @@ impl Collector {
     }
 
     /// Starts to refuse deliveries, and then posts an event to each running node.
-    pub async fn fail(&mut self) -> Result<()> {
+    pub async fn go_down(&mut self) -> Result<()> {
         lock(&self.state).is_down = true;
         let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).build()?;
         for (node, source) in &self.sources {
-            self.count += 1;
-            let message = format!("event {} of {node}.", self.count);
+            self.event_count += 1;
+            let message = format!("event {} of {node}.", self.event_count);
             let post = client.post(format!("http://{source}/v1/events")).json(&serde_json::json!({"message": message}));
             if post.send().await.is_ok_and(|response| response.status().is_success()) {
-                lock(&self.state).owed.insert(message);
+                lock(&self.state).undelivered.insert(message);
             }
         }
-        anyhow::ensure!(!lock(&self.state).owed.is_empty(), "no source accepted an event");
+        anyhow::ensure!(!lock(&self.state).undelivered.is_empty(), "no source accepted an event");
         Ok(())
     }
 
     /// Accepts deliveries again, and waits until all acknowledged events have arrived.
     pub async fn recover(&self) -> Result<()> {
         lock(&self.state).is_down = false;
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
-            let owed = lock(&self.state).owed.clone();
-            if owed.is_empty() {
+            let undelivered = lock(&self.state).undelivered.clone();
+            if undelivered.is_empty() {
                 return Ok(());
             }
-            anyhow::ensure!(began.elapsed() < DELIVERED_WITHIN, "acknowledged events never reach their sink: {owed:?}");
-            tokio::time::sleep(crate::process::POLL).await;
+            anyhow::ensure!(
+                started.elapsed() < DELIVERY_TIMEOUT,
+                "acknowledged events never reach their sink: {undelivered:?}"
+            );
+            tokio::time::sleep(crate::process::POLL_INTERVAL).await;
         }
     }
 }
 
-async fn serve(stream: TcpStream, state: &Mutex<State>) -> Result<()> {
+async fn serve(stream: TcpStream, state: &Mutex<CollectorState>) -> Result<()> {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
     let mut body = Vec::new();
@@ -102,7 +105,7 @@ async fn serve(stream: TcpStream, state: &Mutex<State>) -> Result<()> {
     stream.read_exact(&mut body).await?;
     let is_down = lock(state).is_down;
     let text = String::from_utf8_lossy(&body);
-    lock(state).owed.retain(|message| is_down || !text.contains(message));
+    lock(state).undelivered.retain(|message| is_down || !text.contains(message));
     let status = if is_down { "503 Service Unavailable" } else { "200 OK" };
     Ok(stream
         .write_all(format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").as_bytes())

@@ -139,7 +139,7 @@ struct TopologyArguments {
     #[arg(long)]
     no_faults: bool,
     /// Draws only these operations, separated by commas.
-    #[arg(long, value_name = "OPERATIONS", value_parser = TopologyScenario::parse_operation_mask, conflicts_with = "walk")]
+    #[arg(long, value_name = "OPERATIONS", value_parser = TopologyScenario::parse_operation_mask, conflicts_with = "run_and_report")]
     only: Option<u32>,
 }
 

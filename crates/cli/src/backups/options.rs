@@ -28,7 +28,7 @@ pub(super) const STRICT_MODE_ERROR: &str = "strict mode keeps the private key of
 pub struct LocationArgs {
     /// The configuration of a node (node.toml), which names the backups of its region. On another machine give --location,
     /// --region and --signer instead.
-    #[arg(long, conflicts_with = "region")]
+    #[arg(long, conflicts_with = "kill_region")]
     config: Option<PathBuf>,
     /// The location of the backups: a folder, or s3://BUCKET/PREFIX.
     #[arg(long = "location", alias = "from", value_name = "LOCATION", required_unless_present = "config")]

@@ -39,7 +39,7 @@ pub struct NotificationArgs {
     #[arg(required_unless_present = "all")]
     keys: Vec<String>,
     /// All notifications that the sink rejected.
-    #[arg(long, conflicts_with = "keys")]
+    #[arg(long, conflicts_with = "initial_keys")]
     all: bool,
 }
 

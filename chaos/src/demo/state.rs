@@ -1,12 +1,12 @@
 //! The state of the demonstration, which its steps share.
 
-use crate::access::Pass;
-use crate::bank::Statement;
-use crate::check::audit::Expected;
-use crate::cluster::Lab;
+use crate::auth::Session;
+use crate::bank::BankReport;
+use crate::check::audit::ExpectedEntry;
+use crate::cluster::LocalCluster;
 use crate::measure::{DataLoss, Recovery};
-use crate::tenancy::Site;
-use crate::verdict::{Promise, RecoveryVerdict};
+use crate::setup::ClusterApi;
+use crate::verdict::{RecoveryObjective, RecoveryVerdict};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// A step in the report.
 #[derive(Serialize)]
-pub(super) struct Step {
+pub(super) struct DemoStep {
     number: usize,
     title: &'static str,
     seconds: f64,
@@ -26,8 +26,10 @@ pub(super) struct Step {
 /// An injected outage, with the measured recovery and its target.
 #[derive(Serialize)]
 pub(super) struct Outage {
-    pub(super) what: &'static str,
-    pub(super) promise: Promise,
+    #[serde(rename = "what")]
+    pub(super) description: &'static str,
+    #[serde(rename = "promise")]
+    pub(super) objective: RecoveryObjective,
     pub(super) recovery: Recovery,
     /// The recovery after the restart of the killed nodes.
     pub(super) healing: Recovery,
@@ -39,50 +41,50 @@ pub(super) struct Outage {
 }
 
 /// The state that all steps share.
-pub(super) struct Tour {
-    pub(super) lab: Lab,
-    pub(super) site: Site,
+pub(super) struct Demo {
+    pub(super) cluster: LocalCluster,
+    pub(super) api: ClusterApi,
     pub(super) bia: bia::Bia,
     pub(super) rate: u32,
     /// The Raft group with the tenant's data.
     pub(super) group: String,
     /// Sessions of agents, one for each region.
-    pub(super) agents: Vec<Pass>,
+    pub(super) agents: Vec<Session>,
     /// The operations that must be in the audit log.
-    pub(super) kept: Vec<Expected>,
+    pub(super) expected_audit: Vec<ExpectedEntry>,
     pub(super) outages: Vec<Outage>,
     /// The result of the transfers during the outages.
-    pub(super) transfers: Option<Statement>,
-    pub(super) steps: Vec<Step>,
+    pub(super) transfers: Option<BankReport>,
+    pub(super) steps: Vec<DemoStep>,
     /// The number of measures in each state, with the sample company.
-    pub(super) count: Option<String>,
-    pub(super) from_ms: u64,
+    pub(super) measures_summary: Option<String>,
+    pub(super) start_ms: u64,
     pub(super) syslog: SocketAddr,
     pub(super) log: Option<PathBuf>,
     /// The expectations that were not met.
-    pub(super) shortfalls: Vec<String>,
+    pub(super) failures: Vec<String>,
 }
 
 pub(super) const TENANT: &str = "acme";
 pub(super) const TABLE: &str = "orders";
 
-impl Tour {
-    pub(super) fn begin(&mut self, title: &'static str) -> Instant {
+impl Demo {
+    pub(super) fn start_step(&mut self, title: &'static str) -> Instant {
         let number = self.steps.len() + 1;
         println!("\n{number}. {title}");
-        self.steps.push(Step { number, title, seconds: 0.0, lines: Vec::new(), measured: Map::new() });
+        self.steps.push(DemoStep { number, title, seconds: 0.0, lines: Vec::new(), measured: Map::new() });
         Instant::now()
     }
 
-    pub(super) fn end(&mut self, began: Instant) {
-        let seconds = began.elapsed().as_secs_f64();
+    pub(super) fn end_step(&mut self, started: Instant) {
+        let seconds = started.elapsed().as_secs_f64();
         println!("   {seconds:.1} s");
         if let Some(step) = self.steps.last_mut() {
             step.seconds = seconds;
         }
     }
 
-    pub(super) fn say(&mut self, line: impl Into<String>) {
+    pub(super) fn print(&mut self, line: impl Into<String>) {
         let line = line.into();
         println!("   {line}");
         if let Some(step) = self.steps.last_mut() {
@@ -90,44 +92,44 @@ impl Tour {
         }
     }
 
-    pub(super) fn measured(&mut self, name: &str, value: impl Serialize) {
+    pub(super) fn record_measurement(&mut self, name: &str, value: impl Serialize) {
         if let Some(step) = self.steps.last_mut() {
             step.measured.insert(name.to_owned(), json!(value));
         }
     }
 
     /// Reports an expectation that was not met. The demonstration continues, and fails at its end.
-    pub(super) fn fall_short(&mut self, what: impl Into<String>) {
-        let what = what.into();
-        println!("   FAILED: {what}");
-        self.shortfalls.push(what);
+    pub(super) fn report_failure(&mut self, message: impl Into<String>) {
+        let message = message.into();
+        println!("   FAILED: {message}");
+        self.failures.push(message);
     }
 
-    pub(super) fn table(&self) -> String {
+    pub(super) fn table_path(&self) -> String {
         format!("/v1/tenants/{TENANT}/tables/{TABLE}")
     }
 
-    pub(super) fn keep(
+    pub(super) fn expect_audit(
         &mut self,
-        request: String,
-        actions: &'static [&'static str],
+        request_id: String,
+        action_prefixes: &'static [&'static str],
         outcome: &'static str,
-        resource: Option<String>,
+        resource_suffix: Option<String>,
     ) {
-        self.kept.push(Expected { request, actions, outcome, resource });
+        self.expected_audit.push(ExpectedEntry { request_id, action_prefixes, outcome, resource_suffix });
     }
-    pub(super) fn keep_login(&mut self, request: String) {
-        self.keep(request, &["login"], "success", None);
+    pub(super) fn expect_login_audit(&mut self, request_id: String) {
+        self.expect_audit(request_id, &["login"], "success", None);
     }
-    pub(super) fn keep_change(&mut self, request: String, key: &str) {
-        self.keep(request, &["record.put", "record.patch"], "success", Some(format!("/records/{key}")));
+    pub(super) fn expect_change_audit(&mut self, request_id: String, key: &str) {
+        self.expect_audit(request_id, &["record.put", "record.patch"], "success", Some(format!("/records/{key}")));
     }
-    pub(super) fn keep_view(&mut self, request: String, key: &str) {
-        self.keep(request, &["record.view"], "success", Some(format!("/records/{key}")));
+    pub(super) fn expect_view_audit(&mut self, request_id: String, key: &str) {
+        self.expect_audit(request_id, &["record.view"], "success", Some(format!("/records/{key}")));
     }
 }
 
 /// Formats a duration in milliseconds.
-pub(super) fn ms(duration: Duration) -> String {
+pub(super) fn format_ms(duration: Duration) -> String {
     format!("{:.0} ms", duration.as_secs_f64() * 1_000.0)
 }

@@ -1,15 +1,15 @@
 //! The command line.
 
-use crate::demo::{self, Options};
-use crate::firewall::{self, Firewall};
+use crate::demo::{self, DemoOptions};
+use crate::firewall::{self, FirewallOptions};
 use crate::lock::MachineLock;
-use crate::report::Report;
+use crate::report::DrillReport;
 use crate::scenario::{self, Scenario};
-use crate::soak::{self, Soak};
-use crate::takeover::{self, Takeovers};
-use crate::upgrade::{self, Upgrade};
+use crate::soak::{self, SoakOptions};
+use crate::takeover::{self, TakeoverOptions};
+use crate::upgrade::{self, UpgradeOptions};
 use crate::verdict::RecoveryVerdict;
-use crate::{drill, place};
+use crate::{drill, paths};
 use anyhow::{Context as _, Result, bail};
 use clap::{Parser, Subcommand};
 use std::path::{Path, PathBuf};
@@ -22,12 +22,12 @@ use std::process::{Command, ExitCode};
 /// met, with 1 when one was missed or not proven, with 3 when this machine cannot inject the fault.
 #[derive(Parser, Debug)]
 #[command(name = "chaos", version, override_usage = USAGE, after_help = EXAMPLES)]
-pub struct Line {
+pub struct Cli {
     /// The program under test; by default the one beside this program.
     #[arg(long, global = true, value_name = "PATH")]
     binary: Option<PathBuf>,
     #[command(subcommand)]
-    command: Order,
+    command: ChaosCommand,
 }
 
 const USAGE: &str =
@@ -52,19 +52,19 @@ not bite is void: it neither passes nor fails. The fault and the time after its 
 than planned while the recovery is neither proved nor too late; if that is not enough, the run is unproven.";
 
 #[derive(Subcommand, Debug)]
-enum Order {
+enum ChaosCommand {
     /// List the scenarios
     List,
     /// Show what the platform does, in seven steps
-    Demo(Options),
+    Demo(DemoOptions),
     /// Hold clusters against the reference model of the API, under seeded faults of all kinds
-    Model(Soak),
+    Model(SoakOptions),
     /// Kill the nodes that detect, group alerts and notify, while events come in; check that each alert is raised once
-    Takeovers(Takeovers),
+    Takeovers(TakeoverOptions),
     /// Replace the nodes of a region one by one by another version under load; check that no request fails
-    Upgrade(Upgrade),
+    Upgrade(UpgradeOptions),
     /// Run a cluster in network namespaces under the rules of `holdfast bia firewall`; check that only the flows pass
-    Firewall(Firewall),
+    Firewall(FirewallOptions),
     /// A scenario's name, or a file that ends with .toml
     #[command(external_subcommand)]
     Scenario(Vec<String>),
@@ -73,7 +73,7 @@ enum Order {
 /// Options of a drill.
 #[derive(Parser, Debug)]
 #[command(name = "chaos", no_binary_name = true)]
-struct Drill {
+struct DrillOptions {
     /// The scenario.
     scenario: String,
     /// Use the short phases for continuous integration: about 30 seconds in all.
@@ -101,101 +101,101 @@ struct Drill {
 }
 
 /// Executes the command line.
-pub async fn run(line: Line) -> Result<ExitCode> {
-    match line.command {
-        Order::List => {
-            for scenario in scenario::all()? {
+pub async fn run(cli: Cli) -> Result<ExitCode> {
+    match cli.command {
+        ChaosCommand::List => {
+            for scenario in scenario::built_in()? {
                 println!("{:<12} {} ({})", scenario.name, scenario.title, scenario.disruption.as_str());
             }
             Ok(ExitCode::SUCCESS)
         }
-        Order::Demo(options) => {
-            let binary = place::binary(line.binary.as_deref())?;
-            let _lock = MachineLock::take()?;
+        ChaosCommand::Demo(options) => {
+            let binary = paths::find_binary(cli.binary.as_deref())?;
+            let _lock = MachineLock::acquire()?;
             demo::run(&binary, &options).await.map(|()| ExitCode::SUCCESS)
         }
-        Order::Model(options) => {
-            let binary = place::binary(line.binary.as_deref())?;
-            let _lock = MachineLock::take()?;
+        ChaosCommand::Model(options) => {
+            let binary = paths::find_binary(cli.binary.as_deref())?;
+            let _lock = MachineLock::acquire()?;
             Ok(if soak::run(&binary, &options).await? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
-        Order::Takeovers(options) => {
-            let binary = place::binary(line.binary.as_deref())?;
-            let _lock = MachineLock::take()?;
-            let is_good = takeover::run(&binary, &options).await?;
-            Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        ChaosCommand::Takeovers(options) => {
+            let binary = paths::find_binary(cli.binary.as_deref())?;
+            let _lock = MachineLock::acquire()?;
+            let passed = takeover::run(&binary, &options).await?;
+            Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
-        Order::Upgrade(options) => {
-            let binary = place::binary(line.binary.as_deref())?;
-            let _lock = MachineLock::take()?;
-            let is_good = upgrade::run(&binary, &options).await?;
-            Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        ChaosCommand::Upgrade(options) => {
+            let binary = paths::find_binary(cli.binary.as_deref())?;
+            let _lock = MachineLock::acquire()?;
+            let passed = upgrade::run(&binary, &options).await?;
+            Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
-        Order::Firewall(options) => firewall::run(&place::binary(line.binary.as_deref())?, &options).await,
-        Order::Scenario(words) => {
-            let options = Drill::try_parse_from(words).unwrap_or_else(|error| error.exit());
-            let binary = place::binary(options.binary.as_deref().or(line.binary.as_deref()))?;
-            let _lock = MachineLock::take()?;
-            drills(&binary, &options).await
+        ChaosCommand::Firewall(options) => firewall::run(&paths::find_binary(cli.binary.as_deref())?, &options).await,
+        ChaosCommand::Scenario(words) => {
+            let options = DrillOptions::try_parse_from(words).unwrap_or_else(|error| error.exit());
+            let binary = paths::find_binary(options.binary.as_deref().or(cli.binary.as_deref()))?;
+            let _lock = MachineLock::acquire()?;
+            run_scenario(&binary, &options).await
         }
     }
 }
 
-async fn drills(binary: &Path, options: &Drill) -> Result<ExitCode> {
+async fn run_scenario(binary: &Path, options: &DrillOptions) -> Result<ExitCode> {
     let mut scenario = scenario::find(&options.scenario)?;
     if let Some(rate) = options.rate {
         scenario.phases.rate = rate;
         scenario.short.rate = rate;
     }
-    if let Some(reason) = scenario.fault.impossible() {
+    if let Some(reason) = scenario.fault.unsupported_reason() {
         println!("{}: skipped, this machine cannot do it: {reason}", scenario.name);
         return Ok(ExitCode::from(3));
     }
     if options.cluster.is_some() && options.runs > 1 {
         bail!("--cluster allows only one run, because each run needs nodes that have never started");
     }
-    let bia = place::analysis()?;
+    let bia = paths::load_bia()?;
     let owner = bia.asset(&scenario.asset).context("the scenario's asset is not in cluster/bia.toml")?.owner.clone();
     let mut runs = Vec::new();
     for number in 1..=options.runs {
         println!("{}, run {number} of {}: {}", scenario.name, options.runs, scenario.title);
         let directory = match &options.cluster {
             Some(directory) => directory.clone(),
-            None => place::scratch("drill")?,
+            None => paths::scratch_directory("drill")?,
         };
         let run = drill::run(binary, &directory, &scenario, options.short, options.keep, &bia).await?;
-        tell(&run);
+        print_run(&run);
         runs.push(run);
     }
-    conclude(scenario, options, owner, build(binary), runs)
+    write_report(scenario, options, owner, binary_version(binary), runs)
 }
 
-fn tell(run: &drill::Run) {
-    let ms = |value: Option<u64>| value.map_or("none".to_owned(), |value| format!("{value} ms"));
-    let target = run.promise.target;
+fn print_run(run: &drill::RunResult) {
+    let format_ms = |value: Option<u64>| value.map_or("none".to_owned(), |value| format!("{value} ms"));
+    let target = run.objective.target;
     let recovery = &run.recovery;
-    println!("  RTO {} (target {} ms): {}", ms(recovery.rto_slo_ms), target.rto_ms, run.rto);
+    println!("  RTO {} (target {} ms): {}", format_ms(recovery.rto_slo_ms), target.rto_ms, run.rto);
     println!(
         "  first write {} after the fault; longest stop of writes {} ms",
-        ms(recovery.rto_first_ms),
+        format_ms(recovery.rto_first_ms),
         recovery.write_stop_ms
     );
     let healing = &run.healing;
     println!(
         "  after the healing: level met {}, longest stop of writes {} ms",
-        ms(healing.rto_slo_ms),
+        format_ms(healing.rto_slo_ms),
         healing.write_stop_ms
     );
     println!("  RPO {} writes, {} ms (target {} ms): {}", run.loss.writes, run.loss.window_ms, target.rpo_ms, run.rpo);
     let counts = recovery.counts;
-    let other = run.elsewhere.counts;
+    let other_counts = run.elsewhere.counts;
     println!(
         "  faulty region until healed: {} operations, {} failed, {} unknown, {} slow",
         counts.operations, counts.failed, counts.unknown, recovery.slow
     );
     println!(
         "  other regions: {} operations, {} failed, {} unknown, {} slow",
-        other.operations, other.failed, other.unknown, run.elsewhere.slow
+        other_counts.operations, other_counts.failed, other_counts.unknown, run.elsewhere.slow
     );
     for finding in &run.findings {
         let state = if finding.holds() { "holds" } else { "VIOLATED" };
@@ -205,21 +205,21 @@ fn tell(run: &drill::Run) {
     println!("  {}", run.verdict);
 }
 
-fn conclude(
+fn write_report(
     scenario: Scenario,
-    options: &Drill,
+    options: &DrillOptions,
     owner: String,
     build: String,
-    runs: Vec<drill::Run>,
+    runs: Vec<drill::RunResult>,
 ) -> Result<ExitCode> {
-    let mut report = Report::new(scenario, options.short, owner, build, runs);
+    let mut report = DrillReport::new(scenario, options.short, owner, build, runs);
     let path = report.write(&options.reports)?;
     println!("verdict: {}; report: {}", report.verdict, path.display());
     Ok(if report.verdict == RecoveryVerdict::Met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Returns the version of the program under test.
-fn build(binary: &Path) -> String {
+fn binary_version(binary: &Path) -> String {
     let output = Command::new(binary).arg("--version").output();
     output.map_or_else(|error| error.to_string(), |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
@@ -229,24 +229,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_may_be_named_before_and_after_the_scenario() {
+    fn binary_flag_parses_before_or_after_scenario() {
         let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let before = Line::try_parse_from(words("chaos --binary /b leader-kill --short")).unwrap();
+        let before = Cli::try_parse_from(words("chaos --binary /b leader-kill --short")).unwrap();
         assert_eq!(before.binary.as_deref(), Some(Path::new("/b")));
-        let Order::Scenario(rest) = before.command else { panic!("a scenario") };
-        assert!(Drill::try_parse_from(rest).unwrap().short);
-        let after = Line::try_parse_from(words("chaos leader-kill --runs 2 --binary /b")).unwrap();
-        let Order::Scenario(rest) = after.command else { panic!("a scenario") };
-        let drill = Drill::try_parse_from(rest).unwrap();
+        let ChaosCommand::Scenario(rest) = before.command else { panic!("a scenario") };
+        assert!(DrillOptions::try_parse_from(rest).unwrap().short);
+        let after = Cli::try_parse_from(words("chaos leader-kill --runs 2 --binary /b")).unwrap();
+        let ChaosCommand::Scenario(rest) = after.command else { panic!("a scenario") };
+        let drill = DrillOptions::try_parse_from(rest).unwrap();
         assert_eq!((drill.binary.as_deref(), drill.runs), (Some(Path::new("/b")), 2));
-        let demo = Line::try_parse_from(words("chaos demo --binary /b --keep")).unwrap();
+        let demo = Cli::try_parse_from(words("chaos demo --binary /b --keep")).unwrap();
         assert_eq!(demo.binary.as_deref(), Some(Path::new("/b")));
     }
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definitions_are_valid() {
         use clap::CommandFactory as _;
-        Line::command().debug_assert();
-        Drill::command().debug_assert();
+        Cli::command().debug_assert();
+        DrillOptions::command().debug_assert();
     }
 }

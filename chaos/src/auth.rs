@@ -1,6 +1,6 @@
 //! Logs in as a user would: with a password, a one-time code, and a new password at the first login.
 
-use crate::client::{Answer, Client, Endpoint, call};
+use crate::client::{ApiClient, ApiResponse, Endpoint, api_request};
 use anyhow::{Context as _, Result, bail};
 use holdfast_client::Method;
 use serde_json::json;
@@ -9,14 +9,14 @@ use totp_rs::{Algorithm, Builder, Secret, Totp};
 
 const STEP_SECONDS: u64 = 30;
 /// The time within which a new account or password must reach the node that handles the login.
-const KNOWN_WITHIN: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between two attempts. Refused logins count against the account, so there are few.
-const RETRY_AFTER: Duration = Duration::from_millis(700);
+const RETRY_INTERVAL: Duration = Duration::from_millis(700);
 
 /// A device that generates one-time codes. Each code is used once.
 pub struct Authenticator {
     totp: Totp,
-    used: u64,
+    last_used_step: u64,
 }
 
 impl Authenticator {
@@ -27,7 +27,7 @@ impl Authenticator {
         let builder = Builder::new().with_algorithm(Algorithm::SHA1).with_digits(6).with_skew(1);
         let builder = builder.with_step_duration(STEP_SECONDS).with_secret(secret).with_account_name("drill");
         let totp = builder.build().map_err(|error| anyhow::anyhow!("invalid TOTP parameters: {error}"))?;
-        Ok(Self { totp, used: 0 })
+        Ok(Self { totp, last_used_step: 0 })
     }
 
     /// Creates an authenticator from the `otpauth://` URI of an enrolment.
@@ -45,102 +45,102 @@ impl Authenticator {
     ///
     /// The server accepts the codes of the previous, the current and the next 30-second step, each only after those
     /// before it.
-    pub async fn code(&mut self) -> String {
+    pub async fn next_code(&mut self) -> String {
         loop {
             let seconds = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-            let step = next_step(seconds / STEP_SECONDS, self.used);
+            let step = next_step(seconds / STEP_SECONDS, self.last_used_step);
             if let Some(step) = step {
-                self.used = step;
+                self.last_used_step = step;
                 return self.totp.generate(step * STEP_SECONDS).to_string();
             }
-            let left = STEP_SECONDS - seconds % STEP_SECONDS;
-            tokio::time::sleep(Duration::from_secs(left)).await;
+            let remaining_s = STEP_SECONDS - seconds % STEP_SECONDS;
+            tokio::time::sleep(Duration::from_secs(remaining_s)).await;
         }
     }
 }
 
 /// Returns the earliest step that is later than the last used one and still accepted.
-fn next_step(now: u64, used: u64) -> Option<u64> {
+fn next_step(current_step: u64, last_used_step: u64) -> Option<u64> {
     // The server still accepts the code of the previous step.
-    let step = (used + 1).max(now.saturating_sub(1));
-    (step <= now + 1).then_some(step)
+    let step = (last_used_step + 1).max(current_step.saturating_sub(1));
+    (step <= current_step + 1).then_some(step)
 }
 
 /// A logged-in user's session.
 #[derive(Clone, Debug)]
-pub struct Pass {
+pub struct Session {
     /// The bearer token.
     pub token: String,
     /// The server's id of the login request.
-    pub request: String,
+    pub request_id: String,
     /// Whether the user must change the password before anything else.
-    pub must_change: bool,
+    pub must_change_password: bool,
 }
 
 /// Tries to log in once.
-pub async fn attempt(
-    client: &Client,
+pub async fn try_login(
+    client: &ApiClient,
     endpoint: &Endpoint,
     login: &str,
     password: &str,
     code: Option<&str>,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     let body = json!({"login": login, "password": password, "totp": code});
-    let call = call(Method::POST, "/v1/sessions", "").json(&body);
+    let request = api_request(Method::POST, "/v1/sessions", "").json(&body);
     client
-        .send(endpoint, &call)
+        .send(endpoint, &request)
         .await
         .map_err(|error| anyhow::anyhow!("login of {login} at {}: {error}", endpoint.node))
 }
 
 /// Logs in. Retries for a while, because the account may not have reached this node yet.
-pub async fn login(
-    client: &Client,
+pub async fn log_in(
+    client: &ApiClient,
     endpoint: &Endpoint,
     login: &str,
     password: &str,
-    mut device: Option<&mut Authenticator>,
-) -> Result<Pass> {
-    let deadline = Instant::now() + KNOWN_WITHIN;
+    mut authenticator: Option<&mut Authenticator>,
+) -> Result<Session> {
+    let deadline = Instant::now() + LOGIN_TIMEOUT;
     loop {
-        let code = match device.as_mut() {
-            Some(device) => Some(device.code().await),
+        let code = match authenticator.as_mut() {
+            Some(authenticator) => Some(authenticator.next_code().await),
             None => None,
         };
-        let answer = match attempt(client, endpoint, login, password, code.as_deref()).await {
+        let response = match try_login(client, endpoint, login, password, code.as_deref()).await {
             // The node may be overloaded.
             Err(_) if Instant::now() < deadline => {
-                tokio::time::sleep(RETRY_AFTER).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
                 continue;
             }
-            answer => answer?,
+            response => response?,
         };
-        if answer.is_success() {
-            let token = answer.body["token"].as_str().context("login response has no token")?.to_owned();
-            let must_change = answer.body["must_change_password"].as_bool().unwrap_or(false);
-            return Ok(Pass { token, request: answer.request, must_change });
+        if response.is_success() {
+            let token = response.body["token"].as_str().context("login response has no token")?.to_owned();
+            let must_change_password = response.body["must_change_password"].as_bool().unwrap_or(false);
+            return Ok(Session { token, request_id: response.request_id, must_change_password });
         }
-        if Instant::now() >= deadline || !matches!(answer.status, 401 | 503) {
-            bail!("login of {login} at {}: {}", endpoint.node, answer.problem());
+        if Instant::now() >= deadline || !matches!(response.status, 401 | 503) {
+            bail!("login of {login} at {}: {}", endpoint.node, response.describe_problem());
         }
-        tokio::time::sleep(RETRY_AFTER).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Changes the password that an administrator chose. This ends the session.
 pub async fn change_password(
-    client: &Client,
+    client: &ApiClient,
     endpoint: &Endpoint,
-    pass: &Pass,
+    session: &Session,
     passwords: (&str, &str),
-    device: Option<&mut Authenticator>,
-) -> Result<Answer> {
-    let code = match device {
-        Some(device) => Some(device.code().await),
+    authenticator: Option<&mut Authenticator>,
+) -> Result<ApiResponse> {
+    let code = match authenticator {
+        Some(authenticator) => Some(authenticator.next_code().await),
         None => None,
     };
     let body = json!({"current": passwords.0, "new": passwords.1, "totp": code});
-    client.must(endpoint, &call(Method::PUT, "/v1/me/password", &pass.token).json(&body)).await
+    client.send_ok(endpoint, &api_request(Method::PUT, "/v1/me/password", &session.token).json(&body)).await
 }
 
 #[cfg(test)]
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_only_go_forward_and_stay_in_the_window() {
+    fn totp_steps_advance_within_window() {
         assert_eq!(next_step(100, 0), Some(99));
         assert_eq!(next_step(100, 99), Some(100));
         assert_eq!(next_step(100, 100), Some(101));
@@ -156,11 +156,11 @@ mod tests {
     }
 
     #[test]
-    fn an_enrolment_is_read() {
+    fn authenticator_parses_enrolment_uri() {
         let uri = "otpauth://totp/Holdfast%20demo:carol?secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ&issuer=Holdfast";
-        let device = Authenticator::from_uri(uri).unwrap();
+        let authenticator = Authenticator::from_uri(uri).unwrap();
         // RFC 6238, appendix B.
-        assert_eq!(device.totp.generate(59).to_string(), "287082");
+        assert_eq!(authenticator.totp.generate(59).to_string(), "287082");
         assert!(Authenticator::from_uri("otpauth://totp/x").is_err());
     }
 }
