@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 /// The beginnings of the titles of true alerts: the benchmark's users read in bulk, combine reads, and add nodes.
-const EXPECTED: [&str; 6] = [
+const EXPECTED_TITLE_PREFIXES: [&str; 6] = [
     "Bulk reads",
     "Bulk export",
     "Mass download",
@@ -18,34 +18,35 @@ const EXPECTED: [&str; 6] = [
 #[derive(Deserialize)]
 struct AlertList {
     #[serde(default)]
-    counts: Vec<AlertsOfRule>,
+    counts: Vec<RuleAlertCount>,
 }
 
 #[derive(Deserialize)]
-struct AlertsOfRule {
+struct RuleAlertCount {
     title: String,
     alerts: u64,
 }
 
-pub struct Alerts {
-    soc: Cluster,
+pub struct AlertWatcher {
+    soc_client: Cluster,
     since_ms: i64,
 }
 
-impl Alerts {
+impl AlertWatcher {
     /// Creates a service account that reads alerts. Those about the set-up so far do not count.
-    pub async fn watch(admin: &Cluster) -> Result<Self> {
+    pub async fn start(admin: &Cluster) -> Result<Self> {
         let account = json!({"name": "watcher", "tenant": "platform", "grants": [{"role": "soc"}]});
         let created: serde_json::Value =
             admin.send(Request::new(Method::POST, "/v1/programs").json(&account)).await?.json()?;
-        let soc = admin.with_token(created["secret"].as_str().context("the new service account has no secret")?);
-        Ok(Self { soc, since_ms: jiff::Timestamp::now().as_millisecond() + 1 })
+        let soc_client = admin.with_token(created["secret"].as_str().context("the new service account has no secret")?);
+        Ok(Self { soc_client, since_ms: jiff::Timestamp::now().as_millisecond() + 1 })
     }
 
-    pub async fn check(&self) -> Result<()> {
+    pub async fn check_no_false_alerts(&self) -> Result<()> {
         let path = format!("/v1/alerts?counts=true&limit=1&from_ms={}", self.since_ms);
-        let AlertList { counts } = self.soc.send(Request::get(path)).await?.json()?;
-        let unexpected = counts.iter().filter(|rule| !EXPECTED.iter().any(|title| rule.title.starts_with(title)));
+        let AlertList { counts } = self.soc_client.send(Request::get(path)).await?.json()?;
+        let unexpected =
+            counts.iter().filter(|rule| !EXPECTED_TITLE_PREFIXES.iter().any(|title| rule.title.starts_with(title)));
         let unexpected: Vec<String> = unexpected.map(|rule| format!("{} ({})", rule.title, rule.alerts)).collect();
         ensure!(unexpected.is_empty(), "the load has raised false alerts: {}", unexpected.join(", "));
         Ok(())

@@ -1,6 +1,6 @@
 //! The command line.
 
-use crate::{centre, objects, ycsb};
+use crate::{contact_centre, objects, ycsb};
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use std::path::PathBuf;
@@ -33,10 +33,10 @@ pub struct Arguments {
     pub postgres: Option<PathBuf>,
     /// The parts to measure; by default all but lookups, sums and objects.
     #[arg(long, value_enum, value_delimiter = ',')]
-    pub only: Vec<Part>,
+    pub only: Vec<BenchPart>,
     /// The products to measure with writes, reads and YCSB; the latter leaves etcd-plain out.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "holdfast,postgres,etcd")]
-    pub products: Vec<Which>,
+    pub products: Vec<ProductChoice>,
     /// A short run: one round of two seconds (one for YCSB), fewer records and samples.
     #[arg(long)]
     pub quick: bool,
@@ -115,18 +115,18 @@ pub struct Arguments {
     pub write_readme: bool,
     /// Only for this program itself: keep one core awake.
     #[arg(value_name = "spin", hide = true)]
-    pub spin: Option<Spin>,
+    pub spin: Option<SpinCommand>,
     #[command(flatten)]
     pub ycsb: ycsb::YcsbOptions,
     #[command(flatten)]
-    pub centre: centre::CentreOptions,
+    pub centre: contact_centre::ContactCentreOptions,
     #[command(flatten)]
-    pub objects: objects::Options,
+    pub objects: objects::ObjectOptions,
 }
 
 /// The parts, in the order in which they run. `--spinners` applies up to `Index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, ValueEnum)]
-pub enum Part {
+pub enum BenchPart {
     /// Durable writes per second.
     Writes,
     /// Linearizable reads per second.
@@ -162,7 +162,7 @@ pub enum Part {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Which {
+pub enum ProductChoice {
     Holdfast,
     /// Without encryption of its disks, to show what that costs.
     HoldfastPlain,
@@ -183,13 +183,13 @@ pub enum Which {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-pub enum Spin {
+pub enum SpinCommand {
     Spin,
 }
 
 impl Arguments {
     /// Checks the numbers, and applies `--quick`.
-    pub fn checked(mut self) -> Result<Self> {
+    pub fn validate(mut self) -> Result<Self> {
         let counts = [self.sharing, self.rounds, self.tenants];
         ensure!(
             !self.clients.contains(&0) && !counts.contains(&0),

@@ -18,18 +18,18 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
 /// The number of names in a page, as at Amazon.
-const PAGE_NAMES: usize = 1_000;
+const LIST_PAGE_SIZE: usize = 1_000;
 const CHUNK_BYTES: usize = 256 * 1024;
 
-type Files = BTreeMap<String, PathBuf>;
-type Body = BoxBody<Bytes, io::Error>;
+type FileIndex = BTreeMap<String, PathBuf>;
+type ResponseBody = BoxBody<Bytes, io::Error>;
 
 /// Serves the files that a folder has now, as the bucket `backups`, until it is dropped.
 pub async fn serve(listener: TcpListener, folder: &Path, delay: Duration) -> Result<()> {
-    let mut files = Files::new();
+    let mut files = FileIndex::new();
     let mut folders = vec![folder.to_owned()];
-    while let Some(next) = folders.pop() {
-        for entry in std::fs::read_dir(next)? {
+    while let Some(directory) = folders.pop() {
+        for entry in std::fs::read_dir(directory)? {
             match entry?.path() {
                 path if path.is_dir() => folders.push(path),
                 path => drop(files.insert(path.strip_prefix(folder)?.display().to_string(), path)),
@@ -46,12 +46,12 @@ pub async fn serve(listener: TcpListener, folder: &Path, delay: Duration) -> Res
     }
 }
 
-async fn respond(files: Arc<Files>, request: Request<Incoming>, delay: Duration) -> Result<Response<Body>> {
+async fn respond(files: Arc<FileIndex>, request: Request<Incoming>, delay: Duration) -> Result<Response<ResponseBody>> {
     tokio::time::sleep(delay).await;
     let url = reqwest::Url::parse(&format!("http://bucket{}", request.uri()))?;
     let text = |text: String| Full::from(text).map_err(io::Error::other).boxed();
     if url.query_pairs().any(|(name, _)| name == "list-type") {
-        return Ok(Response::new(text(list(&files, &url))));
+        return Ok(Response::new(text(list_objects_xml(&files, &url))));
     }
     let Some(path) = files.get(url.path().trim_start_matches("/backups/")) else {
         return Ok(Response::builder().status(StatusCode::NOT_FOUND).body(text(String::new()))?);
@@ -65,20 +65,21 @@ async fn respond(files: Arc<Files>, request: Request<Incoming>, delay: Duration)
     Ok(response.body(StreamBody::new(chunks).boxed())?)
 }
 
-fn list(files: &Files, url: &reqwest::Url) -> String {
-    let parameter =
-        |wanted: &str| url.query_pairs().find(|(name, _)| name == wanted).map(|(_, value)| value.into_owned());
+fn list_objects_xml(files: &FileIndex, url: &reqwest::Url) -> String {
+    let parameter = |key: &str| url.query_pairs().find(|(name, _)| name == key).map(|(_, value)| value.into_owned());
     let prefix = parameter("prefix").unwrap_or_default();
-    let after = parameter("continuation-token").or_else(|| parameter("start-after")).unwrap_or_else(|| prefix.clone());
-    let later = files.range((Bound::Excluded(after), Bound::Unbounded)).map(|(name, _)| name);
-    let names: Vec<&String> = later.take_while(|name| name.starts_with(&prefix)).take(PAGE_NAMES).collect();
+    let start_after =
+        parameter("continuation-token").or_else(|| parameter("start-after")).unwrap_or_else(|| prefix.clone());
+    let remaining = files.range((Bound::Excluded(start_after), Bound::Unbounded)).map(|(name, _)| name);
+    let names: Vec<&String> = remaining.take_while(|name| name.starts_with(&prefix)).take(LIST_PAGE_SIZE).collect();
     let entry = |name: &&String| {
         format!("<Contents><Key>{name}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>")
     };
-    let next = names.get(PAGE_NAMES - 1).map(|last| format!("<NextContinuationToken>{last}</NextContinuationToken>"));
+    let continuation =
+        names.get(LIST_PAGE_SIZE - 1).map(|last| format!("<NextContinuationToken>{last}</NextContinuationToken>"));
     format!(
         "<ListBucketResult>{}{}</ListBucketResult>",
         names.iter().map(entry).collect::<String>(),
-        next.unwrap_or_default()
+        continuation.unwrap_or_default()
     )
 }

@@ -1,7 +1,7 @@
 //! A Holdfast cluster of real processes in its own folder, created by `holdfast init` on free ports.
 
-use crate::process::Server;
-use crate::proxy::Proxy;
+use crate::process::ServerProcess;
+use crate::proxy::DelayProxy;
 use anyhow::{Context as _, Result, bail, ensure};
 use model::address::Address;
 use model::cluster::{Cluster, Node};
@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-const READY_WITHIN: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(100);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of partitions in the cluster.
 pub const PARTITIONS: u16 = 64;
 /// The number of Raft groups in each region.
@@ -20,7 +20,7 @@ pub const GROUPS: u16 = 2;
 
 /// The first administrator's credentials, from `bootstrap.toml`.
 #[derive(Deserialize)]
-pub struct Bootstrap {
+pub struct BootstrapCredentials {
     pub login: String,
     pub password: String,
     /// The secret of the second factor in base32.
@@ -28,27 +28,27 @@ pub struct Bootstrap {
 }
 
 /// Returns a node's socket address. Clusters on this machine use no host names.
-pub fn local(address: &Address) -> Result<SocketAddr> {
+pub fn socket_address(address: &Address) -> Result<SocketAddr> {
     address.socket_address().with_context(|| format!("{address} is not an IP address"))
 }
 
 /// A cluster's folder and processes.
-pub struct Lab {
+pub struct LocalCluster {
     binary: PathBuf,
     folder: PathBuf,
     /// The cluster description from `holdfast init`.
     pub description: Cluster,
-    servers: Vec<Server>,
+    servers: Vec<ServerProcess>,
 }
 
-impl Lab {
+impl LocalCluster {
     /// Creates a cluster in `folder`, without starting it.
     pub fn init(binary: &Path, folder: &Path, regions: &str, nodes: u16, rules: Option<&Path>) -> Result<Self> {
-        Self::with_groups(binary, folder, regions, nodes, rules, GROUPS)
+        Self::init_with_groups(binary, folder, regions, nodes, rules, GROUPS)
     }
 
-    /// Like [`Lab::init`], with another number of Raft groups.
-    pub fn with_groups(
+    /// Like [`LocalCluster::init`], with another number of Raft groups.
+    pub fn init_with_groups(
         binary: &Path,
         folder: &Path,
         regions: &str,
@@ -64,9 +64,9 @@ impl Lab {
             Some(rules) => init.arg("--rules").arg(rules),
             None => init.arg("--no-rules"),
         };
-        let made = init.output().with_context(|| binary.display().to_string())?;
-        if !made.status.success() {
-            bail!("holdfast init: {}", String::from_utf8_lossy(&made.stderr));
+        let output = init.output().with_context(|| binary.display().to_string())?;
+        if !output.status.success() {
+            bail!("holdfast init: {}", String::from_utf8_lossy(&output.stderr));
         }
         let text = std::fs::read_to_string(folder.join("cluster.toml"))?;
         let description = Cluster::parse(&text)?;
@@ -74,17 +74,18 @@ impl Lab {
     }
 
     /// Puts each node behind a proxy that delays traffic from other regions. Does nothing if the round trip is zero.
-    pub async fn delay_regions(&mut self, round_trip: Duration) -> Result<Vec<Proxy>> {
+    pub async fn delay_regions(&mut self, round_trip: Duration) -> Result<Vec<DelayProxy>> {
         let mut proxies = Vec::new();
         if round_trip.is_zero() {
             return Ok(proxies);
         }
         for region in &mut self.description.regions {
-            let near = region.nodes.iter().map(|node| local(&node.link)).collect::<Result<Vec<_>>>()?;
-            for (node, link) in region.nodes.iter_mut().zip(&near) {
+            let region_links =
+                region.nodes.iter().map(|node| socket_address(&node.link)).collect::<Result<Vec<_>>>()?;
+            for (node, link) in region.nodes.iter_mut().zip(&region_links) {
                 let path = self.folder.join("nodes").join(&node.name).join("node.toml");
                 std::fs::write(&path, format!("{}\n[listen]\nlink = \"{link}\"\n", std::fs::read_to_string(&path)?))?;
-                let proxy = Proxy::start(*link, round_trip / 2, near.clone()).await?;
+                let proxy = DelayProxy::start(*link, round_trip / 2, region_links.clone()).await?;
                 node.link = proxy.address.into();
                 proxies.push(proxy);
             }
@@ -94,7 +95,7 @@ impl Lab {
     }
 
     /// Turns encryption at rest off on every node, by removing its root key from the configuration.
-    pub fn leave_disks_plain(&self) -> Result<()> {
+    pub fn disable_disk_encryption(&self) -> Result<()> {
         for (_, node) in self.description.nodes() {
             let path = self.folder.join("nodes").join(&node.name).join("node.toml");
             let config = std::fs::read_to_string(&path)?;
@@ -104,12 +105,12 @@ impl Lab {
     }
 
     /// Returns a path in the folder of the first node.
-    pub fn first(&self, name: &str) -> PathBuf {
+    pub fn first_node_path(&self, name: &str) -> PathBuf {
         self.folder.join("nodes").join(self.nodes().first().map_or("", |node| &node.name)).join(name)
     }
 
     /// Appends a section to the configuration of every node.
-    pub fn configure(&self, section: &str) -> Result<()> {
+    pub fn append_config(&self, section: &str) -> Result<()> {
         self.nodes().iter().try_for_each(|node| {
             let path = self.folder.join("nodes").join(&node.name).join("node.toml");
             Ok(std::fs::write(&path, format!("{}\n{section}\n", std::fs::read_to_string(&path)?))?)
@@ -117,7 +118,7 @@ impl Lab {
     }
 
     /// Kills every node.
-    pub fn kill(&mut self) {
+    pub fn kill_all(&mut self) {
         self.servers.clear();
     }
 
@@ -129,16 +130,16 @@ impl Lab {
     /// Starts the last node again, and does not wait for it.
     pub fn start_last(&mut self) -> Result<()> {
         let name = self.nodes().last().context("the cluster has no nodes")?.name.clone();
-        let config = self.folder_of(&name).join("node.toml").display().to_string();
+        let config = self.node_folder(&name).join("node.toml").display().to_string();
         let arguments = ["start".into(), "--config".into(), config];
         let log = self.folder.join(format!("{name}.log"));
-        self.servers.push(Server::start(&name, &self.binary, &arguments, &log)?);
+        self.servers.push(ServerProcess::start(&name, &self.binary, &arguments, &log)?);
         Ok(())
     }
 
     /// Starts every node and waits until all are ready.
     pub async fn start(&mut self) -> Result<()> {
-        let is_new = !self.first("data").exists();
+        let is_new = !self.first_node_path("data").exists();
         for (_, node) in self.description.nodes() {
             let path = |path: PathBuf| path.display().to_string();
             let config = path(self.folder.join("nodes").join(&node.name).join("node.toml"));
@@ -147,50 +148,55 @@ impl Lab {
                 arguments.extend(["--first".into(), "--bootstrap".into(), path(self.folder.join("bootstrap.toml"))]);
             }
             let log = self.folder.join(format!("{}.log", node.name));
-            self.servers.push(Server::start(&node.name, &self.binary, &arguments, &log)?);
+            self.servers.push(ServerProcess::start(&node.name, &self.binary, &arguments, &log)?);
         }
-        self.ready().await
+        self.wait_until_ready().await
     }
 
     /// Writes the folder of a new node with its token, and starts it.
     pub fn join(&mut self, name: &str, token: &str) -> Result<()> {
-        let folder = self.folder_of(name);
+        let folder = self.node_folder(name);
         let mut join = Command::new(&self.binary);
-        join.args(["join", token, "--folder"]).arg(&folder).arg("--like").arg(self.first("node.toml"));
-        let joined = join.output().with_context(|| self.binary.display().to_string())?;
-        ensure!(joined.status.success(), "holdfast join: {}", String::from_utf8_lossy(&joined.stderr));
+        join.args(["join", token, "--folder"]).arg(&folder).arg("--like").arg(self.first_node_path("node.toml"));
+        let output = join.output().with_context(|| self.binary.display().to_string())?;
+        ensure!(output.status.success(), "holdfast join: {}", String::from_utf8_lossy(&output.stderr));
         self.description = Cluster::parse(&std::fs::read_to_string(folder.join("cluster.toml"))?)?;
         let arguments = ["start".to_owned(), "--config".to_owned(), folder.join("node.toml").display().to_string()];
-        self.servers.push(Server::start(name, &self.binary, &arguments, &self.folder.join(format!("{name}.log")))?);
+        self.servers.push(ServerProcess::start(
+            name,
+            &self.binary,
+            &arguments,
+            &self.folder.join(format!("{name}.log")),
+        )?);
         Ok(())
     }
 
     /// Returns the folder of a node.
-    pub fn folder_of(&self, node: &str) -> PathBuf {
+    pub fn node_folder(&self, node: &str) -> PathBuf {
         self.folder.join("nodes").join(node)
     }
 
     /// Fails if a node has exited unexpectedly.
-    pub fn check(&mut self) -> Result<()> {
-        self.servers.iter_mut().try_for_each(Server::check)
+    pub fn check_no_exits(&mut self) -> Result<()> {
+        self.servers.iter_mut().try_for_each(ServerProcess::check_running)
     }
 
     /// Waits until all nodes are ready.
-    pub async fn ready(&mut self) -> Result<()> {
-        let deadline = Instant::now() + READY_WITHIN;
+    pub async fn wait_until_ready(&mut self) -> Result<()> {
+        let deadline = Instant::now() + READY_TIMEOUT;
         for (_, node) in self.description.nodes() {
             let url = format!("http://{}/readyz", node.metrics);
             loop {
-                self.servers.iter_mut().try_for_each(Server::check)?;
-                let why = match reqwest::get(&url).await {
-                    Ok(answer) if answer.status().is_success() => break,
-                    Ok(answer) => answer.text().await.unwrap_or_default(),
+                self.servers.iter_mut().try_for_each(ServerProcess::check_running)?;
+                let reason = match reqwest::get(&url).await {
+                    Ok(response) if response.status().is_success() => break,
+                    Ok(response) => response.text().await.unwrap_or_default(),
                     Err(error) => error.to_string(),
                 };
                 if Instant::now() > deadline {
-                    bail!("{} is not ready within {READY_WITHIN:?}: {why}", node.name);
+                    bail!("{} is not ready within {READY_TIMEOUT:?}: {reason}", node.name);
                 }
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -202,22 +208,22 @@ impl Lab {
     }
 
     /// Returns the process id of every node, in order.
-    pub fn processes(&self) -> Vec<u32> {
-        self.servers.iter().map(Server::id).collect()
+    pub fn pids(&self) -> Vec<u32> {
+        self.servers.iter().map(ServerProcess::pid).collect()
     }
 
     /// Returns the file with the certificate of the authority that clients trust.
-    pub fn authority_path(&self) -> PathBuf {
+    pub fn ca_path(&self) -> PathBuf {
         self.folder.join("ca.pem")
     }
 
     /// Returns the certificate of the authority that clients trust.
-    pub fn authority(&self) -> Result<Vec<u8>> {
-        std::fs::read(self.authority_path()).context("ca.pem")
+    pub fn read_ca_certificate(&self) -> Result<Vec<u8>> {
+        std::fs::read(self.ca_path()).context("ca.pem")
     }
 
     /// Reads the first administrator's credentials.
-    pub fn bootstrap(&self) -> Result<Bootstrap> {
+    pub fn read_bootstrap(&self) -> Result<BootstrapCredentials> {
         let text = std::fs::read_to_string(self.folder.join("bootstrap.toml")).context("bootstrap.toml")?;
         toml::from_str(&text).context("bootstrap.toml")
     }

@@ -1,6 +1,6 @@
 //! Measures the memory and processor time of idle nodes.
 
-use crate::cluster::Lab;
+use crate::cluster::LocalCluster;
 use crate::process::{cpu_seconds, resident_bytes, wake_ups};
 use anyhow::Result;
 use serde::Serialize;
@@ -8,11 +8,11 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The time after which a new cluster's elections and first replication are over.
-const SETTLE: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 /// The measurements of three regions of three nodes without clients.
 #[derive(Clone, Debug, Serialize)]
-pub struct Idle {
+pub struct IdleUsage {
     /// The number of nodes.
     pub nodes: usize,
     /// The duration of the measurement.
@@ -30,30 +30,33 @@ pub struct Idle {
 }
 
 /// Starts a cluster, lets it settle, and measures it.
-pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, seconds: f64) -> Result<Idle> {
-    let mut lab = Lab::init(binary, folder, "eu,us,ap", 3, rules)?;
-    lab.start().await?;
-    tokio::time::sleep(SETTLE).await;
-    let used = |lab: &Lab| lab.processes().iter().map(|id| cpu_seconds(&id.to_string())).collect::<Result<Vec<f64>>>();
-    let woken = |lab: &Lab| lab.processes().into_iter().map(wake_ups).collect::<Result<Vec<f64>>>();
-    let before = (used(&lab)?, woken(&lab)?);
+pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, seconds: f64) -> Result<IdleUsage> {
+    let mut cluster = LocalCluster::init(binary, folder, "eu,us,ap", 3, rules)?;
+    cluster.start().await?;
+    tokio::time::sleep(SETTLE_TIME).await;
+    let cpu_times = |cluster: &LocalCluster| {
+        cluster.pids().iter().map(|pid| cpu_seconds(&pid.to_string())).collect::<Result<Vec<f64>>>()
+    };
+    let wake_up_counts =
+        |cluster: &LocalCluster| cluster.pids().into_iter().map(wake_ups).collect::<Result<Vec<f64>>>();
+    let before = (cpu_times(&cluster)?, wake_up_counts(&cluster)?);
     tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
     let rates = |after: Vec<f64>, before: Vec<f64>| -> Vec<f64> {
         after.iter().zip(before).map(|(after, before)| (after - before) / seconds).collect()
     };
-    let cores = rates(used(&lab)?, before.0);
-    let wake_ups = rates(woken(&lab)?, before.1);
+    let cores = rates(cpu_times(&cluster)?, before.0);
+    let wake_ups = rates(wake_up_counts(&cluster)?, before.1);
     let memory: Vec<f64> =
-        lab.processes().iter().map(|id| Ok(resident_bytes(*id)? as f64 / 1e6)).collect::<Result<_>>()?;
-    let mean = |figures: &[f64]| figures.iter().sum::<f64>() / figures.len().max(1) as f64;
-    let largest = |figures: &[f64]| figures.iter().copied().fold(0.0, f64::max);
-    Ok(Idle {
+        cluster.pids().iter().map(|pid| Ok(resident_bytes(*pid)? as f64 / 1e6)).collect::<Result<_>>()?;
+    let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len().max(1) as f64;
+    let max = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
+    Ok(IdleUsage {
         nodes: memory.len(),
         seconds,
         resident_mb_mean: mean(&memory),
-        resident_mb_max: largest(&memory),
+        resident_mb_max: max(&memory),
         core_percent_mean: 100.0 * mean(&cores),
-        core_percent_max: 100.0 * largest(&cores),
-        wake_ups_max: largest(&wake_ups),
+        core_percent_max: 100.0 * max(&cores),
+        wake_ups_max: max(&wake_ups),
     })
 }

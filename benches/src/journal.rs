@@ -9,11 +9,11 @@ pub struct Journal {
     /// The command, the build and the processor, which all figures must share.
     conditions: String,
     heading: String,
-    pub parts: Vec<Finished>,
+    pub parts: Vec<FinishedPart>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Finished {
+pub struct FinishedPart {
     pub name: String,
     pub tables: String,
     pub readings: serde_json::Value,
@@ -26,17 +26,17 @@ impl Journal {
 
     /// Returns the journal in this file, if it was written under the same conditions.
     pub fn resume(self, path: &Path, now: &str) -> Result<Self> {
-        let mut earlier: Self = serde_json::from_slice(&std::fs::read(path)?)?;
-        ensure!(earlier.conditions == self.conditions, "it measured {}, not {}", earlier.conditions, self.conditions);
-        earlier.heading += &format!("Resumed {now}, with {} of its parts done.\n", earlier.parts.len());
-        Ok(earlier)
+        let mut saved: Self = serde_json::from_slice(&std::fs::read(path)?)?;
+        ensure!(saved.conditions == self.conditions, "it measured {}, not {}", saved.conditions, self.conditions);
+        saved.heading += &format!("Resumed {now}, with {} of its parts done.\n", saved.parts.len());
+        Ok(saved)
     }
 
     pub fn save(&self, path: &Path) -> Result<()> {
         std::fs::write(path, serde_json::to_string_pretty(self)?).with_context(|| path.display().to_string())
     }
 
-    pub fn markdown(&self) -> String {
+    pub fn to_markdown(&self) -> String {
         self.parts.iter().fold(self.heading.clone(), |text, part| text + &part.tables)
     }
 }
@@ -46,14 +46,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_resumes_only_under_its_conditions_and_says_so() {
+    fn resume_requires_same_conditions() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut first = Journal::new("one build".into(), "First.\n".into());
-        first.parts.push(Finished { name: "Idle".into(), tables: "table".into(), readings: 1.into() });
+        first.parts.push(FinishedPart { name: "Idle".into(), tables: "table".into(), readings: 1.into() });
         first.save(file.path()).unwrap();
         let resume = |build: &str| Journal::new(build.into(), "Second.\n".into()).resume(file.path(), "at noon");
         assert_eq!(
-            resume("one build").unwrap().markdown(),
+            resume("one build").unwrap().to_markdown(),
             "First.\nResumed at noon, with 1 of its parts done.\ntable"
         );
         assert_eq!(resume("another").unwrap_err().to_string(), "it measured one build, not another");

@@ -1,21 +1,21 @@
 //! Measures how far detection falls behind while clients read as fast as they can, and the rate that they then reach.
 
-use crate::cluster::Lab;
+use crate::cluster::LocalCluster;
 use crate::holdfast::Holdfast;
-use crate::load::{self, Operation, Plan};
-use crate::process::metrics;
+use crate::load::{self, LoadOperation, LoadPlan};
+use crate::process::fetch_metrics;
 use anyhow::{Result, ensure};
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;
 
 const CLIENTS: usize = 64;
-const POLL: Duration = Duration::from_millis(500);
-const METRIC: &str = "holdfast_detection_lag_seconds{";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const LAG_METRIC_PREFIX: &str = "holdfast_detection_lag_seconds{";
 
 /// One measurement.
 #[derive(Clone, Debug, Serialize)]
-pub struct Lag {
+pub struct DetectionLag {
     /// The duration of the load.
     pub seconds: f64,
     /// The reads in a second.
@@ -29,39 +29,39 @@ pub struct Lag {
 }
 
 /// Reads for a number of seconds. Each read matches the rules about bulk reads.
-pub async fn run(binary: &Path, folder: &Path, rules: &Path, plan: &Plan, seconds: f64) -> Result<Lag> {
-    let mut lab = Lab::init(binary, folder, "eu", 3, Some(rules))?;
-    lab.start().await?;
-    let store = Holdfast::over(lab, 4).await?;
-    load::prepare(&store).await?;
-    let plan = Plan { seconds, ..plan.clone() };
+pub async fn run(binary: &Path, folder: &Path, rules: &Path, plan: &LoadPlan, seconds: f64) -> Result<DetectionLag> {
+    let mut cluster = LocalCluster::init(binary, folder, "eu", 3, Some(rules))?;
+    cluster.start().await?;
+    let holdfast = Holdfast::from_cluster(cluster, 4).await?;
+    load::write_read_records(&holdfast).await?;
+    let plan = LoadPlan { seconds, ..plan.clone() };
     let mut lags = Vec::new();
     let reading = tokio::select! {
         biased;
-        reading = load::run(&store, Operation::Read, CLIENTS, &plan, "lag") => reading?,
-        Err(error) = watch(&store, &mut lags) => return Err(error),
+        reading = load::run(&holdfast, LoadOperation::Read, CLIENTS, &plan, "lag") => reading?,
+        Err(error) = sample_lag(&holdfast, &mut lags) => return Err(error),
     };
     ensure!(!lags.is_empty(), "no node reports the lag of detection");
     let highest_lag_s = lags.iter().copied().fold(0.0, f64::max);
     let per_second = reading.per_second;
     let p99_ms = reading.p99_ms;
-    Ok(Lag { seconds, per_second, p99_ms, median_lag_s: load::middle(lags.into_iter()), highest_lag_s })
+    Ok(DetectionLag { seconds, per_second, p99_ms, median_lag_s: load::median(lags.into_iter()), highest_lag_s })
 }
 
 /// Records the highest lag of all shards and streams, again and again.
-async fn watch(store: &Holdfast, lags: &mut Vec<f64>) -> Result<std::convert::Infallible> {
+async fn sample_lag(holdfast: &Holdfast, lags: &mut Vec<f64>) -> Result<std::convert::Infallible> {
     loop {
-        let mut all = String::new();
-        for node in store.lab().nodes() {
-            all += &metrics(&node.metrics.to_string()).await?;
+        let mut metrics_text = String::new();
+        for node in holdfast.cluster().nodes() {
+            metrics_text += &fetch_metrics(&node.metrics.to_string()).await?;
         }
-        let samples = all.lines().filter(|line| line.starts_with(METRIC));
+        let samples = metrics_text.lines().filter(|line| line.starts_with(LAG_METRIC_PREFIX));
         lags.extend(samples.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).reduce(f64::max));
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-impl Lag {
+impl DetectionLag {
     /// Writes the measurement as a table.
     pub fn write_table(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
         let Self { seconds, per_second, p99_ms, median_lag_s, highest_lag_s } = self;

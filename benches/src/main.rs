@@ -4,18 +4,21 @@
 
 mod alerts;
 mod arguments;
+mod background_work;
 mod bucket;
-mod centre;
+mod change_feed;
 mod cluster;
 mod compare;
+mod contact_centre;
 mod detection;
 mod disk;
+mod disk_sync;
 mod etcd;
 mod fairness;
-mod feed;
 mod holdfast;
+mod http_connection;
 mod idle;
-mod indexed;
+mod index_cost;
 mod journal;
 mod lag;
 mod lineup;
@@ -29,17 +32,14 @@ mod random;
 mod recovery;
 mod remote;
 mod report;
-mod shares;
 mod spin;
-mod sync;
-mod tenancy;
+mod tenants;
 mod topology;
 mod turn;
-mod wire;
 mod ycsb;
 
 use anyhow::{Context as _, Result, bail};
-use arguments::{Arguments, Part};
+use arguments::{Arguments, BenchPart};
 use clap::Parser as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -67,42 +67,42 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: Arguments) -> Result<()> {
-    let arguments = arguments.checked()?;
+    let arguments = arguments.validate()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         tokio::select! {
             biased;
             interrupted = tokio::signal::ctrl_c() => { interrupted?; bail!("interrupted; everything is stopped") }
-            done = bench(&arguments) => done,
+            result = run_benchmarks(&arguments) => result,
         }
     })
 }
 
-async fn bench(arguments: &Arguments) -> Result<()> {
+async fn run_benchmarks(arguments: &Arguments) -> Result<()> {
     let binary = match &arguments.binary {
         Some(binary) => binary.clone(),
         None => std::env::current_exe()?.with_file_name("holdfast"),
     };
     anyhow::ensure!(
-        binary.is_file() || arguments.only == [Part::Detection],
+        binary.is_file() || arguments.only == [BenchPart::Detection],
         "{}: no such program; ./dev bench builds it, or pass --binary PATH",
         binary.display()
     );
     let rules = find_rules(&arguments.rules)?;
-    let home = match &arguments.folder {
+    let work_folder = match &arguments.folder {
         Some(folder) => tempfile::Builder::new().prefix("bench-").tempdir_in(folder),
         None => tempfile::Builder::new().prefix("holdfast-bench-").tempdir(),
     };
-    let home = home.context("cannot create the work folder")?;
+    let work_folder = work_folder.context("cannot create the work folder")?;
     match arguments.disk {
-        Some(minutes) => disk::run(&binary, home.path(), Duration::from_secs(60) * minutes).await,
-        None if arguments.recovery.is_empty() => parts::run(arguments, &binary, home.path(), &rules).await,
-        None => recovery::run(&binary, home.path(), &arguments.recovery, arguments.increments).await,
+        Some(minutes) => disk::run(&binary, work_folder.path(), Duration::from_secs(60) * minutes).await,
+        None if arguments.recovery.is_empty() => parts::run(arguments, &binary, work_folder.path(), &rules).await,
+        None => recovery::run(&binary, work_folder.path(), &arguments.recovery, arguments.increments).await,
     }
 }
 
 /// Finds the rules below the current folder or beside it.
 fn find_rules(given: &Path) -> Result<PathBuf> {
-    let found = [given.to_owned(), Path::new("..").join(given)].into_iter().find(|path| path.is_dir());
-    found.with_context(|| format!("{}: no such folder of rules; run this from the repository", given.display()))
+    let path = [given.to_owned(), Path::new("..").join(given)].into_iter().find(|path| path.is_dir());
+    path.with_context(|| format!("{}: no such folder of rules; run this from the repository", given.display()))
 }

@@ -11,22 +11,22 @@ mod records;
 mod repair;
 mod transfers;
 
-use crate::cluster::Lab;
+use crate::cluster::LocalCluster;
 use crate::holdfast::{Holdfast, NAME};
 use crate::load::Product as _;
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
-use client::Endpoint;
+use client::S3Endpoint;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[derive(Args)]
 #[command(next_help_heading = "Options of --only objects")]
-pub struct Options {
+pub struct ObjectOptions {
     /// The parts to measure; all by default.
     #[arg(long, value_enum, value_delimiter = ',')]
-    object_parts: Vec<Part>,
+    object_parts: Vec<ObjectPart>,
     /// The folder with the programs garage and minio; ./dev bench installs them from conda-forge.
     #[arg(long, env = "HOLDFAST_PEERS", value_name = "FOLDER")]
     peers: Option<PathBuf>,
@@ -54,7 +54,7 @@ pub struct Options {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Part {
+enum ObjectPart {
     /// Puts, gets and the first byte of a range.
     Rates,
     /// The memory of nodes during one large upload and download.
@@ -69,19 +69,19 @@ enum Part {
 
 /// All measurements.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Objects {
-    rates: Vec<rates::Rate>,
-    memory: Option<memory::Memory>,
-    records: Option<records::Records>,
-    repair: Option<repair::Repair>,
-    move_out: Option<move_out::MoveOut>,
+pub struct ObjectResults {
+    rates: Vec<rates::ObjectRate>,
+    memory: Option<memory::MemoryUsage>,
+    records: Option<records::RecordLatency>,
+    repair: Option<repair::RepairResult>,
+    move_out: Option<move_out::MoveOutResult>,
 }
 
 /// The binary to measure, and the size of the measurements.
-pub struct Asked<'a> {
+pub struct ObjectConfig<'a> {
     pub binary: &'a Path,
     pub rules: Option<&'a Path>,
-    pub options: &'a Options,
+    pub options: &'a ObjectOptions,
     pub quick: bool,
     pub sustained: bool,
     pub rounds: usize,
@@ -89,106 +89,109 @@ pub struct Asked<'a> {
     pub seconds: f64,
 }
 
-impl Options {
-    fn peer(&self, name: &str) -> Result<PathBuf> {
+impl ObjectOptions {
+    fn peer_binary(&self, name: &str) -> Result<PathBuf> {
         let folder = self.peers.as_deref().context("pass --peers with the folder of garage and minio, or --alone")?;
-        let program = folder.join(name);
-        ensure!(program.is_file(), "{}: no such program", program.display());
-        Ok(program)
+        let binary = folder.join(name);
+        ensure!(binary.is_file(), "{}: no such program", binary.display());
+        Ok(binary)
     }
 }
 
-impl Asked<'_> {
+impl ObjectConfig<'_> {
     fn bytes_max(&self) -> u64 {
         self.options.object_gib.unwrap_or(if self.sustained { 24 } else { 3 }) << 30
     }
 }
 
-pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
-    let options = asked.options;
-    let mut objects = Objects::default();
-    let wanted = |part| options.object_parts.is_empty() || options.object_parts.contains(&part);
+pub async fn run(config: ObjectConfig<'_>, work_folder: &Path) -> Result<ObjectResults> {
+    let options = config.options;
+    let mut results = ObjectResults::default();
+    let is_selected = |part| options.object_parts.is_empty() || options.object_parts.contains(&part);
     ensure!(
-        !(options.alone && options.object_parts.contains(&Part::MoveOut)),
+        !(options.alone && options.object_parts.contains(&ObjectPart::MoveOut)),
         "move-out needs MinIO: leave out --alone"
     );
-    if wanted(Part::Rates) {
-        objects.rates = compare(&asked, home).await?;
+    if is_selected(ObjectPart::Rates) {
+        results.rates = compare_rates(&config, work_folder).await?;
     }
-    let size_mb = options.large_mb.unwrap_or(if asked.quick { 200 } else { 5_000 });
-    if wanted(Part::MoveOut) && !options.alone {
-        let folder = tempfile::tempdir_in(home)?;
-        let minio = peers::minio(&options.peer("minio")?, &folder.path().join("minio"), options.minio_drives).await?;
-        let lab = Lab::init(asked.binary, &folder.path().join("cluster"), "eu", 3, asked.rules)?;
-        objects.move_out = Some(move_out::run(lab, &minio.endpoint, folder.path(), size_mb).await?);
+    let size_mb = options.large_mb.unwrap_or(if config.quick { 200 } else { 5_000 });
+    if is_selected(ObjectPart::MoveOut) && !options.alone {
+        let folder = tempfile::tempdir_in(work_folder)?;
+        let minio =
+            peers::start_minio(&options.peer_binary("minio")?, &folder.path().join("minio"), options.minio_drives)
+                .await?;
+        let cluster = LocalCluster::init(config.binary, &folder.path().join("cluster"), "eu", 3, config.rules)?;
+        results.move_out = Some(move_out::run(cluster, &minio.endpoint, folder.path(), size_mb).await?);
     }
-    if ![Part::Memory, Part::Records, Part::Repair].into_iter().any(wanted) {
-        return Ok(objects);
+    if ![ObjectPart::Memory, ObjectPart::Records, ObjectPart::Repair].into_iter().any(is_selected) {
+        return Ok(results);
     }
-    let folder = tempfile::tempdir_in(home)?;
-    let (store, endpoint) = start(&asked, folder.path()).await?;
-    if wanted(Part::Memory) {
-        objects.memory = Some(memory::run(&endpoint, size_mb).await?);
+    let folder = tempfile::tempdir_in(work_folder)?;
+    let (holdfast, endpoint) = start_holdfast(&config, folder.path()).await?;
+    if is_selected(ObjectPart::Memory) {
+        results.memory = Some(memory::run(&endpoint, size_mb).await?);
     }
-    if wanted(Part::Records) {
-        let lasting = Duration::from_secs_f64(asked.seconds);
-        objects.records = Some(records::run(&store, &endpoint, asked.rounds, lasting, asked.bytes_max()).await?);
+    if is_selected(ObjectPart::Records) {
+        let duration = Duration::from_secs_f64(config.seconds);
+        results.records = Some(records::run(&holdfast, &endpoint, config.rounds, duration, config.bytes_max()).await?);
     }
-    store.check_alerts().await?;
-    if wanted(Part::Repair) {
+    holdfast.check_alerts().await?;
+    if is_selected(ObjectPart::Repair) {
         if options.stored_recordings > 0 {
             repair::fill(&endpoint, options.stored_recordings).await?;
         }
-        objects.repair = Some(repair::run(store.into_lab(), endpoint, if asked.quick { 32 } else { 256 }).await?);
+        results.repair =
+            Some(repair::run(holdfast.into_cluster(), endpoint, if config.quick { 32 } else { 256 }).await?);
     }
-    Ok(objects)
+    Ok(results)
 }
 
 /// Measures one product after the other. Garage keeps deleted blocks for ten minutes, so room is made by deleting clusters.
-async fn compare(asked: &Asked<'_>, home: &Path) -> Result<Vec<rates::Rate>> {
-    let options = asked.options;
-    let mut programs = Vec::new();
+async fn compare_rates(config: &ObjectConfig<'_>, work_folder: &Path) -> Result<Vec<rates::ObjectRate>> {
+    let options = config.options;
+    let mut binaries = Vec::new();
     for name in ["garage", "minio"].into_iter().filter(|_| !options.alone) {
-        programs.push(options.peer(name)?);
+        binaries.push(options.peer_binary(name)?);
     }
-    let (sizes_kib, seconds): (&[u64], _) = match (asked.sustained, asked.quick) {
-        (true, _) => (&[2_048], asked.seconds as u64),
+    let (sizes_kib, seconds): (&[u64], _) = match (config.sustained, config.quick) {
+        (true, _) => (&[2_048], config.seconds as u64),
         (_, true) => (&[100, 2_048], 1),
         _ => (&[100, 2_048, 102_400], 2),
     };
-    let plan = rates::Plan {
+    let plan = rates::RatePlan {
         sizes_kib: if options.object_kib.is_empty() { sizes_kib } else { options.object_kib.as_slice() },
-        rounds: asked.rounds,
-        lasting: Duration::from_secs(options.object_seconds.unwrap_or(seconds)),
-        bytes_max: asked.bytes_max(),
+        rounds: config.rounds,
+        turn_duration: Duration::from_secs(options.object_seconds.unwrap_or(seconds)),
+        bytes_max: config.bytes_max(),
     };
-    let mut all = {
-        let folder = tempfile::tempdir_in(home)?;
-        let (store, ours) = start(asked, folder.path()).await?;
-        let rates = rates::run(&ours, &plan).await?;
-        store.check_alerts().await?;
+    let mut all_rates = {
+        let folder = tempfile::tempdir_in(work_folder)?;
+        let (holdfast, endpoint) = start_holdfast(config, folder.path()).await?;
+        let rates = rates::run(&endpoint, &plan).await?;
+        holdfast.check_alerts().await?;
         rates
     };
-    for program in programs {
-        let folder = tempfile::tempdir_in(home)?;
-        let peer = match program.ends_with("garage") {
-            true => peers::garage(&program, &folder.path().join("garage")).await?,
-            false => peers::minio(&program, &folder.path().join("minio"), options.minio_drives).await?,
+    for binary in binaries {
+        let folder = tempfile::tempdir_in(work_folder)?;
+        let peer = match binary.ends_with("garage") {
+            true => peers::start_garage(&binary, &folder.path().join("garage")).await?,
+            false => peers::start_minio(&binary, &folder.path().join("minio"), options.minio_drives).await?,
         };
-        all.extend(rates::run(&peer.endpoint, &plan).await?);
+        all_rates.extend(rates::run(&peer.endpoint, &plan).await?);
     }
-    all.sort_by_key(|rate| rate.size_kib);
-    Ok(all)
+    all_rates.sort_by_key(|rate| rate.size_kib);
+    Ok(all_rates)
 }
 
 /// Starts one region of three nodes, with a bucket.
-async fn start(asked: &Asked<'_>, folder: &Path) -> Result<(Holdfast, Endpoint)> {
-    let store = Holdfast::start(NAME, asked.binary, folder, 1, asked.rules).await?;
-    let endpoint = endpoint::open(&store).await?;
-    Ok((store, endpoint))
+async fn start_holdfast(config: &ObjectConfig<'_>, folder: &Path) -> Result<(Holdfast, S3Endpoint)> {
+    let holdfast = Holdfast::start(NAME, config.binary, folder, 1, config.rules).await?;
+    let endpoint = endpoint::open(&holdfast).await?;
+    Ok((holdfast, endpoint))
 }
 
-impl Objects {
+impl ObjectResults {
     /// Writes the measurements as tables.
     pub fn write_tables(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
         if !self.rates.is_empty() {

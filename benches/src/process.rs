@@ -1,6 +1,6 @@
 //! Server processes that are started, measured through `/proc`, and always stopped.
 //!
-//! Dropping a [`Server`] kills its process, and the kernel kills it if this program dies.
+//! Dropping a [`ServerProcess`] kills its process, and the kernel kills it if this program dies.
 
 use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,56 +13,56 @@ use std::process::{Child, Command, Stdio};
 /// The ticks of `/proc/PID/stat` in a second, fixed by Linux' interface to programs (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 /// The length of the log excerpt that is shown when a server fails, in bytes.
-const TAIL_BYTES: usize = 2_000;
+const LOG_TAIL_BYTES: usize = 2_000;
 
 /// A running server.
-pub struct Server {
+pub struct ServerProcess {
     name: String,
     child: Child,
     log: PathBuf,
 }
 
-impl Server {
+impl ServerProcess {
     /// Starts a program with its output in `log`.
-    pub fn start(name: &str, program: &Path, arguments: &[String], log: &Path) -> Result<Self> {
+    pub fn start(name: &str, binary: &Path, arguments: &[String], log: &Path) -> Result<Self> {
         let file = File::create(log).with_context(|| log.display().to_string())?;
         // setpriv replaces itself by the program, so the process id is the program's. The kernel kills it when this
         // program dies.
         let child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
-            .arg(program)
+            .arg(binary)
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)
             .stderr(file)
             .spawn()
-            .with_context(|| format!("{} cannot be started", program.display()))?;
+            .with_context(|| format!("{} cannot be started", binary.display()))?;
         Ok(Self { name: name.to_owned(), child, log: log.to_owned() })
     }
 
     /// Returns the process id.
-    pub fn id(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Returns whether a server that was asked to stop has done so, or an error if it failed.
     pub fn has_stopped(&mut self) -> Result<bool> {
         match self.child.try_wait()? {
-            Some(status) if !status.success() => self.check().map(|()| true),
+            Some(status) if !status.success() => self.check_running().map(|()| true),
             status => Ok(status.is_some()),
         }
     }
 
     /// Returns an error with the tail of the log if the server has exited.
-    pub fn check(&mut self) -> Result<()> {
+    pub fn check_running(&mut self) -> Result<()> {
         let Some(status) = self.child.try_wait()? else { return Ok(()) };
         let log = std::fs::read(&self.log).unwrap_or_default();
-        let tail = String::from_utf8_lossy(&log[log.len().saturating_sub(TAIL_BYTES)..]).into_owned();
+        let tail = String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned();
         bail!("{} exited unexpectedly ({status}); tail of its log:\n{tail}", self.name)
     }
 }
 
-impl Drop for Server {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         // The process may have ended already.
         let _ = self.child.kill();
@@ -71,48 +71,58 @@ impl Drop for Server {
 }
 
 /// Sends a signal to a process.
-pub fn signal(process: u32, signal: Signal) -> Result<()> {
-    Ok(kill_process(Pid::from_raw(process.cast_signed()).context("invalid process id")?, signal)?)
+pub fn send_signal(pid: u32, signal: Signal) -> Result<()> {
+    Ok(kill_process(Pid::from_raw(pid.cast_signed()).context("invalid process id")?, signal)?)
 }
 
 /// Figures of `/proc/PID/stat`.
-struct Stat {
-    parent: u32,
+struct ProcessStat {
+    parent_pid: u32,
     /// The processor seconds of the process, including its threads.
-    own_s: f64,
+    cpu_s: f64,
     /// Those of its children that have ended.
-    ended_s: f64,
+    exited_children_cpu_s: f64,
 }
 
-fn stat(process: &str) -> Result<Stat> {
-    let path = format!("/proc/{process}/stat");
+fn read_stat(pid: &str) -> Result<ProcessStat> {
+    let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).with_context(|| path.clone())?;
     // The second field is the program's name. It may contain any character, but ends at the last parenthesis.
     let fields: Vec<&str> =
         text.rsplit_once(')').map(|(_, rest)| rest.split_ascii_whitespace().collect()).unwrap_or_default();
     let ticks = |index: usize| fields.get(index)?.parse::<f64>().ok();
-    let seconds = |user: usize| Some((ticks(user)? + ticks(user + 1)?) / TICKS_PER_SECOND);
-    let parsed = || Some(Stat { parent: fields.get(1)?.parse().ok()?, own_s: seconds(11)?, ended_s: seconds(13)? });
+    let seconds = |user_index: usize| Some((ticks(user_index)? + ticks(user_index + 1)?) / TICKS_PER_SECOND);
+    let parsed = || {
+        Some(ProcessStat {
+            parent_pid: fields.get(1)?.parse().ok()?,
+            cpu_s: seconds(11)?,
+            exited_children_cpu_s: seconds(13)?,
+        })
+    };
     parsed().with_context(|| format!("{path}: cannot be parsed"))
 }
 
 /// Returns the processor seconds that a process has used so far, including its threads.
-pub fn cpu_seconds(process: &str) -> Result<f64> {
-    Ok(stat(process)?.own_s)
+pub fn cpu_seconds(pid: &str) -> Result<f64> {
+    Ok(read_stat(pid)?.cpu_s)
 }
 
 /// Returns the processor seconds that several processes and their children have used so far. PostgreSQL has a child for
 /// each connection, and Holdfast one for each query in SQL.
-pub fn cpu_seconds_of(processes: &[u32]) -> Result<f64> {
-    let parents = || processes.iter().map(|id| stat(&id.to_string())).collect::<Result<Vec<Stat>>>();
+pub fn cpu_seconds_with_children(pids: &[u32]) -> Result<f64> {
+    let parents = || pids.iter().map(|pid| read_stat(&pid.to_string())).collect::<Result<Vec<ProcessStat>>>();
     loop {
         let before = parents()?;
         let names = std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        let all = names.filter(|name| name.parse::<u32>().is_ok()).filter_map(|name| stat(&name).ok());
-        let children: Vec<Stat> = all.filter(|one| processes.contains(&one.parent)).collect();
+        let all_stats = names.filter(|name| name.parse::<u32>().is_ok()).filter_map(|name| read_stat(&name).ok());
+        let children: Vec<ProcessStat> = all_stats.filter(|stat| pids.contains(&stat.parent_pid)).collect();
         // A child that has ended meanwhile may be missing from both lists.
-        if parents()?.iter().zip(&before).all(|(now, then)| now.ended_s <= then.ended_s) {
-            return Ok(before.iter().chain(&children).map(|one| one.own_s + one.ended_s).sum());
+        if parents()?
+            .iter()
+            .zip(&before)
+            .all(|(current, previous)| current.exited_children_cpu_s <= previous.exited_children_cpu_s)
+        {
+            return Ok(before.iter().chain(&children).map(|stat| stat.cpu_s + stat.exited_children_cpu_s).sum());
         }
     }
 }
@@ -134,18 +144,18 @@ pub fn stolen_seconds() -> Result<f64> {
 }
 
 /// Returns how often the running threads of a process have been given a core so far.
-pub fn wake_ups(process: u32) -> Result<f64> {
-    let path = format!("/proc/{process}/task");
-    let of_thread = |thread: std::fs::DirEntry| {
+pub fn wake_ups(pid: u32) -> Result<f64> {
+    let path = format!("/proc/{pid}/task");
+    let thread_wake_ups = |thread: std::fs::DirEntry| {
         let text = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
         text.split_ascii_whitespace().nth(2)?.parse::<f64>().ok()
     };
-    Ok(std::fs::read_dir(&path).context(path)?.flatten().filter_map(of_thread).sum())
+    Ok(std::fs::read_dir(&path).context(path)?.flatten().filter_map(thread_wake_ups).sum())
 }
 
 /// Returns the resident memory of a process in bytes.
-pub fn resident_bytes(process: u32) -> Result<u64> {
-    let path = format!("/proc/{process}/status");
+pub fn resident_bytes(pid: u32) -> Result<u64> {
+    let path = format!("/proc/{pid}/status");
     let text = std::fs::read_to_string(&path).with_context(|| path.clone())?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kibibytes = line.and_then(|line| line.split_ascii_whitespace().next()?.parse::<u64>().ok());
@@ -154,18 +164,18 @@ pub fn resident_bytes(process: u32) -> Result<u64> {
 
 /// Returns free ports. All are held until the last is chosen, so that none is chosen twice.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let held: Vec<TcpListener> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
+    let listeners: Vec<TcpListener> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
+    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
 
 /// Returns the metrics of a server as text.
-pub async fn metrics(address: &str) -> Result<String> {
+pub async fn fetch_metrics(address: &str) -> Result<String> {
     let url = format!("http://{address}/metrics");
     Ok(reqwest::get(&url).await.with_context(|| url.clone())?.error_for_status()?.text().await?)
 }
 
 /// Sums a metric's samples whose labels include `label`, or all samples if it is empty.
-pub fn sample(text: &str, name: &str, label: &str) -> f64 {
+pub fn sum_samples(text: &str, name: &str, label: &str) -> f64 {
     let samples = text.lines().filter_map(|line| {
         let rest = line.strip_prefix(name)?;
         // Excludes longer names with the same beginning.
@@ -175,23 +185,23 @@ pub fn sample(text: &str, name: &str, label: &str) -> f64 {
 }
 
 /// Returns the bytes that some processes have written to files so far.
-pub fn written_bytes(processes: &[u32]) -> Result<u64> {
-    let written = |id: &u32| {
-        let text = std::fs::read_to_string(format!("/proc/{id}/io"))?;
+pub fn written_bytes(pids: &[u32]) -> Result<u64> {
+    let written = |pid: &u32| {
+        let text = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
         let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok());
         bytes.context("the kernel does not count written bytes")
     };
-    processes.iter().map(written).sum()
+    pids.iter().map(written).sum()
 }
 
 /// Returns the processor seconds that the running threads of some processes have used so far, by their names.
-pub fn thread_seconds(processes: &[u32]) -> BTreeMap<String, f64> {
+pub fn cpu_seconds_by_thread(pids: &[u32]) -> BTreeMap<String, f64> {
     let mut seconds = BTreeMap::new();
-    for id in processes {
-        for thread in std::fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten() {
+    for pid in pids {
+        for thread in std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
             let name = std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
             *seconds.entry(name.trim().to_owned()).or_default() +=
-                cpu_seconds(&format!("{id}/task/{}", thread.file_name().display())).unwrap_or(0.0);
+                cpu_seconds(&format!("{pid}/task/{}", thread.file_name().display())).unwrap_or(0.0);
         }
     }
     seconds
@@ -204,14 +214,14 @@ mod tests {
     #[test]
     fn samples_are_summed_by_name_and_label() {
         let text = "# HELP a x\na{what=\"syncs\"} 3\na{what=\"bytes\"} 5\na_total 7\nab 1\nb 2.5e1\n";
-        assert_eq!(sample(text, "a", "what=\"syncs\""), 3.0);
-        assert_eq!(sample(text, "a", ""), 8.0);
-        assert_eq!(sample(text, "b", ""), 25.0);
-        assert_eq!(sample(text, "c", ""), 0.0);
+        assert_eq!(sum_samples(text, "a", "what=\"syncs\""), 3.0);
+        assert_eq!(sum_samples(text, "a", ""), 8.0);
+        assert_eq!(sum_samples(text, "b", ""), 25.0);
+        assert_eq!(sum_samples(text, "c", ""), 0.0);
     }
 
     #[test]
-    fn this_process_uses_memory_and_time() {
+    fn own_process_reports_memory_and_cpu() {
         assert!(resident_bytes(std::process::id()).unwrap() > 100_000);
         assert!(cpu_seconds("self").unwrap() >= 0.0);
     }

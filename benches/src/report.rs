@@ -1,37 +1,38 @@
 //! The report of a run, as JSON for programs and as tables for people.
 
-mod tables;
+mod detection_tables;
 
-use crate::centre::{Lookups, Sums};
-use crate::detection::Detection;
-use crate::fairness::Fairness;
+use crate::background_work::{self, BackgroundCost};
+use crate::contact_centre::{LookupResults, SumResults};
+use crate::detection::DetectionResults;
+use crate::disk_sync::SyncLatency;
+use crate::fairness::FairnessResults;
 use crate::holdfast;
-use crate::idle::Idle;
-use crate::indexed::{self, IndexCost};
-use crate::load::{self, Operation, Plan, Reading};
-use crate::remote::Remote;
-use crate::shares::{self, Share};
-use crate::sync::SyncLatency;
-use crate::ycsb::Ycsb;
+use crate::idle::IdleUsage;
+use crate::index_cost::{self, IndexCost};
+use crate::load::{self, LoadOperation, LoadPlan, LoadReading};
+use crate::remote::RemoteLatency;
+use crate::ycsb::YcsbResults;
 use anyhow::{Context as _, Result};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
 /// The lines that enclose the tables in the README.
-const BEGIN: &str = "<!-- results: written by `./dev bench --write-readme` -->";
-const END: &str = "<!-- end of results -->";
+const START_MARKER: &str = "<!-- results: written by `./dev bench --write-readme` -->";
+const END_MARKER: &str = "<!-- end of results -->";
 
 /// The measurements of one part of a run.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
-    pub machine: Machine,
+pub struct BenchReport {
+    pub machine: MachineInfo,
     /// The time in UTC.
-    pub taken: String,
+    #[serde(rename = "taken")]
+    pub measured_at: String,
     /// The command line.
     pub command: String,
     /// The duration and the extent of the load.
-    pub plan: Plan,
+    pub plan: LoadPlan,
     /// Whether every core was kept awake.
     pub spinners: bool,
     /// The number of tenants that the load was spread over.
@@ -41,35 +42,35 @@ pub struct Report {
     /// Whether the nodes evaluated detection rules on their own audit log.
     pub rules: bool,
     /// The measurements of writes and reads.
-    pub load: Vec<Row>,
+    pub load: Vec<ComparisonRow>,
     /// The measurements between regions.
-    pub remote: Vec<Remote>,
+    pub remote: Vec<RemoteLatency>,
     /// The measurements of detection.
-    pub detection: Option<Detection>,
+    pub detection: Option<DetectionResults>,
     /// The measurements of idle nodes.
-    pub idle: Option<Idle>,
+    pub idle: Option<IdleUsage>,
     /// The measurements of quiet tenants beside one that floods.
-    pub fairness: Option<Fairness>,
+    pub fairness: Option<FairnessResults>,
     /// The measurements of clients beside other work.
-    pub shares: Vec<Share>,
+    pub shares: Vec<BackgroundCost>,
     /// The measurement of detection's lag.
-    pub lag: Option<crate::lag::Lag>,
+    pub lag: Option<crate::lag::DetectionLag>,
     /// The measurements of more nodes and of moves.
-    pub topology: Option<crate::topology::Topology>,
+    pub topology: Option<crate::topology::TopologyResults>,
     /// The measurements of recordings.
-    pub objects: Option<crate::objects::Objects>,
+    pub objects: Option<crate::objects::ObjectResults>,
     /// The measurements of tables with and without an index.
     pub index: Vec<IndexCost>,
     /// The outcomes of the YCSB workloads.
-    pub ycsb: Option<Ycsb>,
+    pub ycsb: Option<YcsbResults>,
     /// The measurements of finding callers.
-    pub lookups: Option<Lookups>,
+    pub lookups: Option<LookupResults>,
     /// The measurements of sums in SQL.
-    pub sums: Option<Sums>,
+    pub sums: Option<SumResults>,
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Machine {
+pub struct MachineInfo {
     /// The processor's name.
     pub processor: String,
     /// The number of cores.
@@ -85,46 +86,53 @@ pub struct Machine {
 
 /// The results of one operation with one number of clients.
 #[derive(Clone, Debug, Serialize)]
-pub struct Row {
-    pub operation: Operation,
-    pub plan: Plan,
+pub struct ComparisonRow {
+    pub operation: LoadOperation,
+    pub plan: LoadPlan,
     /// The number of clients.
     pub clients: usize,
     /// The medians of all products, with Holdfast first.
-    pub products: Vec<Compared>,
+    pub products: Vec<ProductMedian>,
     /// Every measurement behind the medians.
-    pub readings: Vec<(&'static str, Reading)>,
+    pub readings: Vec<(&'static str, LoadReading)>,
 }
 
 /// The median of a product.
 #[derive(Clone, Debug, Serialize)]
-pub struct Compared {
+pub struct ProductMedian {
     pub product: &'static str,
     /// The median.
-    pub reading: Reading,
+    pub reading: LoadReading,
 }
 
-impl Row {
+impl ComparisonRow {
     /// Computes the medians of a row.
-    pub fn new(operation: Operation, clients: usize, plan: &Plan, readings: Vec<(&'static str, Reading)>) -> Self {
+    pub fn new(
+        operation: LoadOperation,
+        clients: usize,
+        plan: &LoadPlan,
+        readings: Vec<(&'static str, LoadReading)>,
+    ) -> Self {
         let mut names: Vec<&'static str> = Vec::new();
         for (name, _) in &readings {
             if !names.contains(name) {
                 names.push(name);
             }
         }
-        let middle = |wanted: &'static str| {
-            let of_one: Vec<Reading> =
-                readings.iter().filter(|(name, _)| *name == wanted).map(|(_, one)| *one).collect();
-            load::median(&of_one)
+        let product_median = |product_name: &'static str| {
+            let product_readings: Vec<LoadReading> =
+                readings.iter().filter(|(name, _)| *name == product_name).map(|(_, reading)| *reading).collect();
+            load::median_reading(&product_readings)
         };
-        let products = names.into_iter().map(|product| Compared { product, reading: middle(product) });
+        let products = names.into_iter().map(|product| ProductMedian { product, reading: product_median(product) });
         Self { operation, plan: plan.clone(), clients, products: products.collect(), readings }
     }
 
     /// Formats Holdfast's figure divided by that of another product.
-    fn ratio(&self, product: &'static str, figure: fn(&Reading) -> f64) -> String {
-        let rounds = |wanted| self.readings.iter().filter(move |(name, _)| *name == wanted).map(|(_, one)| figure(one));
+    fn format_ratio(&self, product: &'static str, field: fn(&LoadReading) -> f64) -> String {
+        let rounds = |product_name| {
+            self.readings.iter().filter(move |(name, _)| *name == product_name).map(|(_, reading)| field(reading))
+        };
         if product == holdfast::NAME || rounds(holdfast::NAME).next().is_none() {
             return String::new();
         }
@@ -132,19 +140,19 @@ impl Row {
     }
 }
 
-impl Machine {
+impl MachineInfo {
     /// Describes this machine.
-    pub fn here(sync: SyncLatency) -> Self {
+    pub fn detect(sync: SyncLatency) -> Self {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        let after = |text: &str, name: &str| -> Option<String> {
+        let field_value = |text: &str, name: &str| -> Option<String> {
             let line = text.lines().find(|line| line.starts_with(name))?;
             Some(line.split_once(':')?.1.trim().to_owned())
         };
-        let kibibytes = after(&read("/proc/meminfo"), "MemTotal").unwrap_or_default();
+        let kibibytes = field_value(&read("/proc/meminfo"), "MemTotal").unwrap_or_default();
         let kibibytes: f64 = kibibytes.split(' ').next().and_then(|number| number.parse().ok()).unwrap_or(0.0);
         let load = read("/proc/loadavg");
         Self {
-            processor: after(&read("/proc/cpuinfo"), "model name").unwrap_or_else(|| "unknown".into()),
+            processor: field_value(&read("/proc/cpuinfo"), "model name").unwrap_or_else(|| "unknown".into()),
             cores: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
             memory_gib: kibibytes / 1024.0 / 1024.0,
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
@@ -154,28 +162,33 @@ impl Machine {
     }
 }
 
-impl Report {
+impl BenchReport {
     /// Returns the lines that say when, where and how it was measured.
     pub fn heading(&self) -> String {
         let Self {
-            taken, command, machine: Machine { processor, cores, memory_gib, kernel, load_before, sync }, ..
+            measured_at,
+            command,
+            machine: MachineInfo { processor, cores, memory_gib, kernel, load_before, sync },
+            ..
         } = self;
         format!(
-            "Measured {taken} on {cores} cores ({processor}), {memory_gib:.0} GiB of memory, Linux {kernel}; \
+            "Measured {measured_at} on {cores} cores ({processor}), {memory_gib:.0} GiB of memory, Linux {kernel}; \
              load average before the run {load_before:.1}.\n\
              A sync of the idle disk took {sync}.\nCommand: `{command}`.\n"
         )
     }
 
     /// Formats the measurements as Markdown.
-    pub fn tables(&self) -> String {
+    pub fn to_markdown(&self) -> String {
         let mut text = String::new();
         self.write_to(&mut text).expect("writing to a String cannot fail");
         text
     }
 
     fn write_to(&self, out: &mut String) -> std::fmt::Result {
-        for operation in [Operation::Write, Operation::Read, Operation::LocalRead, Operation::CombinedRead] {
+        for operation in
+            [LoadOperation::Write, LoadOperation::Read, LoadOperation::LocalRead, LoadOperation::CombinedRead]
+        {
             self.write_load(out, operation)?;
         }
         self.write_remote(out)?;
@@ -189,10 +202,10 @@ impl Report {
             sums.write_tables(out)?;
         }
         if !self.index.is_empty() {
-            indexed::write(out, &self.index)?;
+            index_cost::write_table(out, &self.index)?;
         }
         if let Some(fairness) = &self.fairness {
-            fairness.write(out)?;
+            fairness.write_tables(out)?;
         }
         if let Some(lag) = &self.lag {
             lag.write_table(out)?;
@@ -204,10 +217,10 @@ impl Report {
             objects.write_tables(out)?;
         }
         if !self.shares.is_empty() {
-            shares::write_table(out, &self.shares)?;
+            background_work::write_table(out, &self.shares)?;
         }
         if let Some(detection) = &self.detection {
-            tables::write(out, detection)?;
+            detection_tables::write(out, detection)?;
         }
         if let Some(idle) = &self.idle {
             writeln!(out, "\n### Idle nodes\n")?;
@@ -227,16 +240,16 @@ impl Report {
         Ok(())
     }
 
-    fn write_load(&self, out: &mut String, operation: Operation) -> std::fmt::Result {
-        let rows: Vec<&Row> = self.load.iter().filter(|row| row.operation == operation).collect();
+    fn write_load(&self, out: &mut String, operation: LoadOperation) -> std::fmt::Result {
+        let rows: Vec<&ComparisonRow> = self.load.iter().filter(|row| row.operation == operation).collect();
         if rows.is_empty() {
             return Ok(());
         }
         let title = match operation {
-            Operation::Write => "Durable writes (100-byte values, new keys)",
-            Operation::Read => "Linearizable reads (100-byte values)",
-            Operation::LocalRead => "Reads that may be old, each with its own audit log entry (100-byte values)",
-            Operation::CombinedRead => "Reads that may be old, from tables with `combine_reads` (100-byte values)",
+            LoadOperation::Write => "Durable writes (100-byte values, new keys)",
+            LoadOperation::Read => "Linearizable reads (100-byte values)",
+            LoadOperation::LocalRead => "Reads that may be old, each with its own audit log entry (100-byte values)",
+            LoadOperation::CombinedRead => "Reads that may be old, from tables with `combine_reads` (100-byte values)",
         };
         let plan = &rows[0].plan;
         writeln!(out, "\n### {title}\n")?;
@@ -259,12 +272,12 @@ impl Report {
         )?;
         writeln!(out, "|--:|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|")?;
         for row in rows {
-            for Compared { product, reading } in &row.products {
-                let wall = row.ratio(product, |one| one.per_second);
-                let cpu = row.ratio(product, |one| one.per_cpu_second);
+            for ProductMedian { product, reading } in &row.products {
+                let rate_ratio = row.format_ratio(product, |reading| reading.per_second);
+                let cpu_ratio = row.format_ratio(product, |reading| reading.per_cpu_second);
                 writeln!(
                     out,
-                    "| {} | {product} | {:.0} | {wall} | {:.2} | {:.2} | {:.0} | {cpu} | {:.2} | {:.2} | {} | {} |",
+                    "| {} | {product} | {:.0} | {rate_ratio} | {:.2} | {:.2} | {:.0} | {cpu_ratio} | {:.2} | {:.2} | {} | {} |",
                     row.clients,
                     reading.per_second,
                     reading.p50_ms,
@@ -272,7 +285,7 @@ impl Report {
                     reading.per_cpu_second,
                     reading.server_cores,
                     reading.client_cores,
-                    reading.per_sync.map_or("–".into(), |figure| format!("{figure:.1}")),
+                    reading.per_sync.map_or("–".into(), |value| format!("{value:.1}")),
                     reading.failures
                 )?;
             }
@@ -290,20 +303,20 @@ impl Report {
             "| round trip ms | commit to remote-durable p50 ms | target | mean ms | seen by a client there p50 ms | followed here p50 ms | followed there p50 ms | `remote:1` p50 ms | p99 ms | `remote:1` writes/s, 8 clients |"
         )?;
         writeln!(out, "|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|")?;
-        for one in &self.remote {
+        for remote in &self.remote {
             writeln!(
                 out,
                 "| {} | {:.1} | < {:.0} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.0} |",
-                one.round_trip_ms,
-                one.durable_p50_ms,
-                one.target_p50_ms,
-                one.durable_mean_ms,
-                one.seen_p50_ms,
-                one.fed_here_p50_ms,
-                one.fed_there_p50_ms,
-                one.remote_1_p50_ms,
-                one.remote_1_p99_ms,
-                one.remote_1_per_second
+                remote.round_trip_ms,
+                remote.durable_p50_ms,
+                remote.target_p50_ms,
+                remote.durable_mean_ms,
+                remote.seen_p50_ms,
+                remote.fed_here_p50_ms,
+                remote.fed_there_p50_ms,
+                remote.remote_1_p50_ms,
+                remote.remote_1_p99_ms,
+                remote.remote_1_per_second
             )?;
         }
         Ok(())
@@ -316,15 +329,15 @@ pub fn write_readme(tables: &str) -> Result<PathBuf> {
     let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     std::fs::write(
         &path,
-        replaced(&text, tables).with_context(|| format!("{}: result markers not found", path.display()))?,
+        replace_results(&text, tables).with_context(|| format!("{}: result markers not found", path.display()))?,
     )?;
     Ok(path)
 }
 
-fn replaced(text: &str, tables: &str) -> Option<String> {
-    let (before, rest) = text.split_once(BEGIN)?;
-    let (_, after) = rest.split_once(END)?;
-    Some(format!("{before}{BEGIN}\n{}\n{END}{after}", tables.trim_end()))
+fn replace_results(text: &str, tables: &str) -> Option<String> {
+    let (before, rest) = text.split_once(START_MARKER)?;
+    let (_, after) = rest.split_once(END_MARKER)?;
+    Some(format!("{before}{START_MARKER}\n{}\n{END_MARKER}{after}", tables.trim_end()))
 }
 
 #[cfg(test)]
@@ -332,9 +345,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_between_the_marks_is_replaced() {
-        let text = format!("one\n{BEGIN}\nold\n{END}\ntwo\n");
-        assert_eq!(replaced(&text, "new\n").unwrap(), format!("one\n{BEGIN}\nnew\n{END}\ntwo\n"));
-        assert_eq!(replaced("no marks", "new"), None);
+    fn only_text_between_markers_is_replaced() {
+        let text = format!("one\n{START_MARKER}\nold\n{END_MARKER}\ntwo\n");
+        assert_eq!(replace_results(&text, "new\n").unwrap(), format!("one\n{START_MARKER}\nnew\n{END_MARKER}\ntwo\n"));
+        assert_eq!(replace_results("no marks", "new"), None);
     }
 }

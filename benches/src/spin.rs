@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use std::process::{Child, Command, Stdio};
 
 /// The number of loop turns between two checks whether the bench still runs.
-const TURNS: u32 = 10_000_000;
+const SPINS_PER_CHECK: u32 = 10_000_000;
 
 /// One idle-priority process per core. Dropping this ends them.
 pub struct Spinners(Vec<Child>);
@@ -16,10 +16,10 @@ impl Spinners {
     /// Starts the processes with SCHED_IDLE, through util-linux' `chrt`.
     pub fn start() -> Result<Self> {
         let mut spinners = Self(Vec::new());
-        let program = std::env::current_exe()?;
+        let binary = std::env::current_exe()?;
         for _ in 0..std::thread::available_parallelism()?.get() {
             let mut command = Command::new("chrt");
-            command.args(["--idle", "0", "setpriv", "--pdeathsig", "KILL", "--"]).arg(&program).arg("spin");
+            command.args(["--idle", "0", "setpriv", "--pdeathsig", "KILL", "--"]).arg(&binary).arg("spin");
             let child = command.stdin(Stdio::null()).spawn().context("chrt (util-linux) cannot be started")?;
             spinners.0.push(child);
         }
@@ -40,7 +40,7 @@ impl Drop for Spinners {
 pub fn spin() {
     let parent = std::os::unix::process::parent_id();
     while std::os::unix::process::parent_id() == parent {
-        for _ in 0..TURNS {
+        for _ in 0..SPINS_PER_CHECK {
             std::hint::spin_loop();
         }
     }

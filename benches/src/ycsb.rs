@@ -3,12 +3,12 @@
 //! As in YCSB, some records are much more popular than others (Zipf's law with an exponent of 0.99), a record has 1,000
 //! bytes, and a scan reads 1 to 100 records. A record has a single value here, since etcd has no fields.
 
-use crate::etcd::{Etcd, Wire};
+use crate::etcd::{Etcd, EtcdSecurity};
 use crate::lineup::Lineup;
-use crate::load::{Client, Plan, Product, rest};
+use crate::load::{KeyValueClient, LoadPlan, Product, wait_until_idle};
 use crate::postgres::Postgres;
 use crate::random::Random;
-use crate::turn::{self, Turn, Worker};
+use crate::turn::{self, TurnResult, Worker};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
@@ -22,11 +22,11 @@ const VALUE_BYTES: usize = 1_000;
 /// The number of clients that write the records before the first workload.
 const LOADERS: usize = 24;
 /// The exponent of the popularity of records.
-const EXPONENT: f64 = 0.99;
+const ZIPF_EXPONENT: f64 = 0.99;
 /// The longest scan.
-const SCANNED_MAX: usize = 100;
+const SCAN_RECORDS_MAX: usize = 100;
 /// Spreads popular records over all keys. It is prime, and larger than any number of records.
-const SPREAD: usize = 2_654_435_761;
+const KEY_MULTIPLIER: usize = 2_654_435_761;
 
 #[derive(Args)]
 #[command(next_help_heading = "Options of --only ycsb")]
@@ -57,198 +57,209 @@ enum Workload {
 
 /// The percentages of a workload's operations. The rest are reads.
 #[derive(Clone, Copy, Default)]
-struct Mix {
+struct OperationMix {
     updates: usize,
     inserts: usize,
     scans: usize,
     /// Reads that are followed by a write of the same record.
-    changes: usize,
+    read_modify_writes: usize,
 }
 
 impl Workload {
-    fn described(self) -> (&'static str, Mix) {
-        let reads = Mix::default();
+    fn name_and_mix(self) -> (&'static str, OperationMix) {
+        let reads = OperationMix::default();
         match self {
-            Self::A => ("A: half updates", Mix { updates: 50, ..reads }),
-            Self::B => ("B: mostly reads", Mix { updates: 5, ..reads }),
+            Self::A => ("A: half updates", OperationMix { updates: 50, ..reads }),
+            Self::B => ("B: mostly reads", OperationMix { updates: 5, ..reads }),
             Self::C => ("C: reads only", reads),
-            Self::D => ("D: reads of the latest", Mix { inserts: 5, ..reads }),
-            Self::E => ("E: short scans", Mix { inserts: 5, scans: 95, ..reads }),
-            Self::F => ("F: half reads, half read and write", Mix { changes: 50, ..reads }),
+            Self::D => ("D: reads of the latest", OperationMix { inserts: 5, ..reads }),
+            Self::E => ("E: short scans", OperationMix { inserts: 5, scans: 95, ..reads }),
+            Self::F => ("F: half reads, half read and write", OperationMix { read_modify_writes: 50, ..reads }),
         }
     }
 }
 
 /// All measurements.
 #[derive(Clone, Debug, Serialize)]
-pub struct Ycsb {
+pub struct YcsbResults {
     records: usize,
     clients: usize,
-    plan: Plan,
+    plan: LoadPlan,
     postgres: Option<String>,
-    turns: Vec<Turn>,
+    turns: Vec<TurnResult>,
 }
 
 /// Draws records by their popularity.
-struct Popularity(Vec<f64>);
+struct ZipfDistribution(Vec<f64>);
 
-impl Popularity {
+impl ZipfDistribution {
     fn new(records: usize) -> Self {
         let mut sum = 0.0;
         let cumulative = (1..=records).map(|rank| {
-            sum += (rank as f64).powf(-EXPONENT);
+            sum += (rank as f64).powf(-ZIPF_EXPONENT);
             sum
         });
         Self(cumulative.collect())
     }
 
     /// Returns the rank of a record, from 0.
-    fn draw(&self, random: &mut Random) -> usize {
-        let at = random.share() * self.0.last().copied().unwrap_or_default();
-        self.0.partition_point(|sum| *sum < at).min(self.0.len() - 1)
+    fn sample_rank(&self, random: &mut Random) -> usize {
+        let target = random.next_fraction() * self.0.last().copied().unwrap_or_default();
+        self.0.partition_point(|sum| *sum < target).min(self.0.len() - 1)
     }
 
-    fn key_of(&self, rank: usize) -> String {
-        key(rank * SPREAD % self.0.len())
+    fn key_for_rank(&self, rank: usize) -> String {
+        record_key(rank * KEY_MULTIPLIER % self.0.len())
     }
 }
 
-fn key(record: usize) -> String {
+fn record_key(record: usize) -> String {
     format!("user{record:08}")
 }
 
-fn value(random: &mut Random) -> String {
+fn random_value(random: &mut Random) -> String {
     (0..VALUE_BYTES).map(|_| char::from(b'a' + random.below(26) as u8)).collect()
 }
 
 /// Runs the workloads, with the products in turn.
-pub async fn run(lineup: &Lineup<'_>, options: &YcsbOptions, plan: &Plan, quick: bool, home: &Path) -> Result<Ycsb> {
+pub async fn run(
+    lineup: &Lineup<'_>,
+    options: &YcsbOptions,
+    plan: &LoadPlan,
+    quick: bool,
+    work_folder: &Path,
+) -> Result<YcsbResults> {
     let records = options.ycsb_records.unwrap_or(if quick { 1_000 } else { 10_000 }) as usize;
-    let plan = if quick { Plan { warm_up_s: 0.25, seconds: 1.0, ..plan.clone() } } else { plan.clone() };
-    let (builds, postgres) = lineup.start(home, 1).await?;
+    let plan = if quick { LoadPlan { warm_up_s: 0.25, seconds: 1.0, ..plan.clone() } } else { plan.clone() };
+    let (builds, postgres) = lineup.start(work_folder, 1).await?;
     for holdfast in &builds {
-        prepare(holdfast, records).await?;
+        load_records(holdfast, records).await?;
     }
     if let Some(postgres) = &postgres {
-        prepare(postgres, records).await?;
+        load_records(postgres, records).await?;
     }
-    let popularity = Arc::new(Popularity::new(records));
+    let popularity = Arc::new(ZipfDistribution::new(records));
     let clients = options.ycsb_clients.get();
-    let mut turns: Vec<Turn> = Vec::new();
+    let mut turns: Vec<TurnResult> = Vec::new();
     let mut etcd: Option<(Etcd, TempDir)> = None;
     for (number, &workload) in options.workloads.repeat(plan.rounds).iter().enumerate() {
         // etcd 3.4 reads more slowly after a burst of writes, so each workload gets a new one.
         etcd = etcd.filter(|_| options.keep_etcd);
-        if etcd.is_none() && lineup.wires.contains(&Wire::Tls) {
-            let folder = tempfile::tempdir_in(home)?;
-            let started = Etcd::start(lineup.etcd, folder.path(), Wire::Tls).await?;
-            prepare(&started, records).await?;
-            etcd = Some((started, folder));
+        if etcd.is_none() && lineup.etcd_variants.contains(&EtcdSecurity::Tls) {
+            let folder = tempfile::tempdir_in(work_folder)?;
+            let fresh_etcd = Etcd::start(lineup.etcd_binary, folder.path(), EtcdSecurity::Tls).await?;
+            load_records(&fresh_etcd, records).await?;
+            etcd = Some((fresh_etcd, folder));
         }
-        let round = Round { number, workload, popularity: &popularity, clients, plan: &plan, home };
+        let round = YcsbRound { number, workload, popularity: &popularity, clients, plan: &plan, work_folder };
         for holdfast in &builds {
-            turns.push(round.of(holdfast).await?);
+            turns.push(round.run(holdfast).await?);
         }
         if let Some(postgres) = &postgres {
-            turns.push(round.of(postgres).await?);
+            turns.push(round.run(postgres).await?);
         }
         if let Some((etcd, _)) = &etcd {
-            turns.push(round.of(etcd).await?);
+            turns.push(round.run(etcd).await?);
         }
     }
-    Ok(Ycsb { records, clients, plan, postgres: postgres.as_ref().map(Postgres::version), turns })
+    Ok(YcsbResults { records, clients, plan, postgres: postgres.as_ref().map(Postgres::version), turns })
 }
 
 /// Writes the records that all workloads use, and checks that an update and a scan do the same as in other products.
-async fn prepare<P: Product>(product: &P, records: usize) -> Result<()> {
+async fn load_records<P: Product>(product: &P, records: usize) -> Result<()> {
     let mut tasks = JoinSet::new();
-    for (number, mut client) in product.clients(LOADERS, 1).await?.into_iter().enumerate() {
+    for (number, mut client) in product.open_clients(LOADERS, 1).await?.into_iter().enumerate() {
         tasks.spawn(async move {
             for record in (number..records).step_by(LOADERS) {
-                client.write(&key(record), &value(&mut Random::new(record))).await?;
+                client.write(&record_key(record), &random_value(&mut Random::new(record))).await?;
             }
             anyhow::Ok(())
         });
     }
-    while let Some(done) = tasks.join_next().await {
-        done?.with_context(|| product.name())?;
+    while let Some(result) = tasks.join_next().await {
+        result?.with_context(|| product.name())?;
     }
     let first = records / 2;
-    let scanned = (first..records).take(SCANNED_MAX);
-    let mut expected: Vec<_> = scanned.map(|record| (key(record), value(&mut Random::new(record)))).collect();
-    expected[0].1 = value(&mut Random::new(records));
-    let mut client = product.clients(1, 1).await?.remove(0);
+    let scanned = (first..records).take(SCAN_RECORDS_MAX);
+    let mut expected: Vec<_> =
+        scanned.map(|record| (record_key(record), random_value(&mut Random::new(record)))).collect();
+    expected[0].1 = random_value(&mut Random::new(records));
+    let mut client = product.open_clients(1, 1).await?.remove(0);
     client.update(&expected[0].0, &expected[0].1).await?;
-    ensure!(client.list(&key(first), SCANNED_MAX).await? == expected, "{}: a scan has wrong records", product.name());
-    rest(&product.processes()).await.map(drop)
+    ensure!(
+        client.list(&record_key(first), SCAN_RECORDS_MAX).await? == expected,
+        "{}: a scan has wrong records",
+        product.name()
+    );
+    wait_until_idle(&product.pids()).await.map(drop)
 }
 
 /// One workload, with the same requests for each product.
-struct Round<'a> {
+struct YcsbRound<'a> {
     number: usize,
     workload: Workload,
-    popularity: &'a Arc<Popularity>,
+    popularity: &'a Arc<ZipfDistribution>,
     clients: usize,
-    plan: &'a Plan,
-    home: &'a Path,
+    plan: &'a LoadPlan,
+    work_folder: &'a Path,
 }
 
-impl Round<'_> {
-    async fn of<P: Product>(&self, product: &P) -> Result<Turn> {
-        let (name, mix) = self.workload.described();
-        let opened = product.clients(self.clients, 1).await?.into_iter().enumerate();
-        let users = opened.map(|(number, client)| User {
+impl YcsbRound<'_> {
+    async fn run<P: Product>(&self, product: &P) -> Result<TurnResult> {
+        let (name, mix) = self.workload.name_and_mix();
+        let clients = product.open_clients(self.clients, 1).await?.into_iter().enumerate();
+        let workers = clients.map(|(number, client)| YcsbWorker {
             client,
             mix,
             popularity: Arc::clone(self.popularity),
-            random: Random::of_client(self.number, number),
-            label: format!("new-{}-{number}", self.number),
+            random: Random::for_client(self.number, number),
+            key_prefix: format!("new-{}-{number}", self.number),
             inserted: 0,
         });
-        turn::run(product, name, users.collect(), self.plan, self.home).await
+        turn::run(product, name, workers.collect(), self.plan, self.work_folder).await
     }
 }
 
-struct User<C> {
+struct YcsbWorker<C> {
     client: C,
-    mix: Mix,
-    popularity: Arc<Popularity>,
+    mix: OperationMix,
+    popularity: Arc<ZipfDistribution>,
     random: Random,
     /// The prefix of the keys that this worker inserts.
-    label: String,
+    key_prefix: String,
     inserted: usize,
 }
 
-impl<C: Client> Worker for User<C> {
+impl<C: KeyValueClient> Worker for YcsbWorker<C> {
     async fn step(&mut self) -> Result<()> {
-        let Mix { updates, inserts, scans, changes } = self.mix;
-        let dice = self.random.below(100);
-        let rank = self.popularity.draw(&mut self.random);
-        let key = self.popularity.key_of(rank);
-        if dice < updates {
-            self.client.update(&key, &value(&mut self.random)).await
-        } else if dice < updates + inserts {
-            let key = format!("{}-{}", self.label, self.inserted);
-            self.client.write(&key, &value(&mut self.random)).await?;
+        let OperationMix { updates, inserts, scans, read_modify_writes } = self.mix;
+        let roll = self.random.below(100);
+        let rank = self.popularity.sample_rank(&mut self.random);
+        let key = self.popularity.key_for_rank(rank);
+        if roll < updates {
+            self.client.update(&key, &random_value(&mut self.random)).await
+        } else if roll < updates + inserts {
+            let key = format!("{}-{}", self.key_prefix, self.inserted);
+            self.client.write(&key, &random_value(&mut self.random)).await?;
             self.inserted += 1;
             Ok(())
-        } else if dice < updates + inserts + scans {
-            self.client.scan(&key, 1 + self.random.below(SCANNED_MAX)).await
+        } else if roll < updates + inserts + scans {
+            self.client.scan(&key, 1 + self.random.below(SCAN_RECORDS_MAX)).await
         } else {
             // With inserts, the latest records are the most popular. Each client knows its own.
-            let key = self.inserted.checked_sub(rank + 1).map_or(key, |latest| format!("{}-{latest}", self.label));
+            let key = self.inserted.checked_sub(rank + 1).map_or(key, |latest| format!("{}-{latest}", self.key_prefix));
             self.client.read(&key, false).await?;
-            if dice >= 100 - changes {
-                self.client.update(&key, &value(&mut self.random)).await?;
+            if roll >= 100 - read_modify_writes {
+                self.client.update(&key, &random_value(&mut self.random)).await?;
             }
             Ok(())
         }
     }
 }
 
-impl Ycsb {
+impl YcsbResults {
     pub fn write_table(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
-        let Self { records, clients, plan: Plan { rounds, seconds, warm_up_s, .. }, postgres, turns } = self;
+        let Self { records, clients, plan: LoadPlan { rounds, seconds, warm_up_s, .. }, postgres, turns } = self;
         let postgres = postgres.as_ref().map(|version| format!("; {version}")).unwrap_or_default();
         writeln!(out, "\n### YCSB\n")?;
         writeln!(out, "{records} records of {VALUE_BYTES} bytes, {clients} clients, one tenant{postgres}.")?;
@@ -263,11 +274,11 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn few_records_get_most_requests_and_every_rank_has_its_own_key() {
-        let popularity = Popularity::new(10_000);
+    fn zipf_is_skewed_and_keys_are_distinct() {
+        let popularity = ZipfDistribution::new(10_000);
         let mut random = Random::new(1);
-        let popular = (0..20_000).filter(|_| popularity.draw(&mut random) < 100).count();
+        let popular = (0..20_000).filter(|_| popularity.sample_rank(&mut random) < 100).count();
         assert!((9_000..13_000).contains(&popular), "{popular} of 20000 for a hundredth of the records");
-        assert_eq!((0..10_000).map(|rank| popularity.key_of(rank)).collect::<BTreeSet<_>>().len(), 10_000);
+        assert_eq!((0..10_000).map(|rank| popularity.key_for_rank(rank)).collect::<BTreeSet<_>>().len(), 10_000);
     }
 }

@@ -4,29 +4,29 @@ use bytes::Bytes;
 use detection::{Position, RawEvent, SourceKind};
 
 /// The time of the first event. Any value will do.
-pub(super) const BEGIN_MS: u64 = 1_795_467_600_000;
+pub(super) const START_MS: u64 = 1_795_467_600_000;
 /// The number of events in a millisecond.
 pub(super) const EVENTS_PER_MS: u64 = 2;
 /// The number of rules in [`audit_rules`].
-pub(super) const AUDIT_RULES: usize = 300;
+pub(super) const AUDIT_RULE_COUNT: usize = 300;
 
 /// Generates audit events.
-pub(super) fn audit(count: u64) -> Vec<RawEvent> {
-    (0..count).map(|number| raw(number, SourceKind::Audit, audit_event(number))).collect()
+pub(super) fn generate_audit(count: u64) -> Vec<RawEvent> {
+    (0..count).map(|number| raw_event(number, SourceKind::Audit, audit_event(number))).collect()
 }
 
 /// Generates lines of sshd.
-pub(super) fn syslog(count: u64) -> Vec<RawEvent> {
-    (0..count).map(|number| raw(number, SourceKind::Syslog, syslog_line(number))).collect()
+pub(super) fn generate_syslog(count: u64) -> Vec<RawEvent> {
+    (0..count).map(|number| raw_event(number, SourceKind::Syslog, syslog_line(number))).collect()
 }
 
 /// Generates audit events and lines of sshd in turn.
-pub(super) fn mixed(count: u64) -> Vec<RawEvent> {
-    let one = |number: u64| match number % 2 {
-        0 => raw(number, SourceKind::Audit, audit_event(number)),
-        _ => raw(number, SourceKind::Syslog, syslog_line(number)),
+pub(super) fn generate_mixed(count: u64) -> Vec<RawEvent> {
+    let event = |number: u64| match number % 2 {
+        0 => raw_event(number, SourceKind::Audit, audit_event(number)),
+        _ => raw_event(number, SourceKind::Syslog, syslog_line(number)),
     };
-    (0..count).map(one).collect()
+    (0..count).map(event).collect()
 }
 
 /// Generates rules as a customer writes them over audit events: on operations, users, addresses, resources and reasons.
@@ -47,13 +47,13 @@ pub(super) fn audit_rules() -> String {
              {selection}\n  filter:\n    metadata.tenant_uid: test{number}\n  condition: selection and not filter\n"
         )
     };
-    (0..AUDIT_RULES).map(rule).collect::<Vec<_>>().join("---\n")
+    (0..AUDIT_RULE_COUNT).map(rule).collect::<Vec<_>>().join("---\n")
 }
 
 /// Generates an audit event. One in twenty is a failed login, from few addresses; the others are daily work of two
 /// hundred users.
 fn audit_event(number: u64) -> String {
-    let time_ms = BEGIN_MS + number / EVENTS_PER_MS;
+    let time_ms = START_MS + number / EVENTS_PER_MS;
     let user = number.wrapping_mul(2_654_435_761) % 200;
     let (action, outcome, reason) = match number % 20 {
         0 => ("login.failed", "failure", "\"credentials\""),
@@ -75,7 +75,8 @@ fn audit_event(number: u64) -> String {
 
 /// Generates a line of sshd. Half are failed logins, from a hundred addresses; the others are successful ones.
 fn syslog_line(number: u64) -> String {
-    let at = jiff::Timestamp::from_millisecond((BEGIN_MS + number / EVENTS_PER_MS).cast_signed()).unwrap_or_default();
+    let timestamp =
+        jiff::Timestamp::from_millisecond((START_MS + number / EVENTS_PER_MS).cast_signed()).unwrap_or_default();
     let user = number.wrapping_mul(2_654_435_761) % 50;
     let address = number % 100 + 1;
     let message = if number % 4 < 2 {
@@ -86,10 +87,10 @@ fn syslog_line(number: u64) -> String {
     } else {
         format!("Accepted password for user{user} from 198.51.100.{address} port {} ssh2", 1_024 + number % 60_000)
     };
-    format!("<38>1 {at} host{} sshd {} - - {message}", number % 30, 1_000 + number % 30_000)
+    format!("<38>1 {timestamp} host{} sshd {} - - {message}", number % 30, 1_000 + number % 30_000)
 }
 
-pub(super) fn raw(sequence: u64, source: SourceKind, text: String) -> RawEvent {
+pub(super) fn raw_event(sequence: u64, source: SourceKind, text: String) -> RawEvent {
     let position = Some(Position { stream: "bench".into(), sequence });
-    RawEvent { source, received_ms: BEGIN_MS + sequence / EVENTS_PER_MS, position, bytes: Bytes::from(text) }
+    RawEvent { source, received_ms: START_MS + sequence / EVENTS_PER_MS, position, bytes: Bytes::from(text) }
 }

@@ -4,8 +4,8 @@
 //! events that it delays. A machine that stalls delays events too. To measure that share, turns of events alternate
 //! with turns of plain arithmetic, on the same schedule and with the same cost per item.
 
-use super::events::BEGIN_MS;
-use super::rate::{Rate, Rules};
+use super::events::START_MS;
+use super::rate::{DetectionRate, LoadedRules};
 use anyhow::{Context as _, Result, ensure};
 use detection::RawEvent;
 use detection::engine::Input;
@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 /// Milliseconds between ticks of the detector.
 const TICK_MS: u64 = 1_000;
 /// The least duration of a turn of events, and of one of arithmetic.
-const TURN: Duration = Duration::from_millis(200);
+const TURN_DURATION_MIN: Duration = Duration::from_millis(200);
 /// The number of arithmetic steps in a measurement of their speed.
-const PACE_STEPS: u64 = 200_000;
+const CALIBRATION_STEPS: u64 = 200_000;
 /// The number of speed measurements, of which the fastest counts.
-const PACES: usize = 50;
+const CALIBRATION_RUNS: usize = 50;
 
 /// The latencies from the time at which an event was due until its effects were known.
 #[derive(Clone, Debug, Serialize)]
-pub struct Latency {
+pub struct DetectionLatency {
     /// The kind of events.
     pub kind: &'static str,
     /// The number of rules and correlations.
@@ -49,54 +49,59 @@ pub struct Latency {
 }
 
 /// Offers events for a number of seconds, at half the measured rate.
-pub(super) fn run(rate: &Rate, rules: &Rules, raws: &[RawEvent], seconds: f64) -> Result<Latency> {
+pub(super) fn run(
+    rate: &DetectionRate,
+    rules: &LoadedRules,
+    raw_events: &[RawEvent],
+    seconds: f64,
+) -> Result<DetectionLatency> {
     let per_second = rate.median() / 2.0;
     ensure!(per_second.is_finite() && per_second >= 1.0, "{}: no rate was measured", rate.kind);
     let mut count = (per_second * seconds) as usize;
     if rate.correlations > 0 {
         // With correlations, events are not repeated, because repeated ones would be late.
-        count = count.min(raws.len());
+        count = count.min(raw_events.len());
     }
-    let steps = (pace() / rate.median()).max(1.0) as u64;
-    let mut detector = rules.detector();
-    let mut waited = Waited::new()?;
-    let mut machine = Waited::new()?;
+    let steps = (arithmetic_steps_per_second() / rate.median()).max(1.0) as u64;
+    let mut detector = rules.new_detector();
+    let mut event_latency = LatencyHistogram::new()?;
+    let mut machine_latency = LatencyHistogram::new()?;
     let mut effects = Vec::new();
-    let mut next_tick_ms = BEGIN_MS;
-    let mut events = raws.iter().cycle().take(count).enumerate().peekable();
+    let mut next_tick_ms = START_MS;
+    let mut events = raw_events.iter().cycle().take(count).enumerate().peekable();
     while events.peek().is_some() {
-        waited.offer(per_second, events.by_ref(), |(number, raw)| {
+        event_latency.offer(per_second, events.by_ref(), |(number, raw)| {
             if raw.received_ms >= next_tick_ms {
                 next_tick_ms = raw.received_ms + TICK_MS;
                 detector.step(raw.received_ms, Input::Tick, &mut effects);
             }
-            let taken = detector.process_raw(raw.received_ms, raw, &mut effects);
+            let result = detector.process_raw(raw.received_ms, raw, &mut effects);
             effects.clear();
-            taken.map(drop).map_err(|reject| anyhow::anyhow!("event {number}: {}", reject.reason))
+            result.map(drop).map_err(|reject| anyhow::anyhow!("event {number}: {}", reject.reason))
         })?;
-        machine.offer(per_second, 0.., |_: u64| {
-            arithmetic(steps);
+        machine_latency.offer(per_second, 0.., |_: u64| {
+            run_arithmetic(steps);
             Ok(())
         })?;
     }
-    Ok(Latency {
+    Ok(DetectionLatency {
         kind: rate.kind,
         rules: rate.rules + rate.correlations,
         per_second,
-        events: waited.0.len(),
-        p50_us: waited.at(0.5),
-        p99_us: waited.at(0.99),
-        p999_us: waited.at(0.999),
-        max_us: waited.at(1.0),
-        machine_p99_us: machine.at(0.99),
-        machine_p999_us: machine.at(0.999),
+        events: event_latency.0.len(),
+        p50_us: event_latency.quantile_us(0.5),
+        p99_us: event_latency.quantile_us(0.99),
+        p999_us: event_latency.quantile_us(0.999),
+        max_us: event_latency.quantile_us(1.0),
+        machine_p99_us: machine_latency.quantile_us(0.99),
+        machine_p999_us: machine_latency.quantile_us(0.999),
     })
 }
 
 /// A histogram of latencies in nanoseconds.
-struct Waited(Histogram<u64>);
+struct LatencyHistogram(Histogram<u64>);
 
-impl Waited {
+impl LatencyHistogram {
     fn new() -> Result<Self> {
         Ok(Self(Histogram::new_with_bounds(1, 60_000_000_000, 3).context("cannot create the histogram")?))
     }
@@ -106,19 +111,19 @@ impl Waited {
     fn offer<T>(
         &mut self,
         per_second: f64,
-        all: impl Iterator<Item = T>,
+        items: impl Iterator<Item = T>,
         mut serve: impl FnMut(T) -> Result<()>,
     ) -> Result<()> {
-        let begun = Instant::now();
-        for (number, one) in all.enumerate() {
-            let due = begun + Duration::from_secs_f64(number as f64 / per_second);
+        let started = Instant::now();
+        for (number, item) in items.enumerate() {
+            let due = started + Duration::from_secs_f64(number as f64 / per_second);
             while Instant::now() < due {
                 std::hint::spin_loop();
             }
-            serve(one)?;
-            let done = Instant::now();
-            self.0.saturating_record((done - due).as_nanos() as u64);
-            if done - begun >= TURN && (done - due).as_secs_f64() < 1.0 / per_second {
+            serve(item)?;
+            let finished = Instant::now();
+            self.0.saturating_record((finished - due).as_nanos() as u64);
+            if finished - started >= TURN_DURATION_MIN && (finished - due).as_secs_f64() < 1.0 / per_second {
                 break;
             }
         }
@@ -126,13 +131,13 @@ impl Waited {
     }
 
     /// Returns a quantile in microseconds.
-    fn at(&self, quantile: f64) -> f64 {
+    fn quantile_us(&self, quantile: f64) -> f64 {
         self.0.value_at_quantile(quantile) as f64 / 1e3
     }
 }
 
 /// Runs steps that each depend on the one before.
-fn arithmetic(steps: u64) {
+fn run_arithmetic(steps: u64) {
     let mut number = black_box(1_u64);
     for _ in 0..steps {
         number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -141,12 +146,12 @@ fn arithmetic(steps: u64) {
 }
 
 /// Returns the number of arithmetic steps in a second when nothing slows them down.
-fn pace() -> f64 {
-    let once = || {
-        let begun = Instant::now();
-        arithmetic(PACE_STEPS);
-        begun.elapsed()
+fn arithmetic_steps_per_second() -> f64 {
+    let time_run = || {
+        let started = Instant::now();
+        run_arithmetic(CALIBRATION_STEPS);
+        started.elapsed()
     };
-    let quickest = (0..PACES).map(|_| once()).min().unwrap_or_default();
-    PACE_STEPS as f64 / quickest.as_secs_f64().max(1e-9)
+    let fastest = (0..CALIBRATION_RUNS).map(|_| time_run()).min().unwrap_or_default();
+    CALIBRATION_STEPS as f64 / fastest.as_secs_f64().max(1e-9)
 }

@@ -5,26 +5,26 @@
 //! external rules and events are given, these are measured too, alternating with rsigma if wanted.
 
 mod agreement;
-mod beside;
+mod distinct_values;
 mod events;
 mod latency;
 mod rate;
 mod reload;
-mod values;
+mod rsigma;
 
 pub use agreement::{Agreement, Disagreement};
-pub use latency::Latency;
-pub use rate::Rate;
-pub use reload::Reload;
-pub use values::Values;
+pub use distinct_values::DistinctCost;
+pub use latency::DetectionLatency;
+pub use rate::DetectionRate;
+pub use reload::ReloadCost;
 
 use anyhow::{Context as _, Result, ensure};
-use beside::Beside;
 use detection::rules::{load_dir, load_texts, load_tree};
 use detection::sigma::Pipeline;
 use detection::{RawEvent, SourceKind};
-use events::raw;
-use rate::Rules;
+use events::raw_event;
+use rate::LoadedRules;
+use rsigma::RsigmaProcess;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -36,7 +36,7 @@ const ROUNDS_QUICK: usize = 3;
 
 /// The options of the measurements.
 #[derive(Clone, Debug, Default)]
-pub struct Asked {
+pub struct DetectionConfig {
     /// The folder of Holdfast's own rules.
     pub rules: PathBuf,
     /// The number of events of each kind to generate.
@@ -44,16 +44,16 @@ pub struct Asked {
     /// Whether to run a short measurement.
     pub quick: bool,
     /// External rules and events.
-    pub packs: Option<Packs>,
+    pub external: Option<ExternalCorpus>,
     /// The folder in which to build rsigma, if it is to be measured for comparison.
-    pub beside: Option<PathBuf>,
+    pub rsigma_cache: Option<PathBuf>,
     /// Whether to compare which rules both engines match on each event.
-    pub agree: bool,
+    pub compare_matches: bool,
 }
 
 /// Paths of external rules and events.
 #[derive(Clone, Debug, Default)]
-pub struct Packs {
+pub struct ExternalCorpus {
     /// A folder of Sigma rules, including its subfolders.
     pub rules: PathBuf,
     /// Events as JSON, one per line; `.gz` if compressed.
@@ -62,89 +62,95 @@ pub struct Packs {
 
 /// All measurements of detection.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Detection {
+pub struct DetectionResults {
     /// Throughput.
-    pub rates: Vec<Rate>,
+    pub rates: Vec<DetectionRate>,
     /// Latency of events.
-    pub latency: Vec<Latency>,
+    pub latency: Vec<DetectionLatency>,
     /// Cost of counting distinct values.
-    pub values: Vec<Values>,
+    pub values: Vec<DistinctCost>,
     /// Cost of reloading rules.
-    pub reload: Vec<Reload>,
+    pub reload: Vec<ReloadCost>,
     /// Comparison of matches with rsigma.
     pub agreement: Option<Agreement>,
 }
 
 /// Measures external events and rules first, then Holdfast's own.
-pub fn run(asked: &Asked) -> Result<Detection> {
-    let mut measured = Detection::default();
+pub fn run(config: &DetectionConfig) -> Result<DetectionResults> {
+    let mut results = DetectionResults::default();
     // The external rules come first. Later, the memory that rules take could come from memory freed earlier, and would
     // not be measured.
-    if let Some(packs) = &asked.packs {
-        others(asked, packs, &mut measured)?;
+    if let Some(corpus) = &config.external {
+        measure_external(config, corpus, &mut results)?;
     }
-    let seconds = if asked.quick { 1.0 } else { 5.0 };
-    let own = Rules::load(|| Ok(load_dir(&asked.rules)))?;
-    let customer = Rules::load(|| Ok(load_texts(vec![("audit.yml".to_owned(), events::audit_rules())])))?;
-    let audit = events::audit(asked.events);
-    for (kind, rules, raws) in [
-        ("audit events, own rules", &own, &audit),
-        ("syslog lines, own rules", &own, &events::syslog(asked.events)),
-        ("both in turn, own rules", &own, &events::mixed(asked.events)),
-        ("audit events, customer's rules", &customer, &audit),
+    let seconds = if config.quick { 1.0 } else { 5.0 };
+    let shipped_rules = LoadedRules::load(|| Ok(load_dir(&config.rules)))?;
+    let customer_rules = LoadedRules::load(|| Ok(load_texts(vec![("audit.yml".to_owned(), events::audit_rules())])))?;
+    let audit_events = events::generate_audit(config.events);
+    for (kind, rules, events) in [
+        ("audit events, own rules", &shipped_rules, &audit_events),
+        ("syslog lines, own rules", &shipped_rules, &events::generate_syslog(config.events)),
+        ("both in turn, own rules", &shipped_rules, &events::generate_mixed(config.events)),
+        ("audit events, customer's rules", &customer_rules, &audit_events),
     ] {
-        let mut rate = rules.rate(kind, raws);
-        for _ in 0..if asked.quick { 1 } else { 3 } {
-            rules.round(raws, &mut rate)?;
+        let mut rate = rules.empty_rate(kind, events);
+        for _ in 0..if config.quick { 1 } else { 3 } {
+            rules.run_round(events, &mut rate)?;
         }
         if kind.starts_with("audit") {
-            measured.latency.push(latency::run(&rate, rules, raws, seconds)?);
+            results.latency.push(latency::run(&rate, rules, events, seconds)?);
         }
-        measured.rates.push(rate);
+        results.rates.push(rate);
     }
-    measured.reload.push(reload::run("audit events, own rules", &audit, || Ok(load_dir(&asked.rules)))?);
-    measured.values = values::run(if asked.quick { 10_000 } else { 50_000 })?;
-    Ok(measured)
+    results.reload.push(reload::run("audit events, own rules", &audit_events, || Ok(load_dir(&config.rules)))?);
+    results.values = distinct_values::run(if config.quick { 10_000 } else { 50_000 })?;
+    Ok(results)
 }
 
 /// Measures external rules on external events.
-fn others(asked: &Asked, packs: &Packs, measured: &mut Detection) -> Result<()> {
-    let text = read_lines(&packs.events)?;
-    let raws: Vec<RawEvent> =
-        (0..).zip(text.lines()).map(|(number, line)| raw(number, SourceKind::Ndjson, line.to_owned())).collect();
-    let load = || Ok(load_tree(&packs.rules, &Pipeline::default()));
-    let rules = Rules::load(load)?;
-    let mut rates = vec![rules.rate("Windows events, SigmaHQ", &raws)];
-    let mut beside = match &asked.beside {
-        Some(cache) => Some(Beside::start(&Beside::build(cache)?, &packs.rules, &text)?),
+fn measure_external(config: &DetectionConfig, corpus: &ExternalCorpus, results: &mut DetectionResults) -> Result<()> {
+    let text = read_lines(&corpus.events)?;
+    let events: Vec<RawEvent> =
+        (0..).zip(text.lines()).map(|(number, line)| raw_event(number, SourceKind::Ndjson, line.to_owned())).collect();
+    let load = || Ok(load_tree(&corpus.rules, &Pipeline::default()));
+    let rules = LoadedRules::load(load)?;
+    let mut rates = vec![rules.empty_rate("Windows events, SigmaHQ", &events)];
+    let mut rsigma = match &config.rsigma_cache {
+        Some(cache) => Some(RsigmaProcess::start(&RsigmaProcess::build(cache)?, &corpus.rules, &text)?),
         None => None,
     };
-    if let Some(beside) = &beside {
-        let here = rules.set.rules().len();
-        let there = beside.hello.rules;
-        ensure!(here == there, "Holdfast loaded {here} rules, rsigma {there}");
-        let hello = &beside.hello;
-        let like = Rate { load_ms: hello.load_ms, rules_bytes: hello.rules_bytes, ..rates[0].clone() };
-        rates.extend(hello.modes.iter().map(|mode| Rate { product: format!("rsigma 0.23, {mode}"), ..like.clone() }));
+    if let Some(rsigma) = &rsigma {
+        let holdfast_rules = rules.set.rules().len();
+        let rsigma_rules = rsigma.hello.rules;
+        ensure!(holdfast_rules == rsigma_rules, "Holdfast loaded {holdfast_rules} rules, rsigma {rsigma_rules}");
+        let hello = &rsigma.hello;
+        let template = DetectionRate { load_ms: hello.load_ms, rules_bytes: hello.rules_bytes, ..rates[0].clone() };
+        rates.extend(
+            hello
+                .modes
+                .iter()
+                .map(|mode| DetectionRate { product: format!("rsigma 0.23, {mode}"), ..template.clone() }),
+        );
     }
-    for _ in 0..if asked.quick { ROUNDS_QUICK } else { ROUNDS } {
-        rules.round(&raws, &mut rates[0])?;
-        let Some(beside) = &mut beside else { continue };
-        for (rate, mode) in rates[1..].iter_mut().zip(beside.hello.modes.clone()) {
-            let round = beside.round(&mode)?;
-            ensure!(round.events == raws.len(), "rsigma read {} of {} events", round.events, raws.len());
+    for _ in 0..if config.quick { ROUNDS_QUICK } else { ROUNDS } {
+        rules.run_round(&events, &mut rates[0])?;
+        let Some(rsigma) = &mut rsigma else { continue };
+        for (rate, mode) in rates[1..].iter_mut().zip(rsigma.hello.modes.clone()) {
+            let round = rsigma.run_round(&mode)?;
+            ensure!(round.events == events.len(), "rsigma read {} of {} events", round.events, events.len());
             rate.alerts = round.hits;
             rate.per_cpu_second.push(round.events as f64 / round.seconds.max(1e-6));
         }
     }
-    let ours = rates[0].median();
-    rates[1..].iter_mut().for_each(|rate| rate.ratio = Some(ours / rate.median()));
-    measured.latency.push(latency::run(&rates[0], &rules, &raws, if asked.quick { 1.0 } else { 10.0 })?);
-    measured.reload.push(reload::run("Windows events, SigmaHQ", &raws, load)?);
-    if let Some(beside) = beside.as_mut().filter(|_| asked.agree) {
-        measured.agreement = Some(Agreement::of(&agreement::matches(&rules.set, &raws)?, &beside.matches()?)?);
+    let holdfast_rate = rates[0].median();
+    rates[1..].iter_mut().for_each(|rate| rate.ratio = Some(holdfast_rate / rate.median()));
+    results.latency.push(latency::run(&rates[0], &rules, &events, if config.quick { 1.0 } else { 10.0 })?);
+    results.reload.push(reload::run("Windows events, SigmaHQ", &events, load)?);
+    if let Some(rsigma) = rsigma.as_mut().filter(|_| config.compare_matches) {
+        results.agreement =
+            Some(Agreement::compare(&agreement::match_each_event(&rules.set, &events)?, &rsigma.match_each_event()?)?);
     }
-    measured.rates.append(&mut rates);
+    results.rates.append(&mut rates);
     Ok(())
 }
 
@@ -162,15 +168,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_generated_event_is_understood() {
+    fn generated_events_parse_and_raise_alerts() {
         let rules = PathBuf::from("../cluster/rules");
-        let asked = Asked { rules, events: 2_000, quick: true, ..Asked::default() };
-        let measured = run(&asked).unwrap();
-        for rate in measured.rates {
+        let config = DetectionConfig { rules, events: 2_000, quick: true, ..DetectionConfig::default() };
+        let results = run(&config).unwrap();
+        for rate in results.rates {
             let expects_alerts = rate.correlations > 0;
             assert!(!expects_alerts || rate.alerts > 0, "{}: the events raise no alert", rate.kind);
             assert!(rate.event_bytes > 90, "{}", rate.kind);
         }
-        assert!(measured.reload.iter().all(|reload| reload.lost == 0 && reload.keys > 0));
+        assert!(results.reload.iter().all(|reload| reload.lost == 0 && reload.keys > 0));
     }
 }

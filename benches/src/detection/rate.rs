@@ -9,11 +9,11 @@ use detection::sigma::RuleError;
 use serde::Serialize;
 
 /// The number of events between ticks of the detector.
-pub(super) const TICK_EVERY: usize = 1_000 * EVENTS_PER_MS as usize;
+pub(super) const EVENTS_PER_TICK: usize = 1_000 * EVENTS_PER_MS as usize;
 
 /// The throughput of one product for one kind of events.
 #[derive(Clone, Debug, Serialize)]
-pub struct Rate {
+pub struct DetectionRate {
     /// The product and its matching mode.
     pub product: String,
     /// The kind of events.
@@ -38,91 +38,95 @@ pub struct Rate {
     pub ratio: Option<f64>,
 }
 
-impl Rate {
+impl DetectionRate {
     /// Returns the median of all rounds.
     pub fn median(&self) -> f64 {
-        crate::load::middle(self.per_cpu_second.iter().copied())
+        crate::load::median(self.per_cpu_second.iter().copied())
     }
 }
 
 /// Rules, with the cost of loading them.
-pub(super) struct Rules {
+pub(super) struct LoadedRules {
     pub(super) set: RuleSet,
     pub(super) load_ms: f64,
-    pub(super) bytes: Option<u64>,
+    pub(super) memory_bytes: Option<u64>,
 }
 
-impl Rules {
+impl LoadedRules {
     pub(super) fn load(load: impl FnOnce() -> Result<(RuleSet, Vec<RuleError>)>) -> Result<Self> {
-        let before = memory_bytes();
-        let begun = thread_seconds();
+        let before = private_memory_bytes();
+        let start_s = thread_cpu_seconds();
         let (set, errors) = load()?;
-        let load_ms = (thread_seconds() - begun) * 1e3;
-        let bytes = before.zip(memory_bytes()).map(|(before, after)| after.saturating_sub(before));
+        let load_ms = (thread_cpu_seconds() - start_s) * 1e3;
+        let memory_bytes = before.zip(private_memory_bytes()).map(|(before, after)| after.saturating_sub(before));
         if let Some(error) = errors.first() {
             bail!("{error}");
         }
-        Ok(Self { set, load_ms, bytes })
+        Ok(Self { set, load_ms, memory_bytes })
     }
 
-    pub(super) fn detector(&self) -> Detector {
+    pub(super) fn new_detector(&self) -> Detector {
         Detector::new(self.set.clone(), DetectorOptions::default())
     }
 
     /// Creates a rate without measurements.
-    pub(super) fn rate(&self, kind: &'static str, raws: &[RawEvent]) -> Rate {
-        Rate {
+    pub(super) fn empty_rate(&self, kind: &'static str, events: &[RawEvent]) -> DetectionRate {
+        DetectionRate {
             product: "Holdfast".to_owned(),
             kind,
-            events: raws.len(),
-            event_bytes: raws.iter().map(|raw| raw.bytes.len()).sum::<usize>() / raws.len().max(1),
+            events: events.len(),
+            event_bytes: events.iter().map(|raw| raw.bytes.len()).sum::<usize>() / events.len().max(1),
             per_cpu_second: Vec::new(),
             alerts: 0,
             rules: self.set.rules().len(),
             correlations: self.set.correlations().len(),
             load_ms: self.load_ms,
-            rules_bytes: self.bytes,
+            rules_bytes: self.memory_bytes,
             ratio: None,
         }
     }
 
     /// Runs all events through a new detector once, and records the throughput.
-    pub(super) fn round(&self, raws: &[RawEvent], rate: &mut Rate) -> Result<()> {
-        let mut detector = self.detector();
-        let begun = thread_seconds();
-        rate.alerts = feed(&mut detector, raws, &mut |_| {})?;
-        rate.per_cpu_second.push(raws.len() as f64 / (thread_seconds() - begun).max(1e-6));
+    pub(super) fn run_round(&self, events: &[RawEvent], rate: &mut DetectionRate) -> Result<()> {
+        let mut detector = self.new_detector();
+        let start_s = thread_cpu_seconds();
+        rate.alerts = feed_events(&mut detector, events, &mut |_| {})?;
+        rate.per_cpu_second.push(events.len() as f64 / (thread_cpu_seconds() - start_s).max(1e-6));
         Ok(())
     }
 }
 
 /// Feeds events to a detector as a node does. Returns the number of alerts.
-pub(super) fn feed(detector: &mut Detector, raws: &[RawEvent], told: &mut dyn FnMut(&Effect)) -> Result<u64> {
+pub(super) fn feed_events(
+    detector: &mut Detector,
+    events: &[RawEvent],
+    on_effect: &mut dyn FnMut(&Effect),
+) -> Result<u64> {
     let mut effects = Vec::new();
     let mut alerts = 0;
-    for (number, raw) in raws.iter().enumerate() {
-        let taken = detector.process_raw(raw.received_ms, raw, &mut effects);
-        taken.map_err(|reject| anyhow::anyhow!("event {number}: {}", reject.reason))?;
-        if number.is_multiple_of(TICK_EVERY) {
+    for (number, raw) in events.iter().enumerate() {
+        let result = detector.process_raw(raw.received_ms, raw, &mut effects);
+        result.map_err(|reject| anyhow::anyhow!("event {number}: {}", reject.reason))?;
+        if number.is_multiple_of(EVENTS_PER_TICK) {
             detector.step(raw.received_ms, Input::Tick, &mut effects);
         }
         for effect in effects.drain(..) {
             alerts += u64::from(matches!(effect, Effect::Alert(_)));
-            told(&effect);
+            on_effect(&effect);
         }
     }
     Ok(alerts)
 }
 
 /// Returns the private memory of this process; `None` if the kernel does not report it.
-fn memory_bytes() -> Option<u64> {
+fn private_memory_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/smaps_rollup").ok()?;
     let line = text.lines().find(|line| line.starts_with("Private_Dirty:"))?;
     line.split_whitespace().nth(1)?.parse::<u64>().ok().map(|kilobytes| kilobytes * 1_024)
 }
 
 /// Returns the processor time of this thread.
-pub(super) fn thread_seconds() -> f64 {
+pub(super) fn thread_cpu_seconds() -> f64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }

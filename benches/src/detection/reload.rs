@@ -2,7 +2,7 @@
 //! reload changes no alert.
 
 use super::RawEvent;
-use super::rate::{TICK_EVERY, feed, thread_seconds};
+use super::rate::{EVENTS_PER_TICK, feed_events, thread_cpu_seconds};
 use anyhow::{Result, bail, ensure};
 use detection::engine::{Detector, DetectorOptions, Effect};
 use detection::rules::RuleSet;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// The measurements of one reload, with the same rules.
 #[derive(Clone, Debug, Serialize)]
-pub struct Reload {
+pub struct ReloadCost {
     /// The kind of events.
     pub kind: &'static str,
     /// The number of rules and correlations.
@@ -30,48 +30,49 @@ pub struct Reload {
 /// Feeds half of the events, reloads the rules, and feeds the other half.
 pub(super) fn run(
     kind: &'static str,
-    raws: &[RawEvent],
+    events: &[RawEvent],
     load: impl Fn() -> Result<(RuleSet, Vec<RuleError>)>,
-) -> Result<Reload> {
-    let mut undisturbed = BTreeMap::new();
+) -> Result<ReloadCost> {
+    let mut without_reload = BTreeMap::new();
     let mut detector = Detector::new(load()?.0, DetectorOptions::default());
-    feed(&mut detector, raws, &mut |effect| count(effect, &mut undisturbed))?;
+    feed_events(&mut detector, events, &mut |effect| count_effect(effect, &mut without_reload))?;
 
     // At a tick, so that both runs report the growth of bursts at the same times.
-    let half = raws.len() / 2;
-    let (first, second) = raws.split_at(if half < TICK_EVERY { half } else { half - half % TICK_EVERY });
-    let mut changed = BTreeMap::new();
+    let half = events.len() / 2;
+    let (first_half, second_half) =
+        events.split_at(if half < EVENTS_PER_TICK { half } else { half - half % EVENTS_PER_TICK });
+    let mut with_reload = BTreeMap::new();
     let mut detector = Detector::new(load()?.0, DetectorOptions::default());
-    feed(&mut detector, first, &mut |effect| count(effect, &mut changed))?;
-    let begun = thread_seconds();
+    feed_events(&mut detector, first_half, &mut |effect| count_effect(effect, &mut with_reload))?;
+    let start_s = thread_cpu_seconds();
     let (rules, errors) = load()?;
-    let load_ms = (thread_seconds() - begun) * 1e3;
+    let load_ms = (thread_cpu_seconds() - start_s) * 1e3;
     if let Some(error) = errors.first() {
         bail!("{error}");
     }
-    let count_of_rules = rules.rules().len() + rules.correlations().len();
-    let begun = thread_seconds();
+    let rule_count = rules.rules().len() + rules.correlations().len();
+    let start_s = thread_cpu_seconds();
     let reloaded = detector.reload(rules);
-    let pause_ms = (thread_seconds() - begun) * 1e3;
+    let pause_ms = (thread_cpu_seconds() - start_s) * 1e3;
     ensure!(reloaded.started + reloaded.dropped == 0, "{kind}: state was lost: {reloaded:?}");
-    feed(&mut detector, second, &mut |effect| count(effect, &mut changed))?;
-    let lost = apart(&undisturbed, &changed);
-    Ok(Reload { kind, rules: count_of_rules, load_ms, pause_ms, keys: reloaded.keys, lost })
+    feed_events(&mut detector, second_half, &mut |effect| count_effect(effect, &mut with_reload))?;
+    let lost = count_differences(&without_reload, &with_reload);
+    Ok(ReloadCost { kind, rules: rule_count, load_ms, pause_ms, keys: reloaded.keys, lost })
 }
 
-fn count(effect: &Effect, told: &mut BTreeMap<String, usize>) {
+fn count_effect(effect: &Effect, counts: &mut BTreeMap<String, usize>) {
     let name = match effect {
         Effect::Alert(alert) => format!("alert {:?}", alert.id),
-        other => format!("{other:?}"),
+        right => format!("{right:?}"),
     };
-    *told.entry(name).or_default() += 1;
+    *counts.entry(name).or_default() += 1;
 }
 
 /// Returns the number of effects that occur in only one of two runs.
-fn apart(one: &BTreeMap<String, usize>, other: &BTreeMap<String, usize>) -> usize {
-    let of = |counts: &BTreeMap<String, usize>, name: &str| counts.get(name).copied().unwrap_or(0);
-    let names: std::collections::BTreeSet<&String> = one.keys().chain(other.keys()).collect();
-    names.into_iter().map(|name| of(one, name).abs_diff(of(other, name))).sum()
+fn count_differences(left: &BTreeMap<String, usize>, right: &BTreeMap<String, usize>) -> usize {
+    let count_in = |counts: &BTreeMap<String, usize>, name: &str| counts.get(name).copied().unwrap_or(0);
+    let names: std::collections::BTreeSet<&String> = left.keys().chain(right.keys()).collect();
+    names.into_iter().map(|name| count_in(left, name).abs_diff(count_in(right, name))).sum()
 }
 
 #[cfg(test)]
@@ -79,13 +80,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_effect_that_is_missing_or_told_twice_counts() {
-        let of = |names: &[&str]| {
+    fn missing_and_duplicate_effects_are_counted() {
+        let to_counts = |names: &[&str]| {
             let mut counts = BTreeMap::new();
             names.iter().for_each(|name| *counts.entry((*name).to_owned()).or_default() += 1);
             counts
         };
-        assert_eq!(apart(&of(&["a", "b"]), &of(&["b", "a"])), 0);
-        assert_eq!(apart(&of(&["a", "b"]), &of(&["a", "a", "c"])), 3);
+        assert_eq!(count_differences(&to_counts(&["a", "b"]), &to_counts(&["b", "a"])), 0);
+        assert_eq!(count_differences(&to_counts(&["a", "b"]), &to_counts(&["a", "a", "c"])), 3);
     }
 }

@@ -7,24 +7,24 @@ use std::sync::LazyLock;
 
 const PIECE_BYTES: u64 = 256 << 10;
 /// The number of offsets in the pool at which a piece may start.
-const STARTS: u64 = 16 << 20;
+const START_OFFSETS: u64 = 16 << 20;
 
 static POOL: LazyLock<Bytes> =
-    LazyLock::new(|| (0..(STARTS + PIECE_BYTES) / 8).flat_map(|word| mix(word).to_le_bytes()).collect());
+    LazyLock::new(|| (0..(START_OFFSETS + PIECE_BYTES) / 8).flat_map(|word| splitmix64(word).to_le_bytes()).collect());
 
 /// An object. Its number is its name, and decides its content.
 #[derive(Clone, Copy)]
-pub struct Object {
+pub struct TestObject {
     pub number: u64,
     pub size: u64,
 }
 
-impl Object {
+impl TestObject {
     /// Returns the content from an offset to the end of its piece; nothing beyond the object's end.
     fn piece(self, offset: u64) -> Bytes {
-        let within = offset % PIECE_BYTES;
-        let start = mix(mix(self.number) ^ (offset / PIECE_BYTES)) % STARTS + within;
-        let length = (PIECE_BYTES - within).min(self.size.saturating_sub(offset));
+        let piece_offset = offset % PIECE_BYTES;
+        let start = splitmix64(splitmix64(self.number) ^ (offset / PIECE_BYTES)) % START_OFFSETS + piece_offset;
+        let length = (PIECE_BYTES - piece_offset).min(self.size.saturating_sub(offset));
         POOL.slice(start as usize..(start + length) as usize)
     }
 
@@ -33,7 +33,7 @@ impl Object {
     }
 
     /// Returns whether the object has these bytes at an offset.
-    pub fn has(self, mut offset: u64, mut bytes: &[u8]) -> bool {
+    pub fn matches_at(self, mut offset: u64, mut bytes: &[u8]) -> bool {
         while !bytes.is_empty() {
             let piece = self.piece(offset);
             let length = piece.len().min(bytes.len());
@@ -48,7 +48,7 @@ impl Object {
 }
 
 /// Scatters a number, as SplitMix64 does.
-pub fn mix(number: u64) -> u64 {
+pub fn splitmix64(number: u64) -> u64 {
     let mut state = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -60,13 +60,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_has_its_own_bytes_only() {
-        let object = Object { number: 1, size: PIECE_BYTES + 100 };
-        let whole: Vec<u8> = object.pieces().flatten().collect();
-        assert_eq!(whole.len() as u64, object.size);
-        assert!(object.has(7, &whole[7..]));
-        assert!(!object.has(8, &whole[7..99]));
-        assert!(!Object { number: 2, ..object }.has(0, &whole));
-        assert!(!Object { size: PIECE_BYTES, ..object }.has(0, &whole));
+    fn object_matches_only_its_own_bytes() {
+        let object = TestObject { number: 1, size: PIECE_BYTES + 100 };
+        let content: Vec<u8> = object.pieces().flatten().collect();
+        assert_eq!(content.len() as u64, object.size);
+        assert!(object.matches_at(7, &content[7..]));
+        assert!(!object.matches_at(8, &content[7..99]));
+        assert!(!TestObject { number: 2, ..object }.matches_at(0, &content));
+        assert!(!TestObject { size: PIECE_BYTES, ..object }.matches_at(0, &content));
     }
 }

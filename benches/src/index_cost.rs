@@ -1,40 +1,40 @@
 //! Measures what an index costs writes: the same writes into a table without an index and into one with an index.
 
-use crate::holdfast::{Holdfast, HoldfastClient, INDEXED};
-use crate::load::{self, Operation, Plan, Product, Reading};
+use crate::holdfast::{Holdfast, HoldfastClient, INDEXED_TABLE};
+use crate::load::{self, LoadOperation, LoadPlan, LoadReading, Product};
 use anyhow::Result;
 use serde::Serialize;
 
 /// The tables of a cluster that have an index.
-struct Indexed<'a>(&'a Holdfast);
+struct IndexedTables<'a>(&'a Holdfast);
 
-impl Product for Indexed<'_> {
+impl Product for IndexedTables<'_> {
     type Client = HoldfastClient;
 
     fn name(&self) -> &'static str {
         "Holdfast, with an index"
     }
 
-    async fn clients(&self, count: usize, sharing: usize) -> Result<Vec<HoldfastClient>> {
-        let mut clients = self.0.clients(count, sharing).await?;
-        clients.iter_mut().for_each(|client| client.use_table(INDEXED));
+    async fn open_clients(&self, count: usize, sharing: usize) -> Result<Vec<HoldfastClient>> {
+        let mut clients = self.0.open_clients(count, sharing).await?;
+        clients.iter_mut().for_each(|client| client.use_table(INDEXED_TABLE));
         Ok(clients)
     }
 
-    fn stores(&self) -> usize {
-        self.0.stores()
+    fn keyspace_count(&self) -> usize {
+        self.0.keyspace_count()
     }
 
-    fn store_of(&self, client: usize) -> usize {
-        self.0.store_of(client)
+    fn keyspace_for_client(&self, client: usize) -> usize {
+        self.0.keyspace_for_client(client)
     }
 
-    fn processes(&self) -> Vec<u32> {
-        self.0.processes()
+    fn pids(&self) -> Vec<u32> {
+        self.0.pids()
     }
 
-    async fn syncs(&self) -> Result<f64> {
-        self.0.syncs().await
+    async fn sync_count(&self) -> Result<f64> {
+        self.0.sync_count().await
     }
 }
 
@@ -44,31 +44,31 @@ pub struct IndexCost {
     /// The number of clients.
     pub clients: usize,
     /// Writes into the table without an index.
-    pub plain: Reading,
+    pub plain: LoadReading,
     /// Writes into the table with an index.
-    pub indexed: Reading,
+    pub indexed: LoadReading,
 }
 
 /// Measures both tables in turn.
-pub async fn run(store: &Holdfast, plan: &Plan) -> Result<Vec<IndexCost>> {
+pub async fn run(holdfast: &Holdfast, plan: &LoadPlan) -> Result<Vec<IndexCost>> {
     let mut costs = Vec::new();
     for &clients in &plan.clients {
         let mut plain = Vec::new();
         let mut indexed = Vec::new();
         for round in 1..=plan.rounds {
             let label = format!("i{clients}r{round}");
-            plain.push(load::run(store, Operation::Write, clients, plan, &label).await?);
-            indexed.push(load::run(&Indexed(store), Operation::Write, clients, plan, &label).await?);
-            let [one, other] = [&plain, &indexed].map(|readings| readings[readings.len() - 1].per_second);
-            eprintln!("    {clients:>4} clients: {one:.0}/s without an index, {other:.0}/s with one");
+            plain.push(load::run(holdfast, LoadOperation::Write, clients, plan, &label).await?);
+            indexed.push(load::run(&IndexedTables(holdfast), LoadOperation::Write, clients, plan, &label).await?);
+            let [plain_rate, indexed_rate] = [&plain, &indexed].map(|readings| readings[readings.len() - 1].per_second);
+            eprintln!("    {clients:>4} clients: {plain_rate:.0}/s without an index, {indexed_rate:.0}/s with one");
         }
-        costs.push(IndexCost { clients, plain: load::median(&plain), indexed: load::median(&indexed) });
+        costs.push(IndexCost { clients, plain: load::median_reading(&plain), indexed: load::median_reading(&indexed) });
     }
     Ok(costs)
 }
 
 /// Writes the costs as a table.
-pub fn write(out: &mut impl std::fmt::Write, costs: &[IndexCost]) -> std::fmt::Result {
+pub fn write_table(out: &mut impl std::fmt::Write, costs: &[IndexCost]) -> std::fmt::Result {
     writeln!(out, "\n### The cost of an index\n")?;
     writeln!(
         out,

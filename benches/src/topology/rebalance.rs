@@ -1,7 +1,7 @@
 //! Measures the share of the records that each node holds after three nodes have become six.
 
-use super::operator::{Node, Operator};
-use crate::disk::size_bytes;
+use super::operator::{NodeView, Operator};
+use crate::disk::folder_size_bytes;
 use anyhow::{Context as _, Result};
 use serde::Serialize;
 use serde_json::json;
@@ -13,19 +13,19 @@ const GROUPS: u16 = 5;
 
 /// One measurement.
 #[derive(Clone, Debug, Serialize)]
-pub struct Spread {
+pub struct RebalanceResult {
     /// The size of all values.
     pub size_mb: f64,
     /// The duration of the rebalance.
     pub seconds: f64,
     /// The three nodes before it, and the six after it.
-    pub before: Vec<Holding>,
-    pub after: Vec<Holding>,
+    pub before: Vec<NodeUsage>,
+    pub after: Vec<NodeUsage>,
 }
 
 /// The data of one node.
 #[derive(Clone, Debug, Serialize)]
-pub struct Holding {
+pub struct NodeUsage {
     pub node: String,
     /// The node's own estimate for the tenants' records.
     pub records_mb: f64,
@@ -33,37 +33,37 @@ pub struct Holding {
     pub folder_mb: f64,
 }
 
-pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, size_mb: f64) -> Result<Spread> {
+pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, size_mb: f64) -> Result<RebalanceResult> {
     eprintln!("    {TENANTS} tenants with {size_mb} MB");
     let mut operator = Operator::start(binary, folder, rules, ("eu", GROUPS), TENANTS).await?;
-    for tenancy in &operator.tenancies {
-        operator.fill(tenancy, size_mb / TENANTS as f64).await?;
+    for tenant in &operator.tenants {
+        operator.fill(tenant, size_mb / TENANTS as f64).await?;
     }
-    let before = holdings(&mut operator).await?;
+    let before = measure_nodes(&mut operator).await?;
     eprintln!("    three more nodes, and a rebalance");
     for name in ["eu-4", "eu-5", "eu-6"] {
         operator.add_node(name).await?;
     }
-    let seconds = operator.change(&json!({"type": "rebalance"})).await?.elapsed().as_secs_f64();
-    operator.alerts.check().await?;
-    Ok(Spread { size_mb, seconds, before, after: holdings(&mut operator).await? })
+    let seconds = operator.apply_change(&json!({"type": "rebalance"})).await?.elapsed().as_secs_f64();
+    operator.alerts.check_no_false_alerts().await?;
+    Ok(RebalanceResult { size_mb, seconds, before, after: measure_nodes(&mut operator).await? })
 }
 
-async fn holdings(operator: &mut Operator) -> Result<Vec<Holding>> {
-    let nodes = operator.settled().await?;
-    let holding = |node: Node| -> Result<Holding> {
+async fn measure_nodes(operator: &mut Operator) -> Result<Vec<NodeUsage>> {
+    let nodes = operator.wait_until_settled().await?;
+    let to_usage = |node: NodeView| -> Result<NodeUsage> {
         let records_mb = node.record_bytes.with_context(|| format!("{} does not respond", node.name))? as f64 / 1e6;
-        let folder_mb = size_bytes(&operator.lab.folder_of(&node.name).join("data")) as f64 / 1e6;
-        Ok(Holding { node: node.name, records_mb, folder_mb })
+        let folder_mb = folder_size_bytes(&operator.cluster.node_folder(&node.name).join("data")) as f64 / 1e6;
+        Ok(NodeUsage { node: node.name, records_mb, folder_mb })
     };
-    nodes.into_iter().map(holding).collect()
+    nodes.into_iter().map(to_usage).collect()
 }
 
-impl Spread {
+impl RebalanceResult {
     pub fn write_table(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
-        let mean = |of: fn(&Holding) -> f64| self.before.iter().map(of).sum::<f64>() / self.before.len() as f64;
-        let records_mb = mean(|one| one.records_mb);
-        let folder_mb = mean(|one| one.folder_mb);
+        let mean = |field: fn(&NodeUsage) -> f64| self.before.iter().map(field).sum::<f64>() / self.before.len() as f64;
+        let records_mb = mean(|usage| usage.records_mb);
+        let folder_mb = mean(|usage| usage.folder_mb);
         writeln!(out, "\n### Three nodes become six\n")?;
         writeln!(
             out,
@@ -73,13 +73,13 @@ impl Spread {
         writeln!(out, "| node | records MB | share of before | target | data folder MB | share of before |")?;
         writeln!(out, "|---|--:|--:|--:|--:|--:|")?;
         writeln!(out, "| mean of three, before | {records_mb:.1} | | | {folder_mb:.0} | |")?;
-        for one in &self.after {
-            let records = 100.0 * one.records_mb / records_mb;
-            let folder = 100.0 * one.folder_mb / folder_mb;
+        for usage in &self.after {
+            let records_percent = 100.0 * usage.records_mb / records_mb;
+            let folder_percent = 100.0 * usage.folder_mb / folder_mb;
             writeln!(
                 out,
-                "| {} | {:.1} | {records:.0} % | ≤ 60 % | {:.0} | {folder:.0} % |",
-                one.node, one.records_mb, one.folder_mb
+                "| {} | {:.1} | {records_percent:.0} % | ≤ 60 % | {:.0} | {folder_percent:.0} % |",
+                usage.node, usage.records_mb, usage.folder_mb
             )?;
         }
         Ok(())

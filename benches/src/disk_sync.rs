@@ -8,9 +8,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const PAGE: [u8; 4_096] = [1; 4_096];
-const SAMPLES_AT_REST: usize = 100;
+const IDLE_SAMPLES: usize = 100;
 /// The pause between samples under load. The servers sync about a hundred times as often.
-const PAUSE: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct SyncLatency {
@@ -19,7 +19,7 @@ pub struct SyncLatency {
 }
 
 impl SyncLatency {
-    fn of(mut samples_ms: Vec<f64>) -> Self {
+    fn from_samples(mut samples_ms: Vec<f64>) -> Self {
         samples_ms.sort_by(f64::total_cmp);
         let p50_ms = samples_ms.get(samples_ms.len() / 2).copied().unwrap_or_default();
         Self { p50_ms, max_ms: samples_ms.last().copied().unwrap_or_default() }
@@ -33,9 +33,9 @@ impl std::fmt::Display for SyncLatency {
 }
 
 /// A file with one page, which is overwritten as in a preallocated log.
-pub struct Probe(File);
+pub struct SyncProbe(File);
 
-impl Probe {
+impl SyncProbe {
     pub fn new(folder: &Path) -> Result<Self> {
         let probe = Self(tempfile::tempfile_in(folder)?);
         // The first sync also allocates the page.
@@ -43,24 +43,24 @@ impl Probe {
         Ok(probe)
     }
 
-    pub fn at_rest(&self) -> Result<SyncLatency> {
-        Ok(SyncLatency::of((0..SAMPLES_AT_REST).map(|_| self.sample_ms()).collect::<Result<_>>()?))
+    pub fn measure_idle(&self) -> Result<SyncLatency> {
+        Ok(SyncLatency::from_samples((0..IDLE_SAMPLES).map(|_| self.sample_ms()).collect::<Result<_>>()?))
     }
 
-    /// Takes samples until a time, or until `is_over`. Blocks.
-    pub fn until(&self, end: Instant, is_over: impl Fn() -> bool) -> Result<SyncLatency> {
+    /// Takes samples until a time, or until `is_cancelled`. Blocks.
+    pub fn measure_until(&self, end: Instant, is_cancelled: impl Fn() -> bool) -> Result<SyncLatency> {
         let mut samples_ms = Vec::new();
-        while Instant::now() + PAUSE < end && !is_over() {
-            std::thread::sleep(PAUSE);
+        while Instant::now() + SAMPLE_INTERVAL < end && !is_cancelled() {
+            std::thread::sleep(SAMPLE_INTERVAL);
             samples_ms.push(self.sample_ms()?);
         }
-        Ok(SyncLatency::of(samples_ms))
+        Ok(SyncLatency::from_samples(samples_ms))
     }
 
     fn sample_ms(&self) -> Result<f64> {
-        let began = Instant::now();
+        let started = Instant::now();
         self.0.write_all_at(&PAGE, 0)?;
         self.0.sync_data()?;
-        Ok(began.elapsed().as_secs_f64() * 1_000.0)
+        Ok(started.elapsed().as_secs_f64() * 1_000.0)
     }
 }

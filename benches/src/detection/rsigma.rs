@@ -1,7 +1,7 @@
 //! Runs rsigma for comparison. It is built from crates.io in its own folder and runs in its own process, and is never
 //! part of this workspace.
 
-use super::agreement::Matched;
+use super::agreement::MatchedRules;
 use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -12,11 +12,11 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 const MANIFEST: &str = include_str!("../../rsigma/manifest.toml");
 const DRIVER: &str = include_str!("../../rsigma/driver.rs");
 /// The matching mode in which a rule's log source is as strict as in Holdfast.
-const STRICT: &str = "strict";
+const STRICT_MODE: &str = "strict";
 
 /// The driver's first message, sent once it has read the rules and events.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Hello {
+pub(super) struct DriverHello {
     pub(super) rules: usize,
     pub(super) load_ms: f64,
     pub(super) rules_bytes: Option<u64>,
@@ -26,22 +26,22 @@ pub(super) struct Hello {
 
 /// The measurement of one pass over all events.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct Round {
+pub(super) struct RoundResult {
     pub(super) events: usize,
     pub(super) hits: u64,
     pub(super) seconds: f64,
 }
 
 /// The running process. Dropping this ends it.
-pub(super) struct Beside {
+pub(super) struct RsigmaProcess {
     child: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
-    pub(super) hello: Hello,
+    pub(super) hello: DriverHello,
     _events: tempfile::NamedTempFile,
 }
 
-impl Beside {
+impl RsigmaProcess {
     /// Builds rsigma in a folder below `cache`, or uses an earlier build.
     pub(super) fn build(cache: &Path) -> Result<PathBuf> {
         let folder = cache.join("rsigma-0.23");
@@ -62,40 +62,40 @@ impl Beside {
     }
 
     /// Starts rsigma with the same rules and the same events.
-    pub(super) fn start(program: &Path, rules: &Path, lines: &str) -> Result<Self> {
+    pub(super) fn start(binary: &Path, rules: &Path, lines: &str) -> Result<Self> {
         let mut events = tempfile::NamedTempFile::new()?;
         events.write_all(lines.as_bytes())?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(binary);
         command.arg(rules).arg(events.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().with_context(|| program.display().to_string())?;
+        let mut child = command.spawn().with_context(|| binary.display().to_string())?;
         let input = child.stdin.take().context("rsigma has no stdin")?;
         let mut output = BufReader::new(child.stdout.take().context("rsigma has no stdout")?);
-        let hello = answer(&mut output)?;
+        let hello = read_response(&mut output)?;
         Ok(Self { child, input, output, hello, _events: events })
     }
 
     /// Matches all events once.
-    pub(super) fn round(&mut self, mode: &str) -> Result<Round> {
+    pub(super) fn run_round(&mut self, mode: &str) -> Result<RoundResult> {
         writeln!(self.input, "round {mode}")?;
-        answer(&mut self.output)
+        read_response(&mut self.output)
     }
 
     /// Returns the ids of the rules that match each event.
-    pub(super) fn matches(&mut self) -> Result<Vec<Matched>> {
-        writeln!(self.input, "matches {STRICT}")?;
-        let mut all = Vec::new();
+    pub(super) fn match_each_event(&mut self) -> Result<Vec<MatchedRules>> {
+        writeln!(self.input, "matches {STRICT_MODE}")?;
+        let mut matches = Vec::new();
         loop {
-            let line = line(&mut self.output)?;
+            let line = read_line(&mut self.output)?;
             if line == "end" {
-                return Ok(all);
+                return Ok(matches);
             }
             let ids: Vec<Option<String>> = serde_json::from_str(&line).context("cannot parse rsigma's matches")?;
-            all.push(ids.into_iter().map(|id| id.unwrap_or_else(|| "(a rule without id)".to_owned())).collect());
+            matches.push(ids.into_iter().map(|id| id.unwrap_or_else(|| "(a rule without id)".to_owned())).collect());
         }
     }
 }
 
-impl Drop for Beside {
+impl Drop for RsigmaProcess {
     fn drop(&mut self) {
         // The process may have ended already.
         let _ = self.child.kill();
@@ -103,14 +103,14 @@ impl Drop for Beside {
     }
 }
 
-fn line(output: &mut BufReader<ChildStdout>) -> Result<String> {
+fn read_line(output: &mut BufReader<ChildStdout>) -> Result<String> {
     let mut line = String::new();
     ensure!(output.read_line(&mut line)? > 0, "rsigma has exited");
     Ok(line.trim_end().to_owned())
 }
 
-fn answer<T: DeserializeOwned>(output: &mut BufReader<ChildStdout>) -> Result<T> {
-    let line = line(output)?;
+fn read_response<T: DeserializeOwned>(output: &mut BufReader<ChildStdout>) -> Result<T> {
+    let line = read_line(output)?;
     serde_json::from_str(&line).with_context(|| format!("cannot parse rsigma's response: {line}"))
 }
 
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     /// A script that responds as the driver would.
-    const PRETENDER: &str = r#"echo '{"rules":2,"load_ms":1.5,"rules_bytes":null,"modes":["strict"]}'
+    const FAKE_DRIVER: &str = r#"echo '{"rules":2,"load_ms":1.5,"rules_bytes":null,"modes":["strict"]}'
 while read verb mode; do
   case $verb in
     round) echo "{\"events\":$(wc -l <"$1"),\"hits\":1,\"seconds\":0.5}" ;;
@@ -129,20 +129,20 @@ done
 "#;
 
     #[test]
-    fn a_process_is_asked_in_turn_and_its_end_is_noticed() {
+    fn driver_responds_until_it_is_killed() {
         let folder = tempfile::tempdir().unwrap();
         // The shell takes the first path as its script, as the driver takes it as the rules.
         let script = folder.path().join("fake-driver");
-        std::fs::write(&script, PRETENDER).unwrap();
-        let mut beside = Beside::start(Path::new("/bin/sh"), &script, "{}\n{}\n").unwrap();
-        assert_eq!((beside.hello.rules, beside.hello.modes.clone()), (2, vec!["strict".to_owned()]));
-        let round = beside.round("strict").unwrap();
+        std::fs::write(&script, FAKE_DRIVER).unwrap();
+        let mut rsigma = RsigmaProcess::start(Path::new("/bin/sh"), &script, "{}\n{}\n").unwrap();
+        assert_eq!((rsigma.hello.rules, rsigma.hello.modes.clone()), (2, vec!["strict".to_owned()]));
+        let round = rsigma.run_round("strict").unwrap();
         assert_eq!((round.events, round.hits, round.seconds), (2, 1, 0.5));
-        let matched = beside.matches().unwrap();
+        let matched = rsigma.match_each_event().unwrap();
         assert_eq!(matched[0].iter().map(String::as_str).collect::<Vec<_>>(), ["a", "b"]);
         assert!(matched[1].is_empty());
-        beside.child.kill().unwrap();
-        beside.child.wait().unwrap();
-        assert!(beside.round("strict").is_err());
+        rsigma.child.kill().unwrap();
+        rsigma.child.wait().unwrap();
+        assert!(rsigma.run_round("strict").is_err());
     }
 }

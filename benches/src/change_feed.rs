@@ -1,16 +1,16 @@
 //! Measures the latency of a table's change feed: from the response to a write until a follower has the change.
 
 use crate::holdfast::HoldfastClient;
-use crate::load::{Client as _, LATENCY_US_MAX};
+use crate::load::{KeyValueClient as _, LATENCY_US_MAX};
 use anyhow::{Context as _, Result};
 use hdrhistogram::Histogram;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 /// The longest time that a change may take.
-const ARRIVES_WITHIN: Duration = Duration::from_secs(10);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between writes, so that the follower waits again.
-const PAUSE: Duration = Duration::from_millis(20);
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Writes records, whose keys begin with `label`, and returns the times until the follower has them, in microseconds.
 pub async fn run(
@@ -19,14 +19,14 @@ pub async fn run(
     label: &str,
     samples: usize,
 ) -> Result<Histogram<u64>> {
-    let (tell, mut told) = mpsc::unbounded_channel();
-    let following = tokio::spawn(async move {
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    let follower_task = tokio::spawn(async move {
         let mut token = None;
         loop {
-            let (keys, next) = follower.changes(token.as_ref()).await?;
+            let (keys, next) = follower.poll_changes(token.as_ref()).await?;
             token = Some(next);
             let now = Instant::now();
-            if keys.into_iter().any(|key| tell.send((key, now)).is_err()) {
+            if keys.into_iter().any(|key| sender.send((key, now)).is_err()) {
                 return anyhow::Ok(());
             }
         }
@@ -34,21 +34,22 @@ pub async fn run(
     let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
     for count in 0..samples {
         let key = format!("{label}-{count}");
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(WRITE_INTERVAL).await;
         writer.write(&key, "a value that is waited for").await?;
-        let written = Instant::now();
-        let arrives = async {
+        let written_at = Instant::now();
+        let arrival = async {
             loop {
-                let (known, at) = told.recv().await.context("the follower has stopped")?;
-                if known == key {
-                    return anyhow::Ok(at);
+                let (received_key, received_at) = receiver.recv().await.context("the follower has stopped")?;
+                if received_key == key {
+                    return anyhow::Ok(received_at);
                 }
             }
         };
-        let at = tokio::time::timeout(ARRIVES_WITHIN, arrives).await.context("a change did not arrive")??;
-        let took = at.saturating_duration_since(written);
-        latency_us.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1));
+        let received_at =
+            tokio::time::timeout(DELIVERY_TIMEOUT, arrival).await.context("a change did not arrive")??;
+        let latency = received_at.saturating_duration_since(written_at);
+        latency_us.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).max(1));
     }
-    following.abort();
+    follower_task.abort();
     Ok(latency_us)
 }

@@ -1,22 +1,24 @@
 //! The tables on detection.
 
-use crate::detection::{Agreement, Detection, Disagreement, Latency, Rate, Reload, Values};
+use crate::detection::{
+    Agreement, DetectionLatency, DetectionRate, DetectionResults, Disagreement, DistinctCost, ReloadCost,
+};
 use std::fmt::{Result, Write};
 
 /// The number of disagreements that are listed.
 const LISTED_MAX: usize = 40;
 
 /// Writes all tables on detection.
-pub(super) fn write(out: &mut impl Write, detection: &Detection) -> Result {
+pub(super) fn write(out: &mut impl Write, detection: &DetectionResults) -> Result {
     writeln!(out, "\n### Detection on one core\n")?;
-    rates(out, &detection.rates)?;
-    latency(out, &detection.latency)?;
-    values(out, &detection.values)?;
-    reload(out, &detection.reload)?;
-    detection.agreement.as_ref().map_or(Ok(()), |agreement| agree(out, agreement))
+    write_rates(out, &detection.rates)?;
+    write_latency(out, &detection.latency)?;
+    write_distinct_costs(out, &detection.values)?;
+    write_reloads(out, &detection.reload)?;
+    detection.agreement.as_ref().map_or(Ok(()), |agreement| write_agreement(out, agreement))
 }
 
-fn rates(out: &mut impl Write, rates: &[Rate]) -> Result {
+fn write_rates(out: &mut impl Write, rates: &[DetectionRate]) -> Result {
     writeln!(
         out,
         "From raw bytes to alerts through the live detector; medians of rounds, products in turn, of processor time.\n"
@@ -48,8 +50,8 @@ fn rates(out: &mut impl Write, rates: &[Rate]) -> Result {
     Ok(())
 }
 
-fn latency(out: &mut impl Write, all: &[Latency]) -> Result {
-    if all.is_empty() {
+fn write_latency(out: &mut impl Write, rows: &[DetectionLatency]) -> Result {
+    if rows.is_empty() {
         return Ok(());
     }
     writeln!(
@@ -62,43 +64,43 @@ fn latency(out: &mut impl Write, all: &[Latency]) -> Result {
         "| events | rules | offered a second | p50 µs | p99 µs | target | p99.9 µs | longest µs | arithmetic: p99 µs | p99.9 µs |\n\
          |---|--:|--:|--:|--:|--:|--:|--:|--:|--:|"
     )?;
-    for one in all {
+    for row in rows {
         writeln!(
             out,
             "| {} {} | {} | {:.0} | {:.1} | {:.1} | < 10000 | {:.1} | {:.0} | {:.1} | {:.1} |",
-            one.events,
-            one.kind,
-            one.rules,
-            one.per_second,
-            one.p50_us,
-            one.p99_us,
-            one.p999_us,
-            one.max_us,
-            one.machine_p99_us,
-            one.machine_p999_us
+            row.events,
+            row.kind,
+            row.rules,
+            row.per_second,
+            row.p50_us,
+            row.p99_us,
+            row.p999_us,
+            row.max_us,
+            row.machine_p99_us,
+            row.machine_p999_us
         )?;
     }
     Ok(())
 }
 
-fn values(out: &mut impl Write, all: &[Values]) -> Result {
-    let Some(first) = all.first() else { return Ok(()) };
+fn write_distinct_costs(out: &mut impl Write, rows: &[DistinctCost]) -> Result {
+    let Some(first) = rows.first() else { return Ok(()) };
     writeln!(out, "\nCounting distinct values (`value_count`), nanoseconds for each event; × the first row:\n")?;
     writeln!(
         out,
         "| distinct values in the window | below the threshold | above it | below it, one in ten in disorder |\n|--:|--:|--:|--:|"
     )?;
-    for one in all {
-        let cell = |of: fn(&Values) -> f64| format!("{:.0} (× {:.1})", of(one), of(one) / of(first));
-        let below = cell(|one| one.below_ns);
-        let above = cell(|one| one.above_ns);
-        writeln!(out, "| {} | {below} | {above} | {} |", one.distinct, cell(|one| one.disorder_ns))?;
+    for row in rows {
+        let cell = |field: fn(&DistinctCost) -> f64| format!("{:.0} (× {:.1})", field(row), field(row) / field(first));
+        let below = cell(|row| row.below_ns);
+        let above = cell(|row| row.above_ns);
+        writeln!(out, "| {} | {below} | {above} | {} |", row.distinct, cell(|row| row.disorder_ns))?;
     }
     Ok(())
 }
 
-fn reload(out: &mut impl Write, all: &[Reload]) -> Result {
-    if all.is_empty() {
+fn write_reloads(out: &mut impl Write, rows: &[ReloadCost]) -> Result {
+    if rows.is_empty() {
         return Ok(());
     }
     writeln!(out, "\nNew rules while events come:\n")?;
@@ -107,41 +109,41 @@ fn reload(out: &mut impl Write, all: &[Reload]) -> Result {
         "| events | rules | read and compiled in ms | target | state taken over in ms | keys of state | alerts lost or \
          duplicated |\n|---|--:|--:|--:|--:|--:|--:|"
     )?;
-    for one in all {
+    for row in rows {
         writeln!(
             out,
             "| {} | {} | {:.0} | < 1000 | {:.1} | {} | {} |",
-            one.kind, one.rules, one.load_ms, one.pause_ms, one.keys, one.lost
+            row.kind, row.rules, row.load_ms, row.pause_ms, row.keys, row.lost
         )?;
     }
     Ok(())
 }
 
-fn agree(out: &mut impl Write, agreement: &Agreement) -> Result {
+fn write_agreement(out: &mut impl Write, agreement: &Agreement) -> Result {
     writeln!(
         out,
         "\nRules matched on the same {} events, by id, beside rsigma: {} by both, {} by one alone.",
         agreement.events,
         agreement.both,
-        agreement.apart.len()
+        agreement.disagreements.len()
     )?;
-    if agreement.apart.is_empty() {
+    if agreement.disagreements.is_empty() {
         return Ok(());
     }
     writeln!(out, "\n| line | rule | matched by |\n|--:|---|---|")?;
-    for Disagreement { line, rule, ours } in agreement.apart.iter().take(LISTED_MAX) {
+    for Disagreement { line, rule, ours } in agreement.disagreements.iter().take(LISTED_MAX) {
         writeln!(out, "| {line} | {rule} | {} alone |", if *ours { "Holdfast" } else { "rsigma" })?;
     }
-    let more = agreement.apart.len().saturating_sub(LISTED_MAX);
-    if more > 0 { writeln!(out, "| … | {more} more | |") } else { Ok(()) }
+    let omitted = agreement.disagreements.len().saturating_sub(LISTED_MAX);
+    if omitted > 0 { writeln!(out, "| … | {omitted} more | |") } else { Ok(()) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn rate(product: &str, per_cpu_second: &[f64], ratio: Option<f64>) -> Rate {
-        Rate {
+    fn rate(product: &str, per_cpu_second: &[f64], ratio: Option<f64>) -> DetectionRate {
+        DetectionRate {
             product: product.into(),
             kind: "events",
             events: 10,
@@ -157,11 +159,11 @@ mod tests {
     }
 
     #[test]
-    fn every_figure_stands_in_its_table() {
-        let apart = vec![Disagreement { line: 7, rule: "some-rule".into(), ours: false }; LISTED_MAX + 2];
-        let detection = Detection {
+    fn tables_contain_every_measurement() {
+        let disagreements = vec![Disagreement { line: 7, rule: "some-rule".into(), ours: false }; LISTED_MAX + 2];
+        let detection = DetectionResults {
             rates: vec![rate("Holdfast", &[3.0, 1.0, 2.0], None), rate("rsigma", &[1.0], Some(2.0))],
-            latency: vec![Latency {
+            latency: vec![DetectionLatency {
                 kind: "events",
                 rules: 3,
                 per_second: 50_000.4,
@@ -174,11 +176,11 @@ mod tests {
                 machine_p999_us: 4.5,
             }],
             values: vec![
-                Values { distinct: 100, below_ns: 1000.0, above_ns: 2000.0, disorder_ns: 3000.0 },
-                Values { distinct: 1000, below_ns: 1100.0, above_ns: 3000.0, disorder_ns: 30_000.0 },
+                DistinctCost { distinct: 100, below_ns: 1000.0, above_ns: 2000.0, disorder_ns: 3000.0 },
+                DistinctCost { distinct: 1000, below_ns: 1100.0, above_ns: 3000.0, disorder_ns: 30_000.0 },
             ],
-            reload: vec![Reload { kind: "events", rules: 3, load_ms: 700.0, pause_ms: 1.23, keys: 4, lost: 1 }],
-            agreement: Some(Agreement { events: 10, both: 5, apart }),
+            reload: vec![ReloadCost { kind: "events", rules: 3, load_ms: 700.0, pause_ms: 1.23, keys: 4, lost: 1 }],
+            agreement: Some(Agreement { events: 10, both: 5, disagreements }),
         };
         let mut text = String::new();
         write(&mut text, &detection).unwrap();
@@ -192,7 +194,7 @@ mod tests {
             "| 7 | some-rule | rsigma alone |",
             "| … | 2 more | |",
         ] {
-            assert!(text.lines().any(|one| one == line), "{line}\n{text}");
+            assert!(text.lines().any(|actual| actual == line), "{line}\n{text}");
         }
     }
 }

@@ -27,58 +27,61 @@ pub enum Protocol {
 }
 
 /// An open connection.
-pub enum Connection {
+pub enum HttpConnection {
     /// HTTP/1.1.
-    One(http1::SendRequest<Full<Bytes>>),
+    Http1(http1::SendRequest<Full<Bytes>>),
     /// HTTP/2.
-    Two(http2::SendRequest<Full<Bytes>>),
+    Http2(http2::SendRequest<Full<Bytes>>),
 }
 
 /// A response with its complete body.
-pub struct Answer {
+pub struct HttpResponse {
     pub status: StatusCode,
     pub body: Bytes,
     /// Headers and trailers.
     pub headers: HeaderMap,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns the body, or an error if the request has failed.
-    pub fn accepted(self) -> Result<Bytes> {
+    pub fn into_success_body(self) -> Result<Bytes> {
         ensure!(self.status.is_success(), "{} {}", self.status, String::from_utf8_lossy(&self.body));
         Ok(self.body)
     }
 }
 
-impl Connection {
+impl HttpConnection {
     /// Opens a connection, with TLS if a configuration is given.
     pub async fn open(address: SocketAddr, tls: Option<Arc<rustls::ClientConfig>>, protocol: Protocol) -> Result<Self> {
         let stream = TcpStream::connect(address).await.with_context(|| address.to_string())?;
         stream.set_nodelay(true)?;
         match tls {
-            None => Self::shake(stream, protocol).await,
+            None => Self::handshake(stream, protocol).await,
             Some(tls) => {
                 let name = ServerName::IpAddress(address.ip().into());
                 let stream =
                     TlsConnector::from(tls).connect(name, stream).await.with_context(|| address.to_string())?;
-                Self::shake(stream, protocol).await
+                Self::handshake(stream, protocol).await
             }
         }
     }
 
-    async fn shake(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, protocol: Protocol) -> Result<Self> {
+    async fn handshake(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        protocol: Protocol,
+    ) -> Result<Self> {
         let io = TokioIo::new(stream);
         // The connection's task ends when the last sender is dropped.
         match protocol {
             Protocol::Http1 => {
                 let (sender, connection) = http1::handshake(io).await?;
                 tokio::spawn(connection);
-                Ok(Self::One(sender))
+                Ok(Self::Http1(sender))
             }
             Protocol::Http2 => {
                 let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await?;
                 tokio::spawn(connection);
-                Ok(Self::Two(sender))
+                Ok(Self::Http2(sender))
             }
         }
     }
@@ -86,19 +89,19 @@ impl Connection {
     /// Returns another handle for the same connection, if the protocol allows it.
     pub fn share(&self) -> Option<Self> {
         match self {
-            Self::One(_) => None,
-            Self::Two(sender) => Some(Self::Two(sender.clone())),
+            Self::Http1(_) => None,
+            Self::Http2(sender) => Some(Self::Http2(sender.clone())),
         }
     }
 
     /// Sends a request and waits for the whole response.
-    pub async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<Answer> {
+    pub async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<HttpResponse> {
         let response = match self {
-            Self::One(sender) => {
+            Self::Http1(sender) => {
                 sender.ready().await?;
                 sender.send_request(request).await?
             }
-            Self::Two(sender) => {
+            Self::Http2(sender) => {
                 sender.ready().await?;
                 sender.send_request(request).await?
             }
@@ -109,12 +112,12 @@ impl Connection {
         if let Some(trailers) = collected.trailers() {
             headers.extend(trailers.clone());
         }
-        Ok(Answer { status: head.status, body: collected.to_bytes(), headers })
+        Ok(HttpResponse { status: head.status, body: collected.to_bytes(), headers })
     }
 }
 
 /// Returns a TLS configuration that trusts only the cluster's certificate authority.
-pub fn trust(authority_pem: &[u8], protocol: Protocol) -> Result<Arc<rustls::ClientConfig>> {
+pub fn tls_client_config(authority_pem: &[u8], protocol: Protocol) -> Result<Arc<rustls::ClientConfig>> {
     let mut roots = rustls::RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(authority_pem) {
         roots.add(certificate.map_err(|error| anyhow::anyhow!("ca.pem: {error}"))?)?;
@@ -129,12 +132,12 @@ pub fn trust(authority_pem: &[u8], protocol: Protocol) -> Result<Arc<rustls::Cli
 
 /// Creates a self-signed certificate for loopback, which all servers use. Returns the paths of the certificate and its
 /// key, and the certificate as PEM.
-pub fn certificate(directory: &Path) -> Result<(PathBuf, PathBuf, String)> {
-    let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?;
-    let file = directory.join("tls.pem");
-    let key = directory.join("tls.key");
-    let text = made.cert.pem();
-    std::fs::write(&file, &text)?;
-    std::fs::write(&key, made.signing_key.serialize_pem())?;
-    Ok((file, key, text))
+pub fn write_self_signed_certificate(directory: &Path) -> Result<(PathBuf, PathBuf, String)> {
+    let generated = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?;
+    let certificate_path = directory.join("tls.pem");
+    let key_path = directory.join("tls.key");
+    let pem = generated.cert.pem();
+    std::fs::write(&certificate_path, &pem)?;
+    std::fs::write(&key_path, generated.signing_key.serialize_pem())?;
+    Ok((certificate_path, key_path, pem))
 }
