@@ -19,9 +19,9 @@ static SIGNER: LazyLock<NoteSigner> = LazyLock::new(|| {
 });
 
 /// A log in which every file has the same bytes.
-struct Same<'a>(&'a [u8]);
+struct UniformLog<'a>(&'a [u8]);
 
-impl AuditLogSource for Same<'_> {
+impl AuditLogSource for UniformLog<'_> {
     type Error = Infallible;
     fn read_tile(&mut self, _: Tile) -> Result<Option<Vec<u8>>, Infallible> {
         Ok(Some(self.0.to_vec()))
@@ -59,7 +59,7 @@ fuzz_target!(|input: (u16, u64, u64, &[u8])| {
     let _ = verify_consistency(index, &empty_root(), size, &leaf_hash(bytes), &proof);
     let checkpoint = Checkpoint::new(ORIGIN, u64::from(width % 600), leaf_hash(b"another"));
     let note = checkpoint.sign(&SIGNER).expect("the checkpoint can be signed").to_string();
-    let Ok(report) = verify_log(&note, &SIGNER.public_key(), None, &mut Same(bytes)) else {
+    let Ok(report) = verify_log(&note, &SIGNER.public_key(), None, &mut UniformLog(bytes)) else {
         panic!("the checkpoint is valid, and reading cannot fail")
     };
     assert!(!report.is_proven());

@@ -9,13 +9,13 @@ use libfuzzer_sys::fuzz_target;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
-struct Filled {
+struct ArchiveFixture {
     archive: LocalArchive,
     path: PathBuf,
     bytes: Vec<u8>,
 }
 
-static FILLED: LazyLock<Filled> = LazyLock::new(|| {
+static FIXTURE: LazyLock<ArchiveFixture> = LazyLock::new(|| {
     // Panics in the Parquet reader are caught by the archive and must not end the run. All others must.
     std::panic::set_hook(Box::new(|panic| {
         let file = panic.location().map_or("", |location| location.file());
@@ -24,14 +24,14 @@ static FILLED: LazyLock<Filled> = LazyLock::new(|| {
             std::process::abort();
         }
     }));
-    let archive = support::archive(&[("acme", "door opened")]);
+    let archive = support::create_archive(&[("acme", "door opened")]);
     archive.flush_to_disk().expect("the archive file can be written");
     let path = archive.files().remove(0).path.clone();
     let bytes = std::fs::read(&path).expect("the archive file can be read");
-    Filled { archive, path, bytes }
+    ArchiveFixture { archive, path, bytes }
 });
 
-const QUESTIONS: [&str; 3] = [
+const QUERIES: [&str; 3] = [
     "SELECT * FROM events ORDER BY time",
     "SELECT count(*) AS n FROM events WHERE user_name = 'u3' AND time > '2026-01-01'",
     "SELECT max(severity_id) AS n FROM events WHERE matches(fields, 'user.name', 'U3')",
@@ -39,7 +39,7 @@ const QUESTIONS: [&str; 3] = [
 
 fuzz_target!(|input: (u16, Vec<(u16, u8)>)| {
     let (cut, damage) = input;
-    let mut bytes = FILLED.bytes.clone();
+    let mut bytes = FIXTURE.bytes.clone();
     bytes.truncate(bytes.len().saturating_sub((cut / 64).into()));
     for (offset, mask) in damage {
         // Offsets count from the end, because the footer there locates everything else.
@@ -48,13 +48,13 @@ fuzz_target!(|input: (u16, Vec<(u16, u8)>)| {
             *byte ^= mask;
         }
     }
-    std::fs::write(&FILLED.path, bytes).expect("the damaged file can be written");
-    for text in QUESTIONS {
+    std::fs::write(&FIXTURE.path, bytes).expect("the damaged file can be written");
+    for text in QUERIES {
         let sql = QueryText::Sql(text.to_owned(), Default::default());
         let tenants = Tenants::one("acme");
         let request = SearchQuery { tenants, audit: Tenants::All.into(), span: Span::ALL, text: sql, rows_max: 100 };
         let _ = search::run(
-            FILLED.archive.snapshot(&request.tenants, request.span),
+            FIXTURE.archive.snapshot(&request.tenants, request.span),
             &request,
             SearchLimits::default(),
             &Arc::new(SearchProgress::default()),

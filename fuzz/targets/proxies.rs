@@ -17,7 +17,7 @@ fn check_preamble(bytes: &[u8]) {
     }
 }
 
-fn client(proxies: &TrustedProxies, header: ProxyHeader, line: &[u8]) -> Option<Result<IpAddr, String>> {
+fn client_address(proxies: &TrustedProxies, header: ProxyHeader, line: &[u8]) -> Option<Result<IpAddr, String>> {
     let mut headers = HeaderMap::new();
     headers.append(header.name(), HeaderValue::from_bytes(line).ok()?);
     Some(proxies.client_address(header, &headers).map_err(|error| error.to_string()))
@@ -32,8 +32,8 @@ fuzz_target!(|bytes: &[u8]| {
     for (header, appended) in
         [(ProxyHeader::Forwarded, ", for=\"192.0.2.1:80\""), (ProxyHeader::XForwardedFor, ", 192.0.2.1")]
     {
-        let _ = client(&proxies, header, bytes);
-        if let Some(address) = client(&proxies, header, &[bytes, appended.as_bytes()].concat()) {
+        let _ = client_address(&proxies, header, bytes);
+        if let Some(address) = client_address(&proxies, header, &[bytes, appended.as_bytes()].concat()) {
             assert_eq!(address, Ok(IpAddr::from([192, 0, 2, 1])));
         }
     }

@@ -22,8 +22,8 @@ thread_local! {
 }
 
 /// Parses a request; `None` if the bytes are not one.
-fn request(bytes: &[u8]) -> Option<Request> {
-    let end = bytes.windows(2).position(|two| two == b"\n\n").unwrap_or(bytes.len());
+fn parse_request(bytes: &[u8]) -> Option<Request> {
+    let end = bytes.windows(2).position(|pair| pair == b"\n\n").unwrap_or(bytes.len());
     let (head, body) = bytes.split_at(end);
     let mut lines = std::str::from_utf8(head).ok()?.lines();
     let (method, path) = lines.next()?.split_once(' ')?;
@@ -36,25 +36,25 @@ fn request(bytes: &[u8]) -> Option<Request> {
     request.body(body.get(2..).unwrap_or_default().to_vec().into()).ok()
 }
 
-async fn check(client: &Client, request: Request) {
+async fn check_response(client: &Client, request: Request) {
     // The response to HEAD has no body, and SCIM has errors of its own.
     let has_problems = request.method() != Method::HEAD && !request.uri().path().starts_with("/scim/");
-    let answer = client.permitted(request.uri().path()).request(request).await;
+    let response = client.permitted(request.uri().path()).request(request).await;
     // The program that runs searches is not built for fuzzing: they have targets of their own.
-    let is_search = answer.status == 503 && answer.text().contains("holdfast-search");
-    assert!(is_search || !answer.status.is_server_error(), "{} {}", answer.status, answer.text());
-    if answer.status.is_client_error() && has_problems {
-        answer.kind();
+    let is_search = response.status == 503 && response.text().contains("holdfast-search");
+    assert!(is_search || !response.status.is_server_error(), "{} {}", response.status, response.text());
+    if response.status.is_client_error() && has_problems {
+        response.kind();
     }
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    let Some(request) = request(bytes) else { return };
+    let Some(request) = parse_request(bytes) else { return };
     let (client, runtime, count) = NODE.take().unwrap_or_else(|| {
         let runtime = fixture::runtime();
         (runtime.block_on(Client::start("alice")), runtime, 0)
     });
-    runtime.block_on(check(&client, request));
+    runtime.block_on(check_response(&client, request));
     // A request may have deleted the tenant with its users.
     let control = client.node.control();
     let has_user =

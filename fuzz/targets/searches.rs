@@ -13,7 +13,7 @@ use std::time::Duration;
 const SECRET: &str = "zqxjkvb";
 
 static ARCHIVE: LazyLock<LocalArchive> = LazyLock::new(|| {
-    let archive = support::archive(&[("acme", "door opened"), ("globex", SECRET)]);
+    let archive = support::create_archive(&[("acme", "door opened"), ("globex", SECRET)]);
     archive.flush_to_disk().expect("the archive file can be written");
     archive
 });

@@ -16,10 +16,10 @@ const PARSERS: [&str; 5] = [
     "format = 'regex'\npattern = '^(?P<src>[0-9.]+) (?P<user>\\S+) \"(?P<message>[^\"]*)\"'",
 ];
 
-const NAMES: &str =
+const NORMALISE_CONFIG: &str =
     "class = 3002\nactivity = 1\ntime = 'rt'\nmap = { 'user.name' = 'user', 'src_endpoint.ip' = 'src' }";
 
-fn open(text: &str) -> Box<dyn Transform> {
+fn open_transform(text: &str) -> Box<dyn Transform> {
     let config: TransformConfig = toml::from_str(text).expect("the transform's config is valid");
     config.open(Path::new(".")).expect("the transform needs no file")
 }
@@ -30,9 +30,9 @@ static CHAINS: LazyLock<Vec<Vec<Box<dyn Transform>>>> = LazyLock::new(|| {
         let texts = [
             format!("type = 'parse'\n{parser}"),
             "type = 'redact'\nmask = ['user']\npatterns = ['card_number', 'e_mail']".to_owned(),
-            format!("type = 'normalise'\n{NAMES}"),
+            format!("type = 'normalise'\n{NORMALISE_CONFIG}"),
         ];
-        texts.iter().map(|text| open(text)).collect()
+        texts.iter().map(|text| open_transform(text)).collect()
     };
     PARSERS.into_iter().map(chain).collect()
 });

@@ -10,19 +10,19 @@ pub const NOW_MS: u64 = 1_795_467_600_000;
 const EVENTS: u64 = 20;
 
 /// Creates an archive with events of each tenant that contain the tenant's word. They are not in a file yet.
-pub fn archive(tenants: &[(&str, &str)]) -> LocalArchive {
+pub fn create_archive(tenants: &[(&str, &str)]) -> LocalArchive {
     // The folder must exist until the process ends, which the fuzzer decides.
     let folder = tempfile::tempdir().expect("a temporary folder can be created").keep();
     let archive = LocalArchive::open(&folder).expect("an archive opens in an empty folder");
-    for ((tenant, word), of_all) in tenants.iter().zip(0_u64..) {
-        for sequence in of_all * EVENTS..(of_all + 1) * EVENTS {
-            archive.append("events/eu", sequence, Some(event(tenant, word, sequence)), NOW_MS);
+    for ((tenant, word), tenant_index) in tenants.iter().zip(0_u64..) {
+        for sequence in tenant_index * EVENTS..(tenant_index + 1) * EVENTS {
+            archive.append("events/eu", sequence, Some(sample_entry(tenant, word, sequence)), NOW_MS);
         }
     }
     archive
 }
 
-fn event(tenant: &str, word: &str, sequence: u64) -> ArchiveEntry {
+fn sample_entry(tenant: &str, word: &str, sequence: u64) -> ArchiveEntry {
     let time_ms = NOW_MS + sequence * 1_000;
     let line = serde_json::json!({
         "time": time_ms, "class_uid": 3002, "activity_id": 1, "severity_id": sequence % 5,
