@@ -1,7 +1,7 @@
 //! Escalation: users are paged until somebody acknowledges, whichever node fails. Tickets are sent to another system.
 
-use crate::bed::{Bed, until};
-use crate::incidents::{Laboratory, id_of};
+use crate::harness::{TestCluster, wait_until};
+use crate::incidents::{SocLab, json_id};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 /// The received notifications by topic and idempotency key, each with its number of deliveries and its body.
-type Told = Arc<Mutex<BTreeMap<(String, String), (u32, Value)>>>;
+type ReceivedNotifications = Arc<Mutex<BTreeMap<(String, String), (u32, Value)>>>;
 
 const POLICY: &str = "version = 1
 [[person]]
@@ -45,31 +45,31 @@ acknowledge_within = \"24h\"
 ";
 
 /// A webhook receiver.
-struct Outside {
+struct WebhookReceiver {
     address: SocketAddr,
-    told: Told,
+    received: ReceivedNotifications,
 }
 
-impl Outside {
+impl WebhookReceiver {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let address = listener.local_addr().expect("it listens");
-        let told = Told::default();
-        let all = Arc::clone(&told);
+        let received = ReceivedNotifications::default();
+        let shared = Arc::clone(&received);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(hear(stream, Arc::clone(&all)));
+                tokio::spawn(serve_connection(stream, Arc::clone(&shared)));
             }
         });
-        Self { address, told }
+        Self { address, received }
     }
 
     /// Configures every node of a cluster to send notifications to this receiver.
-    fn change(&self, bed: &Bed) {
-        let secret = bed.path("webhook.secret");
+    fn configure(&self, cluster: &TestCluster) {
+        let secret = cluster.path("webhook.secret");
         std::fs::write(&secret, "a secret of a test").expect("a secret can be written");
-        for (_, node) in bed.cluster.nodes() {
-            let path = bed.config(&node.name);
+        for (_, node) in cluster.description.nodes() {
+            let path = cluster.config_path(&node.name);
             let text = std::fs::read_to_string(&path).expect("a configuration can be read");
             let webhook =
                 format!("[detection]\nwebhook = {{ url = \"http://{}/\", secret = \"{secret}\" }}", self.address);
@@ -78,23 +78,27 @@ impl Outside {
         }
     }
 
-    fn of(&self, topic: &str) -> Vec<Value> {
-        let told = self.told.lock().unwrap();
-        told.iter().filter(|((of, _), _)| of == topic).map(|(_, (_, body))| body.clone()).collect()
+    fn bodies(&self, topic: &str) -> Vec<Value> {
+        let received = self.received.lock().unwrap();
+        received
+            .iter()
+            .filter(|((received_topic, _), _)| received_topic == topic)
+            .map(|(_, (_, body))| body.clone())
+            .collect()
     }
 
     /// Returns the pages that were sent, as round, step and target.
     fn pages(&self) -> BTreeSet<(u64, u64, String)> {
         let number = |page: &Value, name: &str| page[name].as_u64().unwrap_or_default();
-        let place = |page: &Value| {
+        let step_and_target = |page: &Value| {
             let target = page["target"].as_str().unwrap_or_default().to_owned();
             (number(page, "round"), number(page, "step"), target)
         };
-        self.of("page").iter().map(place).collect()
+        self.bodies("page").iter().map(step_and_target).collect()
     }
 }
 
-async fn hear(mut stream: TcpStream, told: Told) -> Option<()> {
+async fn serve_connection(mut stream: TcpStream, received: ReceivedNotifications) -> Option<()> {
     let mut bytes = Vec::new();
     loop {
         let head = loop {
@@ -115,23 +119,24 @@ async fn hear(mut stream: TcpStream, told: Told) -> Option<()> {
                 return None;
             }
         }
-        let notice: Value = serde_json::from_slice(&bytes.drain(..length).collect::<Vec<u8>>()).unwrap_or_default();
-        let key = (notice["topic"].as_str().unwrap_or_default().to_owned(), header("idempotency-key"));
-        told.lock().unwrap().entry(key).or_insert((0, notice["body"].clone())).0 += 1;
+        let notification: Value =
+            serde_json::from_slice(&bytes.drain(..length).collect::<Vec<u8>>()).unwrap_or_default();
+        let key = (notification["topic"].as_str().unwrap_or_default().to_owned(), header("idempotency-key"));
+        received.lock().unwrap().entry(key).or_insert((0, notification["body"].clone())).0 += 1;
         stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.ok()?;
     }
 }
 
 /// Returns the node that holds the lease of a task.
-async fn holder(laboratory: &Laboratory, alive: &[&str], duty: &str) -> String {
-    until("a live node holds the lease", async || {
+async fn lease_holder(lab: &SocLab, alive: &[&str], task: &str) -> String {
+    wait_until("a live node holds the lease", async || {
         for name in alive {
-            let client = laboratory.client(name);
-            let status = client.ask(Method::GET, "/v1/cluster/status").try_send().await.ok()?.json();
-            let duties = status["duties"].as_array().cloned().unwrap_or_default();
-            let found = duties.iter().find(|one| one["duty"] == duty)?["node"].as_str()?.to_owned();
-            if alive.contains(&found.as_str()) {
-                return Some(found);
+            let client = lab.client(name);
+            let status = client.request(Method::GET, "/v1/cluster/status").try_send().await.ok()?.json();
+            let leases = status["duties"].as_array().cloned().unwrap_or_default();
+            let node = leases.iter().find(|item| item["duty"] == task)?["node"].as_str()?.to_owned();
+            if alive.contains(&node.as_str()) {
+                return Some(node);
             }
         }
         None
@@ -140,103 +145,109 @@ async fn holder(laboratory: &Laboratory, alive: &[&str], duty: &str) -> String {
 }
 
 #[tokio::test]
-async fn an_escalation_goes_on_when_the_node_that_calls_dies_and_each_step_comes_once() {
-    let outside = Outside::start().await;
-    let mut laboratory = Laboratory::start_changed("3", |bed| outside.change(bed)).await;
+async fn escalation_survives_node_failure_without_duplicate_pages() {
+    let webhook = WebhookReceiver::start().await;
+    let mut lab = SocLab::start_configured("3", |cluster| webhook.configure(cluster)).await;
     let policy = json!({"text": POLICY, "why": "a drill"});
-    laboratory.soc.put("/v1/escalation/policy", policy.clone()).await.is(200);
-    laboratory.soc.put("/v1/escalation/policy", policy).await.problem(428, "precondition-required");
+    lab.soc.put("/v1/escalation/policy", policy.clone()).await.assert_status(200);
+    lab.soc.put("/v1/escalation/policy", policy).await.assert_problem(428, "precondition-required");
     let broken = json!({"text": POLICY.replace("team:soc", "team:nobody")});
-    let refused = laboratory.soc.ask(Method::PUT, "/v1/escalation/policy").header("if-match", "\"1\"").json(&broken);
-    let refused = refused.send().await.problem(422, "invalid").json();
-    assert!(refused["violations"][0]["at"].as_str().is_some_and(|at| at.starts_with("line ")), "{refused:#}");
-    assert_eq!(laboratory.soc.get("/v1/escalation/on-call").await.json()["schedules"][0]["login"], "ann");
+    let refused = lab.soc.request(Method::PUT, "/v1/escalation/policy").header("if-match", "\"1\"").json(&broken);
+    let refused = refused.send().await.assert_problem(422, "invalid").json();
+    assert!(
+        refused["violations"][0]["at"].as_str().is_some_and(|location| location.starts_with("line ")),
+        "{refused:#}"
+    );
+    assert_eq!(lab.soc.get("/v1/escalation/on-call").await.json()["schedules"][0]["login"], "ann");
 
-    laboratory.happens("forced", "mallory").await;
+    lab.send_event("forced", "mallory").await;
     let first = (1, 1, String::from("schedule:primary"));
-    until("ann is paged", async || outside.pages().contains(&first).then_some(())).await;
-    let all = ["eu-1", "eu-2", "eu-3"];
-    let calls = holder(&laboratory, &all, "escalation").await;
-    laboratory.bed.kill(&calls);
-    let alive: Vec<&str> = all.into_iter().filter(|name| *name != calls).collect();
-    laboratory.soc = laboratory.client(alive[0]);
+    wait_until("ann is paged", async || webhook.pages().contains(&first).then_some(())).await;
+    let nodes = ["eu-1", "eu-2", "eu-3"];
+    let paging_node = lease_holder(&lab, &nodes, "escalation").await;
+    lab.cluster.kill(&paging_node);
+    let alive: Vec<&str> = nodes.into_iter().filter(|name| *name != paging_node).collect();
+    lab.soc = lab.client(alive[0]);
     let second: BTreeSet<_> = ["ann", "bob"].map(|login| (1, 2, format!("team:soc/{login}"))).into();
-    until("the team is paged", async || second.is_subset(&outside.pages()).then_some(())).await;
+    wait_until("the team is paged", async || second.is_subset(&webhook.pages()).then_some(())).await;
     let mut expected = second.clone();
     expected.insert(first);
-    assert_eq!(outside.pages(), expected);
-    assert_eq!(outside.of("page").len(), 3, "each step has one key for each recipient");
+    assert_eq!(webhook.pages(), expected);
+    assert_eq!(webhook.bodies("page").len(), 3, "each step has one key for each recipient");
 
-    let id = id_of(&laboratory.incident("mallory", 1).await);
-    laboratory.act(&id, "acknowledge", json!({})).await;
-    let stopped = until("the escalation stops", async || {
-        let found = laboratory.soc.get("/v1/escalations").await.is(200).json();
-        found["escalations"].get(0).filter(|one| one["standing"] == "stopped").cloned()
+    let id = json_id(&lab.wait_for_incident("mallory", 1).await);
+    lab.post_action(&id, "acknowledge", json!({})).await;
+    let stopped = wait_until("the escalation stops", async || {
+        let list = lab.soc.get("/v1/escalations").await.assert_status(200).json();
+        list["escalations"].get(0).filter(|item| item["standing"] == "stopped").cloned()
     });
     let stopped = stopped.await;
     assert_eq!((stopped["stopped_by"].clone(), stopped["sent"].clone()), (json!("acknowledged"), json!(3)));
-    let timeline = laboratory.soc.get(&format!("/v1/incidents/{id}/timeline")).await.json();
-    let told = timeline["moments"].as_array().unwrap().iter().filter(|one| one["note"]["act"] == "notified").count();
-    assert_eq!(told, 3, "the incident's timeline lists each page");
-    laboratory.bed.assert_no_panic();
+    let timeline = lab.soc.get(&format!("/v1/incidents/{id}/timeline")).await.json();
+    let received =
+        timeline["moments"].as_array().unwrap().iter().filter(|item| item["note"]["act"] == "notified").count();
+    assert_eq!(received, 3, "the incident's timeline lists each page");
+    lab.cluster.assert_no_panic();
 }
 
 #[tokio::test]
-async fn what_is_muted_calls_nobody_until_it_is_not() {
-    let outside = Outside::start().await;
-    let laboratory = Laboratory::start_changed("1", |bed| outside.change(bed)).await;
-    laboratory.soc.put("/v1/escalation/policy", json!({"text": POLICY})).await.is(200);
-    let far = json!({"entity": "user:mallory", "until_ms": crate::incidents::now_ms() + 3_600_000, "why": "a drill"});
-    let mute = laboratory.soc.post("/v1/mutes", far).await.is(201).json();
-    laboratory.happens("wiped", "mallory").await;
-    laboratory.happens("forced", "trudy").await;
-    laboratory.incident("mallory", 1).await;
-    until("the unmuted incident pages", async || (!outside.pages().is_empty()).then_some(())).await;
-    let about = |user: &str| outside.of("page").iter().any(|page| page.to_string().contains(&format!("user:{user}")));
-    assert!(about("trudy") && !about("mallory"));
+async fn muted_entity_pages_only_after_unmute() {
+    let webhook = WebhookReceiver::start().await;
+    let lab = SocLab::start_configured("1", |cluster| webhook.configure(cluster)).await;
+    lab.soc.put("/v1/escalation/policy", json!({"text": POLICY})).await.assert_status(200);
+    let new_mute =
+        json!({"entity": "user:mallory", "until_ms": crate::incidents::now_ms() + 3_600_000, "why": "a drill"});
+    let mute = lab.soc.post("/v1/mutes", new_mute).await.assert_status(201).json();
+    lab.send_event("wiped", "mallory").await;
+    lab.send_event("forced", "trudy").await;
+    lab.wait_for_incident("mallory", 1).await;
+    wait_until("the unmuted incident pages", async || (!webhook.pages().is_empty()).then_some(())).await;
+    let was_paged =
+        |user: &str| webhook.bodies("page").iter().any(|page| page.to_string().contains(&format!("user:{user}")));
+    assert!(was_paged("trudy") && !was_paged("mallory"));
     let path = format!("/v1/mutes/{}", mute["id"].as_str().unwrap());
-    laboratory.soc.ask(Method::DELETE, &path).send().await.is(204);
-    until("the incident pages after its mute ends", async || about("mallory").then_some(())).await;
+    lab.soc.request(Method::DELETE, &path).send().await.assert_status(204);
+    wait_until("the incident pages after its mute ends", async || was_paged("mallory").then_some(())).await;
 }
 
 #[tokio::test]
-async fn those_on_call_are_reminded_of_a_duty_and_a_vital_asset_is_riskier() {
-    let outside = Outside::start().await;
-    let laboratory = Laboratory::start_changed("1", |bed| outside.change(bed)).await;
-    laboratory.happens("forced", "ann").await;
-    let incident = laboratory.incident("ann", 1).await;
+async fn deadline_pages_and_vital_asset_raises_risk() {
+    let webhook = WebhookReceiver::start().await;
+    let lab = SocLab::start_configured("1", |cluster| webhook.configure(cluster)).await;
+    lab.send_event("forced", "ann").await;
+    let incident = lab.wait_for_incident("ann", 1).await;
     let assets = "[[asset]]\nentity = \"user:ann\"\ncriticality = \"vital\"\n";
-    laboratory.soc.put("/v1/escalation/policy", json!({"text": format!("{POLICY}{assets}")})).await.is(200);
-    let riskier = laboratory.incident("ann", 1).await;
+    lab.soc.put("/v1/escalation/policy", json!({"text": format!("{POLICY}{assets}")})).await.assert_status(200);
+    let riskier = lab.wait_for_incident("ann", 1).await;
     // The risk has doubled, less the decay since then.
     assert!(riskier["risk"].as_u64() > incident["risk"].as_u64().map(|risk| risk * 3 / 2), "{riskier:#}");
     let aware_ms = crate::incidents::now_ms() - 40 * 3_600_000;
-    let start = json!({"clock": "gdpr_authority", "subject": "CNIL", "aware_ms": aware_ms});
-    laboratory.act(&id_of(&incident), "clocks", start).await;
-    let reminded = until("somebody is reminded", async || {
-        outside.of("page").into_iter().find(|page| page["clock"] == "gdpr_authority")
+    let deadline = json!({"clock": "gdpr_authority", "subject": "CNIL", "aware_ms": aware_ms});
+    lab.post_action(&json_id(&incident), "clocks", deadline).await;
+    let reminder = wait_until("somebody is reminded", async || {
+        webhook.bodies("page").into_iter().find(|page| page["clock"] == "gdpr_authority")
     });
-    let reminded = reminded.await;
-    assert_eq!((reminded["mark"].clone(), reminded["target"].clone()), (json!("half"), json!("schedule:primary")));
+    let reminder = reminder.await;
+    assert_eq!((reminder["mark"].clone(), reminder["target"].clone()), (json!("half"), json!("schedule:primary")));
 }
 
 #[tokio::test]
-async fn a_ticket_is_told_outside_once_for_each_revision_and_says_so() {
-    let outside = Outside::start().await;
-    let laboratory = Laboratory::start_changed("1", |bed| outside.change(bed)).await;
-    laboratory.happens("forced", "ann").await;
-    let incident = id_of(&laboratory.incident("ann", 1).await);
+async fn ticket_revision_is_sent_once() {
+    let webhook = WebhookReceiver::start().await;
+    let lab = SocLab::start_configured("1", |cluster| webhook.configure(cluster)).await;
+    lab.send_event("forced", "ann").await;
+    let incident = json_id(&lab.wait_for_incident("ann", 1).await);
     let run = |arguments: &[&str]| {
-        let (done, text) = laboratory.command(&[&["tickets"], arguments].concat());
-        assert!(done, "{arguments:?}: {text}");
+        let (succeeded, text) = lab.run(&[&["tickets"], arguments].concat());
+        assert!(succeeded, "{arguments:?}: {text}");
         text
     };
     let opened: Value =
         serde_json::from_str(&run(&["open", &incident[..8], "jira", "--field", "project=SOC", "--json"])).unwrap();
     assert_eq!((opened["title"].clone(), opened["revision"].clone()), (json!("A door was forced"), json!(2)));
-    let id = id_of(&opened);
-    let again = json!({"incident": incident, "queue": "jira"});
-    laboratory.soc.post("/v1/tickets", again).await.problem(409, "conflict");
+    let id = json_id(&opened);
+    let duplicate = json!({"incident": incident, "queue": "jira"});
+    lab.soc.post("/v1/tickets", duplicate).await.assert_problem(409, "conflict");
     run(&[
         "change",
         &id[..8],
@@ -247,36 +258,40 @@ async fn a_ticket_is_told_outside_once_for_each_revision_and_says_so() {
         "--link",
         "https://jira.example/SOC-1",
     ]);
-    let stale = laboratory.soc.ask(Method::PATCH, &format!("/v1/tickets/{id}")).header("if-match", "\"2\"");
-    stale.json(&json!({"state": "done"})).send().await.problem(412, "precondition-failed");
-    let known = until("the ticket is sent", async || {
-        let ticket = laboratory.soc.get(&format!("/v1/tickets/{id}")).await.is(200).json();
+    let stale = lab.soc.request(Method::PATCH, &format!("/v1/tickets/{id}")).header("if-match", "\"2\"");
+    stale.json(&json!({"state": "done"})).send().await.assert_problem(412, "precondition-failed");
+    let synced = wait_until("the ticket is sent", async || {
+        let ticket = lab.soc.get(&format!("/v1/tickets/{id}")).await.assert_status(200).json();
         (ticket["sync"] == "sent").then_some(ticket)
     });
-    let known = known.await;
-    assert_eq!((known["revision"].clone(), known["sinks"][0]["sink"].clone()), (json!(5), json!("webhook")));
-    let mut revisions: Vec<u64> = outside.of("ticket").iter().filter_map(|body| body["revision"].as_u64()).collect();
+    let synced = synced.await;
+    assert_eq!((synced["revision"].clone(), synced["sinks"][0]["sink"].clone()), (json!(5), json!("webhook")));
+    let mut revisions: Vec<u64> =
+        webhook.bodies("ticket").iter().filter_map(|body| body["revision"].as_u64()).collect();
     revisions.sort_unstable();
     assert_eq!(revisions, [1, 2, 5], "the changes of one request are sent together");
     assert!(run(&["list", "--state", "in_progress"]).contains("SOC") || run(&["show", &id[..8]]).contains("looking"));
-    laboratory.bed.assert_no_panic();
+    lab.cluster.assert_no_panic();
 }
 
 #[tokio::test]
-async fn a_policy_is_checked_applied_and_asked_from_the_command_line() {
-    let laboratory = Laboratory::start("1").await;
-    let file = laboratory.bed.path("policy.toml");
+async fn cli_checks_applies_and_shows_escalation_policy() {
+    let lab = SocLab::start("1").await;
+    let file = lab.cluster.path("policy.toml");
     std::fs::write(&file, POLICY).expect("a policy can be written");
-    let broken = laboratory.bed.path("broken.toml");
+    let broken = lab.cluster.path("broken.toml");
     std::fs::write(&broken, POLICY.replace("person]]\nlogin = \"bob\"", "person]]\nlogin = \"ann\"")).expect("written");
-    let check = crate::bed::holdfast(&["escalation", "check", &broken]);
+    let check = crate::harness::holdfast(&["escalation", "check", &broken]);
     assert!(
-        !check.status.success() && crate::bed::said(&check).contains("broken.toml:"),
+        !check.status.success() && crate::harness::output_text(&check).contains("broken.toml:"),
         "{}",
-        crate::bed::said(&check)
+        crate::harness::output_text(&check)
     );
-    assert!(crate::bed::said(&crate::bed::holdfast(&["escalation", "check", &file])).contains("primary: ann"));
-    let run = |arguments: &[&str]| laboratory.command(&[&["escalation"], arguments].concat());
+    assert!(
+        crate::harness::output_text(&crate::harness::holdfast(&["escalation", "check", &file]))
+            .contains("primary: ann")
+    );
+    let run = |arguments: &[&str]| lab.run(&[&["escalation"], arguments].concat());
     assert!(run(&["apply", &file]).1.contains("revision 1"));
     assert!(run(&["apply", &file, "--why", "again"]).1.contains("revision 2"));
     assert!(!run(&["apply", &file, "--replaces", "1"]).0, "revision 1 was already replaced");

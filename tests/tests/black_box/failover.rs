@@ -6,8 +6,8 @@
 mod drivers;
 mod relay;
 
-use crate::bed::{Bed, said, until};
-use crate::people::{self, Tenant};
+use crate::harness::{TestCluster, output_text, wait_until};
+use crate::people::{self, TestTenant};
 use drivers::{CLIENTS, Drivers};
 use relay::{LARGE_BYTES, Relay};
 use serde_json::{Value, json};
@@ -21,8 +21,8 @@ const EU: &[&str] = &["eu-1", "eu-2", "eu-3"];
 const US: &[&str] = &["us-1"];
 
 /// The cluster, which the clients reach through relays.
-struct Stage {
-    bed: Bed,
+struct FailoverTest {
+    cluster: TestCluster,
     relays: BTreeMap<&'static str, Relay>,
     token: String,
     /// The number of visits that each client was told to count.
@@ -30,33 +30,33 @@ struct Stage {
 }
 
 #[tokio::test]
-async fn every_client_goes_on_while_connections_nodes_and_regions_fail() {
+async fn all_clients_survive_connection_node_and_region_failures() {
     let folder = TempDir::new().expect("a temporary folder can be created");
     let mut install = Command::new("tests/black_box/failover/install");
     install.arg("../crates/api").arg(folder.path()).kill_on_drop(true);
-    let (installed, mut stage) = tokio::join!(install.output(), Stage::start());
+    let (installed, mut test) = tokio::join!(install.output(), FailoverTest::start());
     let installed = installed.expect("there is a shell");
-    assert!(installed.status.success(), "{}", said(&installed));
-    let urls = |nodes: &[&str]| nodes.iter().map(|node| stage.relays[*node].url.clone()).collect::<Vec<_>>().join(",");
+    assert!(installed.status.success(), "{}", output_text(&installed));
+    let urls = |nodes: &[&str]| nodes.iter().map(|node| test.relays[*node].url.clone()).collect::<Vec<_>>().join(",");
     let nodes = format!("{} {}", urls(EU), urls(US));
-    let clients = &mut Drivers::start(folder.path(), &nodes, &stage.bed.path("ca.pem"), &stage.token);
+    let clients = &mut Drivers::start(folder.path(), &nodes, &test.cluster.path("ca.pem"), &test.token);
 
-    operations_mean_the_same(clients).await;
-    let positions = clients.ask(json!(["position"])).await;
-    clients.ask_each(positions.iter().map(|position| json!(["follow", position])).collect()).await;
-    stage.an_idle_connection_is_closed(clients).await;
-    stage.a_response_is_lost(clients).await;
-    stage.a_node_is_killed_between_writes(clients).await;
-    stage.a_node_is_killed_during_writes(clients).await;
-    stage.a_region_is_killed_during_a_write_that_has_replicated(clients).await;
-    stage.a_region_is_killed_during_a_write_that_it_alone_has(clients).await;
-    stage.a_region_is_killed_between_writes(clients).await;
-    stage.a_region_that_is_behind_shows_no_earlier_state(clients).await;
-    stage.the_feed_has_each_change_once_and_resumes(clients).await;
-    stage.bed.assert_no_panic();
+    assert_same_results(clients).await;
+    let positions = clients.send_all(json!(["position"])).await;
+    clients.send_each(positions.iter().map(|position| json!(["follow", position])).collect()).await;
+    test.close_idle_connection(clients).await;
+    test.lose_response(clients).await;
+    test.kill_node_between_writes(clients).await;
+    test.kill_node_during_writes(clients).await;
+    test.kill_region_during_replicated_write(clients).await;
+    test.kill_region_during_unreplicated_write(clients).await;
+    test.kill_region_between_writes(clients).await;
+    test.read_from_lagging_region(clients).await;
+    test.check_change_feed(clients).await;
+    test.cluster.assert_no_panic();
 }
 
-async fn operations_mean_the_same(clients: &mut Drivers) {
+async fn assert_same_results(clients: &mut Drivers) {
     let put = |key: &str| json!({"op": "put", "table": "TABLE", "key": key, "fields": {"name": "Bo", "visits": 2}});
     let anna = json!({"name": "Anna", "visits": 0});
     for (command, reply) in [
@@ -74,55 +74,58 @@ async fn operations_mean_the_same(clients: &mut Drivers) {
         (json!(["insert", anna]), anna.clone()),
         (json!(["sql", "SELECT sum(visits) AS visits FROM TABLE"]), json!([[5]])),
     ] {
-        clients.expect(command, reply).await;
+        clients.expect_reply(command, reply).await;
     }
 }
 
 /// The scenarios, in their order: each begins with the nodes that the one before has left running.
-impl Stage {
-    async fn an_idle_connection_is_closed(&mut self, clients: &mut Drivers) {
-        self.gather(clients, "eu-1").await;
-        self.close(EU).await;
-        notice(clients).await;
+impl FailoverTest {
+    async fn close_idle_connection(&mut self, clients: &mut Drivers) {
+        self.route_clients_to(clients, "eu-1").await;
+        self.close_connections(EU).await;
+        poll_event_loops(clients).await;
         // This request takes no idempotency key, so the client gets the refusal only if it sends it once.
-        clients.expect(json!(["rename", "name"]), json!({"failed": 403})).await;
+        clients.expect_reply(json!(["rename", "name"]), json!({"failed": 403})).await;
     }
 
-    async fn a_response_is_lost(&mut self, clients: &mut Drivers) {
-        self.gather(clients, "eu-1").await;
-        let visit = self.lose_visit("eu-1");
-        tokio::join!(clients.expect(visit, Value::Null), async {
-            self.shows("eu-1", self.visits).await;
-            self.close(EU).await;
+    async fn lose_response(&mut self, clients: &mut Drivers) {
+        self.route_clients_to(clients, "eu-1").await;
+        let visit = self.visit_with_lost_response("eu-1");
+        tokio::join!(clients.expect_reply(visit, Value::Null), async {
+            self.wait_for_visits("eu-1", self.visits).await;
+            self.close_connections(EU).await;
         });
-        self.gather(clients, "eu-1").await;
+        self.route_clients_to(clients, "eu-1").await;
         let relay = &self.relays["eu-1"];
-        relay.lose();
-        tokio::join!(clients.expect(json!(["rename", "x".repeat(LARGE_BYTES)]), json!({"failed": "unknown"})), async {
-            until("all have sent it", async || (relay.lost() == CLIENTS.len()).then_some(())).await;
-            relay.close().await;
-        });
+        relay.drop_responses();
+        tokio::join!(
+            clients.expect_reply(json!(["rename", "x".repeat(LARGE_BYTES)]), json!({"failed": "unknown"})),
+            async {
+                wait_until("all have sent it", async || (relay.dropped_count() == CLIENTS.len()).then_some(())).await;
+                relay.close().await;
+            }
+        );
     }
 
-    async fn a_node_is_killed_between_writes(&mut self, clients: &mut Drivers) {
-        self.gather(clients, "eu-1").await;
+    async fn kill_node_between_writes(&mut self, clients: &mut Drivers) {
+        self.route_clients_to(clients, "eu-1").await;
         self.kill(&["eu-1"]).await;
         self.visit(clients).await;
         self.restart(&["eu-1"]).await;
     }
 
-    async fn a_node_is_killed_during_writes(&mut self, clients: &mut Drivers) {
-        self.gather(clients, "eu-2").await;
+    async fn kill_node_during_writes(&mut self, clients: &mut Drivers) {
+        self.route_clients_to(clients, "eu-2").await;
         let visits = Cell::new(self.visits);
         let is_killed = Cell::new(false);
         let writing = async {
             while !is_killed.get() {
-                clients.expect(json!(["visit", "c", "Anna"]), Value::Null).await;
+                clients.expect_reply(json!(["visit", "c", "Anna"]), Value::Null).await;
                 visits.set(visits.get() + 1);
             }
         };
         tokio::join!(writing, async {
-            until("the clients write", async || (visits.get() > self.visits + 2).then_some(())).await;
+            wait_until("the clients write", async || (visits.get() > self.visits + 2).then_some(())).await;
             self.kill(&["eu-2"]).await;
             is_killed.set(true);
         });
@@ -130,154 +133,159 @@ impl Stage {
         self.restart(&["eu-2"]).await;
     }
 
-    async fn a_region_is_killed_during_a_write_that_has_replicated(&mut self, clients: &mut Drivers) {
-        self.gather(clients, "eu-3").await;
-        let visit = self.lose_visit("eu-3");
-        tokio::join!(clients.expect(visit, Value::Null), async {
-            self.shows("us-1", self.visits).await;
+    async fn kill_region_during_replicated_write(&mut self, clients: &mut Drivers) {
+        self.route_clients_to(clients, "eu-3").await;
+        let visit = self.visit_with_lost_response("eu-3");
+        tokio::join!(clients.expect_reply(visit, Value::Null), async {
+            self.wait_for_visits("us-1", self.visits).await;
             self.kill(EU).await;
         });
-        self.gather(clients, "us-1").await;
+        self.route_clients_to(clients, "us-1").await;
     }
 
     /// The other region comes back first, and must not get the write again.
-    async fn a_region_is_killed_during_a_write_that_it_alone_has(&mut self, clients: &mut Drivers) {
-        let visit = self.lose_visit("us-1");
-        tokio::join!(clients.expect(visit, Value::Null), async {
-            self.shows("us-1", self.visits).await;
+    async fn kill_region_during_unreplicated_write(&mut self, clients: &mut Drivers) {
+        let visit = self.visit_with_lost_response("us-1");
+        tokio::join!(clients.expect_reply(visit, Value::Null), async {
+            self.wait_for_visits("us-1", self.visits).await;
             self.kill(US).await;
             self.restart(EU).await;
-            self.shows("eu-1", self.visits - 1).await;
+            self.wait_for_visits("eu-1", self.visits - 1).await;
             self.restart(US).await;
         });
     }
 
-    async fn a_region_is_killed_between_writes(&mut self, clients: &mut Drivers) {
-        self.gather(clients, "us-1").await;
-        self.gather(clients, "eu-1").await;
+    async fn kill_region_between_writes(&mut self, clients: &mut Drivers) {
+        self.route_clients_to(clients, "us-1").await;
+        self.route_clients_to(clients, "eu-1").await;
         self.kill(EU).await;
-        notice(clients).await;
+        poll_event_loops(clients).await;
         self.visit(clients).await;
     }
 
-    async fn a_region_that_is_behind_shows_no_earlier_state(&mut self, clients: &mut Drivers) {
+    async fn read_from_lagging_region(&mut self, clients: &mut Drivers) {
         self.kill(US).await;
         self.restart(EU).await;
-        self.shows("eu-1", self.visits - 1).await;
-        self.relays["us-1"].refuse(true);
+        self.wait_for_visits("eu-1", self.visits - 1).await;
+        self.relays["us-1"].set_refusing(true);
         let visits = self.visits;
-        tokio::join!(reads(clients, visits), self.restart(US));
+        tokio::join!(assert_visits(clients, visits), self.restart(US));
     }
 
-    async fn the_feed_has_each_change_once_and_resumes(&mut self, clients: &mut Drivers) {
+    async fn check_change_feed(&mut self, clients: &mut Drivers) {
         self.visit(clients).await;
-        let all = followed(clients, |_, changes| changes.len() >= self.visits).await;
-        assert_eq!(all.iter().map(Vec::len).collect::<Vec<_>>(), [self.visits; CLIENTS.len()], "{CLIENTS:?}");
-        clients.ask_each(all.iter().map(|changes| json!(["follow", changes[1]["position"]])).collect()).await;
+        let feeds = wait_for_feeds(clients, |_, changes| changes.len() >= self.visits).await;
+        assert_eq!(feeds.iter().map(Vec::len).collect::<Vec<_>>(), [self.visits; CLIENTS.len()], "{CLIENTS:?}");
+        clients.send_each(feeds.iter().map(|changes| json!(["follow", changes[1]["position"]])).collect()).await;
         let ids = |changes: &[Value]| changes.iter().map(|change| change["id"].clone()).collect::<Vec<_>>();
-        followed(clients, |client, changes| ids(changes).ends_with(&ids(&all[client][2..]))).await;
+        wait_for_feeds(clients, |client, changes| ids(changes).ends_with(&ids(&feeds[client][2..]))).await;
     }
 }
 
-impl Stage {
+impl FailoverTest {
     async fn start() -> Self {
-        let bed = Bed::start("eu,us", "3,1").await;
-        let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
+        let cluster = TestCluster::start("eu,us", "3,1").await;
+        let acme =
+            TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await;
         let fields = json!([{"name": "name", "kind": "text"}, {"name": "visits", "kind": "int", "merge": "counter"}]);
         for name in CLIENTS {
-            acme.admin.post(TABLES, json!({"name": name, "fields": fields, "indexes": [["name"]]})).await.is(201);
+            acme.admin
+                .post(TABLES, json!({"name": name, "fields": fields, "indexes": [["name"]]}))
+                .await
+                .assert_status(201);
         }
         // A region without a majority of the control group refuses the sessions of others, but no service account.
         let tables = BTreeMap::from(CLIENTS.map(|name| (name, ["name", "visits"])));
         let account = json!({"name": "acme-app", "tenant": "acme", "grants": [{"role": "agent", "tables": tables}]});
-        let account = acme.admin.post("/v1/programs", account).await.is(201).json();
+        let account = acme.admin.post("/v1/programs", account).await.assert_status(201).json();
         let token = account["secret"].as_str().unwrap().to_owned();
         let mut relays = BTreeMap::new();
         for &node in EU.iter().chain(US) {
-            let agent = bed.client(node).with(&token);
+            let agent = cluster.client(node).with_token(&token);
             for name in CLIENTS {
-                let found = format!("{TABLES}/{name}/records?order=name");
-                until("the index is ready", async || (agent.get(&found).await.status == 200).then_some(())).await;
+                let query_path = format!("{TABLES}/{name}/records?order=name");
+                wait_until("the index is ready", async || (agent.get(&query_path).await.status == 200).then_some(()))
+                    .await;
             }
-            relays.insert(node, Relay::start(agent.base()).await);
+            relays.insert(node, Relay::start(agent.base_url()).await);
         }
-        Self { bed, relays, token, visits: 0 }
+        Self { cluster, relays, token, visits: 0 }
     }
 
     async fn visit(&mut self, clients: &mut Drivers) {
         self.visits += 1;
-        clients.expect(json!(["visit", "c", "Anna"]), Value::Null).await;
-        reads(clients, self.visits).await;
+        clients.expect_reply(json!(["visit", "c", "Anna"]), Value::Null).await;
+        assert_visits(clients, self.visits).await;
     }
 
     /// Returns the command for a visit whose response from this node is lost.
-    fn lose_visit(&mut self, node: &str) -> Value {
+    fn visit_with_lost_response(&mut self, node: &str) -> Value {
         self.visits += 1;
-        self.relays[node].lose();
+        self.relays[node].drop_responses();
         json!(["visit", "c", "x".repeat(LARGE_BYTES)])
     }
 
     /// Makes all clients read their visits at this node, which they then prefer.
-    async fn gather(&self, clients: &mut Drivers, at: &str) {
+    async fn route_clients_to(&self, clients: &mut Drivers, target: &str) {
         for (node, relay) in &self.relays {
-            relay.refuse(*node != at);
+            relay.set_refusing(*node != target);
             relay.close().await;
         }
-        reads(clients, self.visits).await;
-        self.relays.values().for_each(|relay| relay.refuse(false));
+        assert_visits(clients, self.visits).await;
+        self.relays.values().for_each(|relay| relay.set_refusing(false));
     }
 
     /// Waits until a node shows this number of visits for every client.
-    async fn shows(&self, node: &str, visits: usize) {
-        let agent = self.bed.client(node).with(&self.token);
+    async fn wait_for_visits(&self, node: &str, visits: usize) {
+        let agent = self.cluster.client(node).with_token(&self.token);
         for name in CLIENTS {
-            let record = format!("{TABLES}/{name}/records/c");
-            until(&format!("{node} shows {visits} visits of {name}"), async || {
-                (agent.get(&record).await.json()["fields"]["visits"] == visits).then_some(())
+            let path = format!("{TABLES}/{name}/records/c");
+            wait_until(&format!("{node} shows {visits} visits of {name}"), async || {
+                (agent.get(&path).await.json()["fields"]["visits"] == visits).then_some(())
             })
             .await;
         }
     }
 
-    async fn close(&self, nodes: &[&str]) {
+    async fn close_connections(&self, nodes: &[&str]) {
         for node in nodes {
             self.relays[*node].close().await;
         }
     }
 
     async fn kill(&mut self, nodes: &[&str]) {
-        nodes.iter().for_each(|node| self.bed.kill(node));
-        self.close(nodes).await;
+        nodes.iter().for_each(|node| self.cluster.kill(node));
+        self.close_connections(nodes).await;
     }
 
     async fn restart(&mut self, nodes: &[&str]) {
-        nodes.iter().for_each(|node| self.bed.spawn(node, &[]));
+        nodes.iter().for_each(|node| self.cluster.spawn(node, &[]));
         for node in nodes {
-            self.bed.ready(node).await;
+            self.cluster.wait_ready(node).await;
         }
     }
 }
 
 /// Checks that every client reads this number of visits.
-async fn reads(clients: &mut Drivers, visits: usize) {
-    for (fields, name) in clients.ask(json!(["get", "c"])).await.iter().zip(CLIENTS) {
+async fn assert_visits(clients: &mut Drivers, visits: usize) {
+    for (fields, name) in clients.send_all(json!(["get", "c"])).await.iter().zip(CLIENTS) {
         assert_eq!(fields["visits"], visits, "{name} has {}", fields["failed"]);
     }
 }
 
 /// Lets the clients' event loops run without a request, so that they detect closed connections as in any idle time.
-async fn notice(clients: &mut Drivers) {
-    clients.ask(json!(["followed"])).await;
-    clients.ask(json!(["followed"])).await;
+async fn poll_event_loops(clients: &mut Drivers) {
+    clients.send_all(json!(["followed"])).await;
+    clients.send_all(json!(["followed"])).await;
 }
 
 /// Waits until the changes of each client, given with its number, are complete, and returns them.
-async fn followed(clients: &mut Drivers, is_complete: impl Fn(usize, &[Value]) -> bool) -> Vec<Vec<Value>> {
-    until("the followers have all changes", async || {
-        let replies = clients.ask(json!(["followed"])).await;
-        let all: Vec<Vec<Value>> = replies.iter().map(|changes| changes.as_array().unwrap().clone()).collect();
-        let is_done = all.iter().enumerate().all(|(client, changes)| is_complete(client, changes.as_slice()));
-        is_done.then_some(all)
+async fn wait_for_feeds(clients: &mut Drivers, is_complete: impl Fn(usize, &[Value]) -> bool) -> Vec<Vec<Value>> {
+    wait_until("the followers have all changes", async || {
+        let replies = clients.send_all(json!(["followed"])).await;
+        let feeds: Vec<Vec<Value>> = replies.iter().map(|changes| changes.as_array().unwrap().clone()).collect();
+        let is_done = feeds.iter().enumerate().all(|(client, changes)| is_complete(client, changes.as_slice()));
+        is_done.then_some(feeds)
     })
     .await
 }

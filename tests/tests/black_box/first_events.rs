@@ -1,23 +1,23 @@
 //! The alerts for Prometheus, with the series that a new node really has.
 
-use crate::bed::{Bed, said, until};
+use crate::harness::{TestCluster, output_text, wait_until};
 use std::fs;
 use std::process::Command;
 
 #[tokio::test]
-async fn alerts_fire_on_the_first_event_after_a_start() {
-    let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], |bed| {
-        let pipeline = bed.path("pipeline.toml");
+async fn alerts_fire_on_first_event_after_start() {
+    let cluster = TestCluster::start_configured(&["--regions", "eu", "--nodes", "1"], |cluster| {
+        let pipeline = cluster.path("pipeline.toml");
         fs::write(&pipeline, "[sinks.desk]\ntype = 'directory'\ninputs = ['alerts']\nfolder = 'desk'\n").unwrap();
-        let text = fs::read_to_string(bed.config("eu-1")).unwrap();
-        fs::write(bed.config("eu-1"), format!("{text}\n[detection]\npipeline = '{pipeline}'\n")).unwrap();
+        let text = fs::read_to_string(cluster.config_path("eu-1")).unwrap();
+        fs::write(cluster.config_path("eu-1"), format!("{text}\n[detection]\npipeline = '{pipeline}'\n")).unwrap();
     });
-    let bed = bed.await;
-    let scraped = until("the series of the sink's task", async || {
-        bed.plain("eu-1", "/metrics").await.map(|(_, text)| text).filter(|text| text.contains("\"sink/desk\""))
+    let cluster = cluster.await;
+    let scraped = wait_until("the series of the sink's task", async || {
+        cluster.http_get("eu-1", "/metrics").await.map(|(_, text)| text).filter(|text| text.contains("\"sink/desk\""))
     });
-    fs::write(bed.path("scraped"), scraped.await).unwrap();
+    fs::write(cluster.path("scraped"), scraped.await).unwrap();
     let mut check = Command::new("tests/black_box/first_events.py");
-    let output = check.args(["../deploy/alerts.yml", &bed.path("scraped")]).output().unwrap();
-    assert!(output.status.success(), "{}", said(&output));
+    let output = check.args(["../deploy/alerts.yml", &cluster.path("scraped")]).output().unwrap();
+    assert!(output.status.success(), "{}", output_text(&output));
 }

@@ -1,10 +1,10 @@
 //! Moves of partitions and tenants: requests are served throughout, and every point in time of a move can be restored.
 
-use crate::backups::{back_up, backed_up, date, done, files, now};
-use crate::bed::{Bed, until};
-use crate::people::record;
-use crate::restores::{destroy, restore, start};
-use crate::site::{BUCKET, Site};
+use crate::backups::{back_up, expect_success, format_date, list_files, start_with_backups, timestamp_now};
+use crate::fixture::{BUCKET, Fixture};
+use crate::harness::{TestCluster, wait_until};
+use crate::people::record_path;
+use crate::restores::{restore_region, start_restored, wipe_node};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
@@ -13,104 +13,106 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::JoinSet;
 
 #[tokio::test]
-async fn a_moment_between_moves_to_added_groups_is_restored() {
-    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
-    site.write("eu-1", "before").await;
-    back_up(&site.bed, &site.admin);
-    done(&site.run("cluster add-groups --total 4 --yes"));
-    done(&site.run("cluster move-partition acme --group 2 --yes"));
-    site.write("eu-1", "between").await;
-    let at = now().await;
-    done(&site.run("cluster move-partition acme --group 3 --yes"));
-    site.write("eu-1", "after").await;
-    back_up(&site.bed, &site.admin);
+async fn restores_time_between_partition_moves() {
+    let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
+    fixture.write_sample("eu-1", "before").await;
+    back_up(&fixture.cluster, &fixture.admin);
+    expect_success(&fixture.run("cluster add-groups --total 4 --yes"));
+    expect_success(&fixture.run("cluster move-partition acme --group 2 --yes"));
+    fixture.write_sample("eu-1", "between").await;
+    let timestamp = timestamp_now().await;
+    expect_success(&fixture.run("cluster move-partition acme --group 3 --yes"));
+    fixture.write_sample("eu-1", "after").await;
+    back_up(&fixture.cluster, &fixture.admin);
 
-    destroy(&mut site.bed, "eu-1");
-    let said = done(&restore(&site.bed, "eu-1", &["--at", &at]));
-    assert!(!said.contains("gap"), "{said}");
-    site.bed.restart("eu-1").await;
-    site.has("eu-1", "before").await;
-    site.has("eu-1", "between").await;
-    site.app("eu-1").get(&record("acme", "after")).await.is(404);
-    site.write("eu-1", "anew").await;
+    wipe_node(&mut fixture.cluster, "eu-1");
+    let output = expect_success(&restore_region(&fixture.cluster, "eu-1", &["--at", &timestamp]));
+    assert!(!output.contains("gap"), "{output}");
+    fixture.cluster.restart("eu-1").await;
+    fixture.wait_for_sample("eu-1", "before").await;
+    fixture.wait_for_sample("eu-1", "between").await;
+    fixture.app_client("eu-1").get(&record_path("acme", "after")).await.assert_status(404);
+    fixture.write_sample("eu-1", "anew").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn uploads_wait_for_a_partition_that_moves() {
-    let site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
-    site.write("eu-1", "first").await;
-    done(&site.run("cluster add-groups --total 4 --yes"));
+async fn uploads_succeed_during_partition_move() {
+    let fixture = Fixture::new(TestCluster::start("eu", "1").await, &["eu"]).await;
+    fixture.write_sample("eu-1", "first").await;
+    expect_success(&fixture.run("cluster add-groups --total 4 --yes"));
     let is_moving = Arc::new(AtomicBool::new(true));
     let mut uploaders = JoinSet::new();
     for uploader in 0..3 {
-        let app = site.app("eu-1");
+        let app = fixture.app_client("eu-1");
         let is_moving = Arc::clone(&is_moving);
         uploaders.spawn(async move {
             for number in (0..).take_while(|_| is_moving.load(Ordering::Relaxed)) {
                 let recording = json!({"name": format!("{uploader}-{number}"), "content": "UklG"});
-                app.post(&format!("{BUCKET}/recordings"), recording).await.is(201);
+                app.post(&format!("{BUCKET}/recordings"), recording).await.assert_status(201);
             }
         });
     }
     for group in [2, 3, 2] {
-        done(&site.run(&format!("cluster move-partition acme --group {group} --yes")));
+        expect_success(&fixture.run(&format!("cluster move-partition acme --group {group} --yes")));
     }
     is_moving.store(false, Ordering::Relaxed);
     uploaders.join_all().await;
 }
 
-/// Returns the time up to which a restore can have changes: later than `at` only if a full backup was being taken.
-fn latest_change(backups: &str, at: &str) -> String {
-    let manifests = files(Path::new(backups)).into_iter().filter(|path| path.extension() == Some("manifest".as_ref()));
-    let taken = manifests.filter_map(|path| {
+/// Returns the time up to which a restore can have changes: later than `timestamp` only if a full backup was being taken.
+fn latest_restorable_change(backups: &str, timestamp: &str) -> String {
+    let manifests =
+        list_files(Path::new(backups)).into_iter().filter(|path| path.extension() == Some("manifest".as_ref()));
+    let taken_times = manifests.filter_map(|path| {
         let text = fs::read_to_string(path).unwrap();
         let manifest: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
-        let time =
-            |member: &str| manifest[member].as_u64().map(|ms| date(&format!("@{}.{:03}", ms / 1_000, ms % 1_000)));
+        let time = |member: &str| {
+            manifest[member].as_u64().map(|ms| format_date(&format!("@{}.{:03}", ms / 1_000, ms % 1_000)))
+        };
         // The first backups can precede the cluster's feature version.
         if manifest["keep_days"].is_u64() {
             assert_eq!(time("taken_ms").is_some(), manifest["full"] == manifest["number"], "{manifest}");
         }
-        time("taken_ms").filter(|_| time("moment_ms").as_deref() <= Some(at))
+        time("taken_ms").filter(|_| time("moment_ms").as_deref() <= Some(timestamp))
     });
-    taken.fold(at.to_owned(), Ord::max)
+    taken_times.fold(timestamp.to_owned(), Ord::max)
 }
 
 #[tokio::test]
-async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays() {
+async fn restore_during_move_keeps_staying_regions_writes() {
     const NODES: [&str; 3] = ["eu-1", "us-1", "ap-1"];
-    let mut site = Site::on(backed_up("eu,us,ap", "1").await, &["eu", "us"]).await;
-    site.write("eu-1", "old").await;
-    site.has("us-1", "old").await;
-    let back_up_all = |site: &Site| {
+    let mut fixture = Fixture::new(start_with_backups("eu,us,ap", "1").await, &["eu", "us"]).await;
+    fixture.write_sample("eu-1", "old").await;
+    fixture.wait_for_sample("us-1", "old").await;
+    let back_up_all = |fixture: &Fixture| {
         for node in NODES {
-            back_up(&site.bed, &site.bed.client(node).with(site.admin.token.as_ref().unwrap()));
+            back_up(&fixture.cluster, &fixture.cluster.client(node).with_token(fixture.admin.token.as_ref().unwrap()));
         }
     };
-    back_up_all(&site);
-    done(&site.run("tenants move acme --regions eu,ap --yes --no-wait"));
+    back_up_all(&fixture);
+    expect_success(&fixture.run("tenants move acme --regions eu,ap --yes --no-wait"));
     let mut written = Vec::new();
-    until("the move has ended", async || {
-        let path = record("acme", &written.len().to_string());
-        if site.app("eu-1").put(&path, json!({"fields": {"name": "late"}})).await.status == 201 {
-            written.push((path, now().await));
+    wait_until("the move has ended", async || {
+        let path = record_path("acme", &written.len().to_string());
+        if fixture.app_client("eu-1").put(&path, json!({"fields": {"name": "late"}})).await.status == 201 {
+            written.push((path, timestamp_now().await));
         }
-        (site.app("us-1").get(&record("acme", "old")).await.status == 403).then_some(())
+        (fixture.app_client("us-1").get(&record_path("acme", "old")).await.status == 403).then_some(())
     })
     .await;
-    site.finish();
-    back_up_all(&site);
+    fixture.wait_for_topology_change();
+    back_up_all(&fixture);
     for last in [written.len() - 1, written.len() / 2] {
-        site.lose(&NODES);
+        fixture.wipe_nodes(&NODES);
         for node in NODES {
-            done(&restore(&site.bed, node, &["--at", &written[last].1]));
+            expect_success(&restore_region(&fixture.cluster, node, &["--at", &written[last].1]));
         }
-        start(&mut site.bed, &NODES).await;
-        site.has("eu-1", "old").await;
-        let latest = latest_change(&site.bed.path("first-backups"), &written[last].1);
+        start_restored(&mut fixture.cluster, &NODES).await;
+        fixture.wait_for_sample("eu-1", "old").await;
+        let latest = latest_restorable_change(&fixture.cluster.path("first-backups"), &written[last].1);
         for (index, (path, _)) in written.iter().enumerate() {
             if index <= last || written[index - 1].1 >= latest {
-                site.app("eu-1").get(path).await.is(if index <= last { 200 } else { 404 });
+                fixture.app_client("eu-1").get(path).await.assert_status(if index <= last { 200 } else { 404 });
             }
         }
     }
@@ -118,13 +120,13 @@ async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays()
 
 /// Writes to eu until it hands the tenant over. Returns the acknowledged records, each with the time before its write;
 /// all those times precede the barrier.
-async fn write_until_handed_over(site: &Site) -> Vec<(String, String)> {
+async fn write_until_handed_over(fixture: &Fixture) -> Vec<(String, String)> {
     let mut written = Vec::new();
-    until("us has the tenant", async || {
-        let path = record("acme", &written.len().to_string());
-        let at = now().await;
-        let status = site.app("eu-1").put(&path, json!({"fields": {"name": "late"}})).await.status;
-        written.extend((status == 201).then_some((path, at)));
+    wait_until("us has the tenant", async || {
+        let path = record_path("acme", &written.len().to_string());
+        let timestamp = timestamp_now().await;
+        let status = fixture.app_client("eu-1").put(&path, json!({"fields": {"name": "late"}})).await.status;
+        written.extend((status == 201).then_some((path, timestamp)));
         (status == 403).then_some(())
     })
     .await;
@@ -132,19 +134,19 @@ async fn write_until_handed_over(site: &Site) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn a_region_that_takes_a_tenant_over_does_not_send_its_clients_back() {
-    let site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
-    site.write("eu-1", "old").await;
-    let begun = site.run("tenants move acme --regions us --yes --no-wait --json");
-    done(&begun);
-    let begun: serde_json::Value = serde_json::from_slice(&begun.stdout).unwrap();
+async fn new_region_never_redirects_after_barrier() {
+    let fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
+    fixture.write_sample("eu-1", "old").await;
+    let started = fixture.run("tenants move acme --regions us --yes --no-wait --json");
+    expect_success(&started);
+    let started: serde_json::Value = serde_json::from_slice(&started.stdout).unwrap();
     // A change's id is its first epoch. The next one begins the copy.
-    let barrier = begun["running"]["id"].as_u64().unwrap() + 2;
-    let app = site.app("us-1");
+    let barrier = started["running"]["id"].as_u64().unwrap() + 2;
+    let app = fixture.app_client("us-1");
     let mut epoch = 0;
     let served = async {
         loop {
-            let response = app.get(&record("acme", "old")).await;
+            let response = app.get(&record_path("acme", "old")).await;
             if response.status == 200 {
                 break;
             }
@@ -156,92 +158,92 @@ async fn a_region_that_takes_a_tenant_over_does_not_send_its_clients_back() {
 }
 
 #[tokio::test]
-async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
-    let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
-    site.write("eu-1", "old").await;
-    back_up(&site.bed, &site.admin);
-    done(&site.run("tenants move acme --regions us --yes --no-wait"));
-    let written = write_until_handed_over(&site).await;
-    let after = now().await;
-    site.finish();
+async fn restores_times_before_and_after_hand_over() {
+    let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
+    fixture.write_sample("eu-1", "old").await;
+    back_up(&fixture.cluster, &fixture.admin);
+    expect_success(&fixture.run("tenants move acme --regions us --yes --no-wait"));
+    let written = write_until_handed_over(&fixture).await;
+    let after = timestamp_now().await;
+    fixture.wait_for_topology_change();
     let ((_, before), earlier) = written.split_last().unwrap();
-    for (at, owner, expected) in [(&after, "us-1", &written[..]), (before, "eu-1", earlier)] {
-        site.lose(&["eu-1", "us-1"]);
+    for (timestamp, owner, expected) in [(&after, "us-1", &written[..]), (before, "eu-1", earlier)] {
+        fixture.wipe_nodes(&["eu-1", "us-1"]);
         for node in ["eu-1", "us-1"] {
-            let said = done(&restore(&site.bed, node, &["--at", at]));
-            assert!(!said.contains("gap") && !said.contains("lacks"), "{node}: {said}");
+            let output = expect_success(&restore_region(&fixture.cluster, node, &["--at", timestamp]));
+            assert!(!output.contains("gap") && !output.contains("lacks"), "{node}: {output}");
         }
-        start(&mut site.bed, &["eu-1", "us-1"]).await;
-        site.has(owner, "old").await;
+        start_restored(&mut fixture.cluster, &["eu-1", "us-1"]).await;
+        fixture.wait_for_sample(owner, "old").await;
         for (path, _) in expected {
-            site.app(owner).get(path).await.is(200);
+            fixture.app_client(owner).get(path).await.assert_status(200);
         }
     }
 }
 
 #[tokio::test]
-async fn a_hand_over_is_backed_up_although_the_node_that_makes_backups_dies() {
-    let mut site = Site::on(backed_up("eu,us", "3").await, &["eu"]).await;
-    site.write("eu-1", "old").await;
-    back_up(&site.bed, &site.admin);
-    let maker = |bed: &Bed| {
-        let started = |node| {
-            let log = fs::read_to_string(bed.log(node)).unwrap();
+async fn hand_over_backup_survives_backup_node_crash() {
+    let mut fixture = Fixture::new(start_with_backups("eu,us", "3").await, &["eu"]).await;
+    fixture.write_sample("eu-1", "old").await;
+    back_up(&fixture.cluster, &fixture.admin);
+    let backup_node = |cluster: &TestCluster| {
+        let lease_start_line = |node| {
+            let log = fs::read_to_string(cluster.log_path(node)).unwrap();
             // A line begins with its time.
             log.lines().rfind(|line| line.contains(r#"starts a leased task","task":"backup"#)).map(str::to_owned)
         };
-        ["eu-1", "eu-2", "eu-3"].into_iter().max_by_key(|node| started(*node)).unwrap()
+        ["eu-1", "eu-2", "eu-3"].into_iter().max_by_key(|node| lease_start_line(*node)).unwrap()
     };
-    done(&site.run("tenants move acme --regions us --yes --no-wait"));
-    let written = write_until_handed_over(&site).await;
-    let first = maker(&site.bed);
-    site.bed.kill(first);
-    until("another node takes over", async || (maker(&site.bed) != first).then_some(())).await;
-    site.bed.restart(first).await;
-    site.finish();
+    expect_success(&fixture.run("tenants move acme --regions us --yes --no-wait"));
+    let written = write_until_handed_over(&fixture).await;
+    let first = backup_node(&fixture.cluster);
+    fixture.cluster.kill(first);
+    wait_until("another node takes over", async || (backup_node(&fixture.cluster) != first).then_some(())).await;
+    fixture.cluster.restart(first).await;
+    fixture.wait_for_topology_change();
     let ((_, before), earlier) = written.split_last().unwrap();
     let nodes = ["eu-1", "eu-2", "eu-3", "us-1", "us-2", "us-3"];
-    site.lose(&nodes);
+    fixture.wipe_nodes(&nodes);
     for node in ["eu-1", "us-1"] {
-        let said = done(&restore(&site.bed, node, &["--at", before]));
-        assert!(!said.contains("gap") && !said.contains("lacks"), "{node}: {said}");
+        let output = expect_success(&restore_region(&fixture.cluster, node, &["--at", before]));
+        assert!(!output.contains("gap") && !output.contains("lacks"), "{node}: {output}");
     }
-    start(&mut site.bed, &nodes).await;
-    site.has("eu-1", "old").await;
+    start_restored(&mut fixture.cluster, &nodes).await;
+    fixture.wait_for_sample("eu-1", "old").await;
     for (path, _) in earlier {
-        site.app("eu-1").get(path).await.is(200);
+        fixture.app_client("eu-1").get(path).await.assert_status(200);
     }
 }
 
 #[tokio::test]
-async fn a_tenant_survives_the_loss_of_its_new_region_just_after_the_move() {
-    let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
-    site.write("eu-1", "old").await;
-    back_up(&site.bed, &site.admin);
-    done(&site.run("tenants move acme --regions us --yes --no-wait"));
-    let app = site.app("eu-1");
+async fn tenant_survives_losing_new_region_after_move() {
+    let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
+    fixture.write_sample("eu-1", "old").await;
+    back_up(&fixture.cluster, &fixture.admin);
+    expect_success(&fixture.run("tenants move acme --regions us --yes --no-wait"));
+    let app = fixture.app_client("eu-1");
     let mut written = Vec::new();
-    until("eu refuses the tenant", async || {
-        let path = record("acme", &written.len().to_string());
+    wait_until("eu refuses the tenant", async || {
+        let path = record_path("acme", &written.len().to_string());
         let status = app.put(&path, json!({"fields": {"name": "late"}})).await.status;
         written.extend((status == 201).then_some(path));
         (status == 403).then_some(())
     })
     .await;
-    until("eu erases", async || site.recordings("eu-1").is_empty().then_some(())).await;
+    wait_until("eu erases", async || fixture.recording_files("eu-1").is_empty().then_some(())).await;
     assert!(!written.is_empty());
 
-    destroy(&mut site.bed, "us-1");
-    done(&restore(&site.bed, "us-1", &[]));
-    site.bed.spawn("us-1", &["--rejoin"]);
-    site.bed.ready("us-1").await;
-    site.has("us-1", "old").await;
+    wipe_node(&mut fixture.cluster, "us-1");
+    expect_success(&restore_region(&fixture.cluster, "us-1", &[]));
+    fixture.cluster.spawn("us-1", &["--rejoin"]);
+    fixture.cluster.wait_ready("us-1").await;
+    fixture.wait_for_sample("us-1", "old").await;
     for path in written {
-        site.app("us-1").get(&path).await.is(200);
+        fixture.app_client("us-1").get(&path).await.assert_status(200);
     }
-    site.finish();
-    let at = now().await;
-    back_up(&site.bed, &site.admin);
-    destroy(&mut site.bed, "eu-1");
-    done(&restore(&site.bed, "eu-1", &["--at", &at]));
+    fixture.wait_for_topology_change();
+    let timestamp = timestamp_now().await;
+    back_up(&fixture.cluster, &fixture.admin);
+    wipe_node(&mut fixture.cluster, "eu-1");
+    expect_success(&restore_region(&fixture.cluster, "eu-1", &["--at", &timestamp]));
 }

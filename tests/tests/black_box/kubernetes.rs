@@ -1,19 +1,19 @@
 //! The steps of `docs/operate/kubernetes.md`, with the real manifests and namespaces of Linux for pods.
 
-use crate::bed::{program, said};
+use crate::harness::{binary_path, output_text};
 use std::process::Command;
 
-fn follow_the_page(family: &str) {
-    let output = Command::new("tests/black_box/kubernetes/steps").arg(program()).arg(family).output().unwrap();
-    assert!(output.status.success(), "{}", said(&output));
+fn run_documented_steps(ip_version: &str) {
+    let output = Command::new("tests/black_box/kubernetes/steps").arg(binary_path()).arg(ip_version).output().unwrap();
+    assert!(output.status.success(), "{}", output_text(&output));
 }
 
 #[test]
-fn pods_with_only_ipv6_are_added_removed_replaced_and_mended() {
-    follow_the_page("6");
+fn ipv6_pods_are_added_removed_replaced_and_repaired() {
+    run_documented_steps("6");
 }
 
 #[test]
-fn pods_without_ipv6_are_a_cluster() {
-    follow_the_page("4");
+fn ipv4_pods_form_cluster() {
+    run_documented_steps("4");
 }

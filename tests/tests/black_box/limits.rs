@@ -1,9 +1,9 @@
 //! The limits in the OpenAPI document, each tested at its edge and beyond: allowed values are accepted, and forbidden
 //! ones are refused.
 
-use crate::bed::Bed;
-use crate::client::{Answer, Client};
-use crate::people::{self, Tenant};
+use crate::client::{Client, TestResponse};
+use crate::harness::TestCluster;
+use crate::people::{self, TestTenant};
 use regex::Regex;
 use reqwest::Method;
 use serde_json::{Map, Value, json};
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 /// Operations that are not tested: they would end or create sessions, remove the test's table, get its requests
 /// refused, lock the account, or change the cluster or its keys. The last ones need a token, an access policy, a
 /// service account or a password.
-const LEFT_OUT: [&str; 29] = [
+const SKIPPED_OPERATIONS: [&str; 29] = [
     "change_strict_mode",
     "propose_release",
     "apply_bia",
@@ -47,7 +47,7 @@ const LEFT_OUT: [&str; 29] = [
 ];
 /// Parameters that must name something that exists, or that have a grammar of their own. So not every value within
 /// their limits is accepted. The shortest `timeout_ms` suffices for no query.
-const KNOWN: [&str; 36] = [
+const CONSTRAINED_PARAMETERS: [&str; 36] = [
     "Holdfast-Recipient",
     "action",
     "add_fields",
@@ -86,7 +86,7 @@ const KNOWN: [&str; 36] = [
     "until_ms",
 ];
 /// Texts that match the patterns of the document.
-const TEXTS: [&str; 15] = [
+const SAMPLE_TEXTS: [&str; 15] = [
     "acme",
     "a-1",
     "*",
@@ -104,28 +104,28 @@ const TEXTS: [&str; 15] = [
     "ä\n",
 ];
 /// The number of concurrent requests.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 
 /// The OpenAPI document, from which test values are generated.
-struct Document(Value);
+struct OpenApiDocument(Value);
 
-impl Document {
-    fn follow<'a>(&'a self, schema: &'a Value) -> &'a Value {
+impl OpenApiDocument {
+    fn resolve<'a>(&'a self, schema: &'a Value) -> &'a Value {
         match schema["$ref"].as_str() {
-            Some(place) => self.0.pointer(&place[1..]).expect("the $ref resolves"),
+            Some(reference) => self.0.pointer(&reference[1..]).expect("the $ref resolves"),
             None => schema,
         }
     }
 
     /// Whether the schema's own limits allow a value.
     fn allows(&self, schema: &Value, value: &Value) -> bool {
-        let schema = self.follow(schema);
+        let schema = self.resolve(schema);
         let bound = |name: &str| schema[name].as_f64();
-        let within = |size: f64, least: &str, most: &str| {
-            bound(least).is_none_or(|least| size >= least) && bound(most).is_none_or(|most| size <= most)
+        let within = |size: f64, min: &str, max: &str| {
+            bound(min).is_none_or(|min| size >= min) && bound(max).is_none_or(|max| size <= max)
         };
-        let listed = schema["enum"].as_array().is_none_or(|words| words.contains(value));
-        listed
+        let is_in_enum = schema["enum"].as_array().is_none_or(|words| words.contains(value));
+        is_in_enum
             && match value {
                 Value::String(text) => {
                     let fits = |pattern: &str| Regex::new(pattern).expect("the pattern is valid").is_match(text);
@@ -141,19 +141,20 @@ impl Document {
 
     /// Returns a value that the schema allows.
     fn sample(&self, schema: &Value) -> Value {
-        let schema = self.follow(schema);
+        let schema = self.resolve(schema);
         let example = schema.get("example").or_else(|| schema["examples"].get(0));
         if let Some(example) = example.or_else(|| schema["enum"].get(0)) {
             return example.clone();
         }
-        let one = schema["oneOf"].as_array().into_iter().flatten().find(|one| one["type"] != "null");
-        if let Some(one) = one {
-            return self.sample(one);
+        let variant = schema["oneOf"].as_array().into_iter().flatten().find(|variant| variant["type"] != "null");
+        if let Some(variant) = variant {
+            return self.sample(variant);
         }
-        match kind(schema) {
+        match schema_type(schema) {
             "string" => {
                 let lengths = ["minLength", "maxLength"].map(|name| schema[name].as_u64().unwrap_or(20) as usize);
-                let texts = TEXTS.iter().map(|text| json!(text)).chain([json!("a".repeat(lengths[0].min(lengths[1])))]);
+                let texts =
+                    SAMPLE_TEXTS.iter().map(|text| json!(text)).chain([json!("a".repeat(lengths[0].min(lengths[1])))]);
                 texts
                     .into_iter()
                     .find(|text| self.allows(schema, text))
@@ -173,33 +174,35 @@ impl Document {
     }
 
     /// Returns values at the edges of a schema and beyond them, with whether they are allowed.
-    fn probes(&self, schema: &Value) -> Vec<(Value, bool)> {
-        let schema = self.follow(schema);
+    fn boundary_values(&self, schema: &Value) -> Vec<(Value, bool)> {
+        let schema = self.resolve(schema);
         let edge = |name: &str| schema[name].as_u64();
         let mut values = Vec::new();
-        match kind(schema) {
+        match schema_type(schema) {
             "string" if schema.get("enum").is_some() => {
                 values.extend(schema["enum"].as_array().unwrap().iter().cloned());
                 values.push(json!("no-such-word"));
             }
             "string" => {
                 if schema.get("pattern").is_some() {
-                    values.extend(TEXTS.iter().chain(&[&*"a".repeat(64), &*"a".repeat(65)]).map(|text| json!(text)));
+                    values.extend(
+                        SAMPLE_TEXTS.iter().chain(&[&*"a".repeat(64), &*"a".repeat(65)]).map(|text| json!(text)),
+                    );
                 }
-                let sizes = [edge("minLength"), edge("minLength").map(|least| least - 1), edge("maxLength")];
-                let sizes = sizes.into_iter().chain([edge("maxLength").map(|most| most + 1)]).flatten();
+                let sizes = [edge("minLength"), edge("minLength").map(|min| min - 1), edge("maxLength")];
+                let sizes = sizes.into_iter().chain([edge("maxLength").map(|max| max + 1)]).flatten();
                 // A password must not repeat a single letter.
                 values
                     .extend(sizes.map(|size| json!("Kq7-zv".chars().cycle().take(size as usize).collect::<String>())));
             }
             "integer" => {
-                let edges = [edge("minimum"), edge("maximum"), edge("maximum").map(|most| most + 1)];
+                let edges = [edge("minimum"), edge("maximum"), edge("maximum").map(|max| max + 1)];
                 values.extend(edges.into_iter().flatten().map(Value::from));
-                values.extend(edge("minimum").map(|least| json!(least as i64 - 1)));
+                values.extend(edge("minimum").map(|min| json!(min as i64 - 1)));
             }
             "array" => {
-                let sizes = [edge("minItems"), edge("minItems").map(|least| least - 1), edge("maxItems")];
-                let sizes = sizes.into_iter().chain([edge("maxItems").map(|most| most + 1)]).flatten();
+                let sizes = [edge("minItems"), edge("minItems").map(|min| min - 1), edge("maxItems")];
+                let sizes = sizes.into_iter().chain([edge("maxItems").map(|max| max + 1)]).flatten();
                 let item = self.sample(&schema["items"]);
                 values.extend(sizes.map(|size| Value::from(vec![item.clone(); size as usize])));
             }
@@ -210,14 +213,14 @@ impl Document {
     }
 }
 
-fn kind(schema: &Value) -> &str {
+fn schema_type(schema: &Value) -> &str {
     let kinds = schema["type"].as_array().into_iter().flatten().filter_map(Value::as_str);
     schema["type"].as_str().or_else(|| kinds.into_iter().find(|kind| *kind != "null")).unwrap_or_default()
 }
 
 /// A request of one operation.
 #[derive(Clone)]
-struct Request {
+struct OperationRequest {
     method: Method,
     path: String,
     /// Parameters by location and name.
@@ -225,65 +228,67 @@ struct Request {
     body: Option<Value>,
 }
 
-impl Request {
-    async fn send(&self, client: &Client) -> Answer {
+impl OperationRequest {
+    async fn send(&self, client: &Client) -> TestResponse {
         let mut path = self.path.clone();
         let mut query = Vec::new();
-        for ((place, name), value) in &self.parameters {
+        for ((location, name), value) in &self.parameters {
             // The longest page token fits the limit of a request's head only if its letters stay as they are.
             let encode = |byte: u8| {
                 if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") }
             };
             let value: String = value.bytes().map(encode).collect();
-            match place.as_str() {
+            match location.as_str() {
                 "path" => path = path.replace(&format!("{{{name}}}"), &value),
                 "query" => query.push(format!("{name}={value}")),
                 _ => {}
             }
         }
-        let mut ask = client.ask(self.method.clone(), &format!("{path}?{}", query.join("&")));
-        for ((_, name), value) in self.parameters.iter().filter(|((place, _), _)| place == "header") {
-            ask = ask.header(name, value);
+        let mut request = client.request(self.method.clone(), &format!("{path}?{}", query.join("&")));
+        for ((_, name), value) in self.parameters.iter().filter(|((location, _), _)| location == "header") {
+            request = request.header(name, value);
         }
         match &self.body {
-            Some(body) => ask.json(body).send().await,
-            None => ask.send().await,
+            Some(body) => request.json(body).send().await,
+            None => request.send().await,
         }
     }
 }
 
 /// Whether a response rejects the request itself, and not because of existing data.
-fn is_refused(answer: &Answer) -> bool {
-    [400, 413, 422].contains(&answer.status.as_u16()) && !answer.text.contains("idempotency-reuse")
+fn is_refused(response: &TestResponse) -> bool {
+    [400, 413, 422].contains(&response.status.as_u16()) && !response.text.contains("idempotency-reuse")
 }
 
 #[tokio::test]
-async fn every_limit_of_the_document_is_the_server_s() {
-    let bed = Bed::start("eu", "1").await;
-    let admin = people::first(&bed, &bed.client("eu-1")).await;
-    let tenant = Tenant::create(&admin, "acme").await;
-    let soc = people::person(&admin, "sue", "platform", json!([{"role": "soc"}, {"role": "auditor"}])).await;
-    let document = Document(admin.get("/v1/openapi.json").await.json());
-    let written = tenant.agent.put(&people::record("acme", "k"), json!({"fields": {"name": "a"}})).await.is(201);
-    let soon_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as u64 + 3_600_000;
+async fn server_enforces_every_openapi_limit() {
+    let cluster = TestCluster::start("eu", "1").await;
+    let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
+    let tenant = TestTenant::create(&admin, "acme").await;
+    let soc = people::create_user(&admin, "sue", "platform", json!([{"role": "soc"}, {"role": "auditor"}])).await;
+    let document = OpenApiDocument(admin.get("/v1/openapi.json").await.json());
+    let written =
+        tenant.agent.put(&people::record_path("acme", "k"), json!({"fields": {"name": "a"}})).await.assert_status(201);
+    let in_one_hour_ms =
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as u64 + 3_600_000;
     // A limit counts before a conflict, whether or not the requests below have deleted their bucket.
     for (days, status) in [(1, 201), (36_501, 422)] {
         tenant
             .admin
             .post("/v1/tenants/acme/buckets", json!({"name": "taken", "longest_lock_days": days}))
             .await
-            .is(status);
+            .assert_status(status);
     }
     let clients = [&tenant.agent, &tenant.admin, &soc, &admin];
-    let mut tried = Vec::new();
-    let mut wrong = Vec::new();
+    let mut cases = Vec::new();
+    let mut mismatches = Vec::new();
     for (path, item) in document.0["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap() {
-            if LEFT_OUT.contains(&operation["operationId"].as_str().unwrap()) {
+            if SKIPPED_OPERATIONS.contains(&operation["operationId"].as_str().unwrap()) {
                 continue;
             }
             let parameters = operation["parameters"].as_array().cloned().unwrap_or_default();
-            let place =
+            let location =
                 |parameter: &Value| ["in", "name"].map(|member| parameter[member].as_str().unwrap().to_owned()).into();
             let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             let sample = |parameter: &Value| {
@@ -291,14 +296,14 @@ async fn every_limit_of_the_document_is_the_server_s() {
                     Some("Holdfast-Session") => written.header("holdfast-session").into(),
                     _ => parameter.get("example").cloned().unwrap_or_else(|| document.sample(&parameter["schema"])),
                 };
-                (place(parameter), text(&value))
+                (location(parameter), text(&value))
             };
             let content = &operation["requestBody"]["content"];
             let mut body = content["application/json"].get("schema").map(|schema| document.sample(schema));
             if let Some(until_ms) = body.as_mut().and_then(|body| body.get_mut("until_ms")) {
-                *until_ms = soon_ms.into();
+                *until_ms = in_one_hour_ms.into();
             }
-            let base = Request {
+            let base = OperationRequest {
                 method: method.to_uppercase().parse().unwrap(),
                 path: path.clone(),
                 parameters: parameters.iter().filter(|parameter| parameter["required"] == true).map(sample).collect(),
@@ -306,67 +311,67 @@ async fn every_limit_of_the_document_is_the_server_s() {
             };
             // The request is sent with the first session that may make it.
             let mut client = clients[0];
-            for other in clients {
-                client = other;
-                let answer = base.send(other).await;
-                if ![401, 403].contains(&answer.status.as_u16()) {
-                    if is_refused(&answer) {
-                        wrong.push(format!("{method} {path}, as the document has it: {}", answer.text));
+            for candidate in clients {
+                client = candidate;
+                let response = base.send(candidate).await;
+                if ![401, 403].contains(&response.status.as_u16()) {
+                    if is_refused(&response) {
+                        mismatches.push(format!("{method} {path}, as the document has it: {}", response.text));
                     }
                     break;
                 }
             }
-            let is_sure = |name: &str, is_allowed: bool| !is_allowed || !KNOWN.contains(&name);
+            let is_predictable = |name: &str, is_allowed: bool| !is_allowed || !CONSTRAINED_PARAMETERS.contains(&name);
             for parameter in &parameters {
-                for (value, is_allowed) in document.probes(&parameter["schema"]) {
-                    let key: (String, String) = place(parameter);
+                for (value, is_allowed) in document.boundary_values(&parameter["schema"]) {
+                    let key: (String, String) = location(parameter);
                     let is_path = key.0 == "path";
                     // An empty path segment would give another path, and headers are ASCII.
                     if (is_path && value == "")
                         || (key.0 == "header" && !text(&value).bytes().all(|b| b.is_ascii_graphic()))
-                        || !is_sure(&key.1, is_allowed)
+                        || !is_predictable(&key.1, is_allowed)
                     {
                         continue;
                     }
                     let mut request = base.clone();
                     let name = key.1.clone();
                     request.parameters.insert(key, text(&value));
-                    tried.push((client.clone(), request, name, is_path, is_allowed));
+                    cases.push((client.clone(), request, name, is_path, is_allowed));
                 }
             }
-            let schema = document.follow(&content["application/json"]["schema"]);
+            let schema = document.resolve(&content["application/json"]["schema"]);
             for (name, property) in schema["properties"].as_object().into_iter().flatten() {
-                let probes = document.probes(property).into_iter();
-                for (value, is_allowed) in probes.filter(|(_, is_allowed)| is_sure(name, *is_allowed)) {
+                let values = document.boundary_values(property).into_iter();
+                for (value, is_allowed) in values.filter(|(_, is_allowed)| is_predictable(name, *is_allowed)) {
                     let mut request = base.clone();
                     request.body.as_mut().unwrap()[name] = value;
-                    tried.push((client.clone(), request, name.clone(), false, is_allowed));
+                    cases.push((client.clone(), request, name.clone(), false, is_allowed));
                 }
             }
         }
     }
-    assert!(tried.len() > 500, "the document has limits: {}", tried.len());
-    let count = tried.len();
-    while !tried.is_empty() {
-        let mut asked = JoinSet::new();
-        for (client, request, name, is_path, is_allowed) in tried.split_off(tried.len().saturating_sub(AT_ONCE)) {
-            asked.spawn(async move {
-                let answer = request.send(&client).await;
+    assert!(cases.len() > 500, "the document has limits: {}", cases.len());
+    let count = cases.len();
+    while !cases.is_empty() {
+        let mut tasks = JoinSet::new();
+        for (client, request, name, is_path, is_allowed) in cases.split_off(cases.len().saturating_sub(CONCURRENCY)) {
+            tasks.spawn(async move {
+                let response = request.send(&client).await;
                 // A path with a name that is not allowed may also get 404, because nothing has such a name.
-                let is_unknown = is_path && !is_allowed && answer.status == 404;
-                if (is_refused(&answer) || is_unknown) != is_allowed {
+                let is_unknown = is_path && !is_allowed && response.status == 404;
+                if (is_refused(&response) || is_unknown) != is_allowed {
                     return None;
                 }
                 let sent = format!("{:?} {}", request.parameters, request.body.unwrap_or_default());
                 let sent: String = sent.chars().take(300).collect();
-                let Request { method, path, .. } = request;
+                let OperationRequest { method, path, .. } = request;
                 Some(format!(
                     "{method} {path} {name}, allowed: {is_allowed}: {} {}\n  {sent}",
-                    answer.status, answer.text
+                    response.status, response.text
                 ))
             });
         }
-        wrong.extend(asked.join_all().await.into_iter().flatten());
+        mismatches.extend(tasks.join_all().await.into_iter().flatten());
     }
-    assert!(wrong.is_empty(), "{} of {count}:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} of {count}:\n{}", mismatches.len(), mismatches.join("\n"));
 }

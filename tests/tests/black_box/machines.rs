@@ -1,7 +1,7 @@
 //! A cluster on separate machines: network namespaces, each with its own address, joined by a bridge in another one.
 
-use crate::bed::{holdfast, program, said, until};
-use crate::people::Codes;
+use crate::harness::{binary_path, holdfast, output_text, wait_until};
+use crate::people::TotpCodes;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,32 +13,33 @@ const HOSTS: [&str; 6] = ["eu-1", "eu-2", "eu-3", "us-1", "ap-1", "client"];
 
 /// Network namespaces, which are removed when this is dropped.
 struct Network {
-    tag: String,
+    prefix: String,
 }
 
-fn run(program: &str, arguments: &[&str]) -> Output {
-    Command::new(program).args(arguments).output().unwrap_or_else(|error| panic!("{program}: {error}"))
+fn run(binary: &str, arguments: &[&str]) -> Output {
+    Command::new(binary).args(arguments).output().unwrap_or_else(|error| panic!("{binary}: {error}"))
 }
 
 fn ip(line: &str) {
     let output = run("ip", &line.split(' ').collect::<Vec<_>>());
-    assert!(output.status.success(), "ip {line}: {}", said(&output));
+    assert!(output.status.success(), "ip {line}: {}", output_text(&output));
 }
 
 impl Network {
     /// Creates the namespaces.
     fn new() -> Self {
-        let tag = format!("holdfast-{}", std::process::id());
-        let made = Command::new("ip").args(["netns", "add", &format!("{tag}-bridge")]).output();
-        let made = made.expect("iproute2 is installed, as by ./dev test");
-        assert!(made.status.success(), "network namespaces need root: {}", said(&made));
-        let network = Self { tag };
-        let bridge = network.name("bridge");
+        let prefix = format!("holdfast-{}", std::process::id());
+        let output = Command::new("ip").args(["netns", "add", &format!("{prefix}-bridge")]).output();
+        let output = output.expect("iproute2 is installed, as by ./dev test");
+        assert!(output.status.success(), "network namespaces need root: {}", output_text(&output));
+        let network = Self { prefix };
+        let bridge = network.namespace("bridge");
         ip(&format!("-n {bridge} link add bridge type bridge"));
         ip(&format!("-n {bridge} link set bridge up"));
-        let names: String = (1..).zip(HOSTS).map(|(number, host)| format!("10.77.0.{number} {host}.test\n")).collect();
+        let hosts_file: String =
+            (1..).zip(HOSTS).map(|(number, host)| format!("10.77.0.{number} {host}.test\n")).collect();
         for (number, host) in (1..).zip(HOSTS) {
-            let name = network.name(host);
+            let name = network.namespace(host);
             ip(&format!("netns add {name}"));
             ip(&format!("link add eth0 netns {name} type veth peer name to{number} netns {bridge}"));
             ip(&format!("-n {bridge} link set to{number} master bridge up"));
@@ -48,25 +49,25 @@ impl Network {
             // `ip netns exec` shows this file to programs as /etc/hosts.
             let files = Path::new("/etc/netns").join(name);
             fs::create_dir_all(&files).unwrap();
-            fs::write(files.join("hosts"), &names).unwrap();
+            fs::write(files.join("hosts"), &hosts_file).unwrap();
         }
         network
     }
 
-    fn name(&self, host: &str) -> String {
-        format!("{}-{host}", self.tag)
+    fn namespace(&self, host: &str) -> String {
+        format!("{}-{host}", self.prefix)
     }
 
     /// Returns a command that runs on one of the machines.
-    fn on(&self, host: &str, program: &Path) -> Command {
+    fn command_on(&self, host: &str, binary: &Path) -> Command {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.name(host)]).arg(program).stdin(Stdio::null());
+        command.args(["netns", "exec", &self.namespace(host)]).arg(binary).stdin(Stdio::null());
         command
     }
 
     /// Sends an API request from the client's machine. Returns the response's body if it succeeds.
-    fn ask(&self, ca: &str, token: &str, url: &str, body: Option<Value>) -> Option<Value> {
-        let mut curl = self.on("client", Path::new("curl"));
+    fn request(&self, ca: &str, token: &str, url: &str, body: Option<Value>) -> Option<Value> {
+        let mut curl = self.command_on("client", Path::new("curl"));
         curl.args(["-sS", "--fail-with-body", "--cacert", ca, "-H", "content-type: application/json", url]);
         if !token.is_empty() {
             curl.args(["-H", &format!("authorization: Bearer {token}")]);
@@ -76,7 +77,7 @@ impl Network {
         }
         let output = curl.output().unwrap();
         if !output.status.success() {
-            eprintln!("{url}: {}", said(&output));
+            eprintln!("{url}: {}", output_text(&output));
             return None;
         }
         serde_json::from_slice(&output.stdout).ok()
@@ -86,16 +87,16 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for host in HOSTS.into_iter().chain(["bridge"]) {
-            let name = self.name(host);
+            let name = self.namespace(host);
             let _ = run("ip", &["netns", "del", &name]);
             let _ = fs::remove_dir_all(Path::new("/etc/netns").join(name));
         }
     }
 }
 
-struct Nodes(Vec<(Child, PathBuf)>);
+struct NodeProcesses(Vec<(Child, PathBuf)>);
 
-impl Drop for Nodes {
+impl Drop for NodeProcesses {
     fn drop(&mut self) {
         for (child, log) in &mut self.0 {
             let _ = child.kill();
@@ -109,11 +110,11 @@ impl Drop for Nodes {
 }
 
 #[tokio::test]
-async fn folders_that_were_copied_to_their_machines_are_a_cluster() {
-    let program = program();
+async fn copied_node_folders_form_cluster_across_machines() {
+    let binary = binary_path();
     let network = Network::new();
     let folder = TempDir::new().unwrap();
-    let path = |inside: &str| folder.path().join(inside).to_str().unwrap().to_owned();
+    let path = |relative: &str| folder.path().join(relative).to_str().unwrap().to_owned();
     // Some machines are described by address, some by name. Clients use names for all.
     let machine = |host: &str, address: &str| {
         format!("{{ address = \"{address}\", clients = [\"{host}.test\"], data = \"data\" }}, ")
@@ -123,14 +124,14 @@ async fn folders_that_were_copied_to_their_machines_are_a_cluster() {
     let text =
         region("eu", eu) + &region("us", machine("us-1", "us-1.test")) + &region("ap", machine("ap-1", "10.77.0.5"));
     fs::write(path("machines.toml"), text).unwrap();
-    let made = holdfast(&["init", &path("cluster"), "--machines", &path("machines.toml"), "--name", "acme", "--json"]);
-    assert!(made.status.success(), "{}", said(&made));
-    let made: Value = serde_json::from_slice(&made.stdout).unwrap();
-    let scraped = fs::read_to_string(path("cluster/prometheus.yml")).unwrap();
-    assert!(scraped.contains("[\"10.77.0.1:7402\", \"eu-2.test:7402\", \"10.77.0.3:7402\"]"), "{scraped}");
+    let init = holdfast(&["init", &path("cluster"), "--machines", &path("machines.toml"), "--name", "acme", "--json"]);
+    assert!(init.status.success(), "{}", output_text(&init));
+    let init: Value = serde_json::from_slice(&init.stdout).unwrap();
+    let scrape_config = fs::read_to_string(path("cluster/prometheus.yml")).unwrap();
+    assert!(scrape_config.contains("[\"10.77.0.1:7402\", \"eu-2.test:7402\", \"10.77.0.3:7402\"]"), "{scrape_config}");
 
     // Each machine gets only its own folder.
-    let mut nodes = Nodes(Vec::new());
+    let mut nodes = NodeProcesses(Vec::new());
     for host in HOSTS.into_iter().filter(|host| *host != "client") {
         fs::rename(path(&format!("cluster/nodes/{host}")), path(host)).unwrap();
     }
@@ -139,15 +140,15 @@ async fn folders_that_were_copied_to_their_machines_are_a_cluster() {
     for host in HOSTS.into_iter().filter(|host| *host != "client") {
         let config = path(&format!("{host}/node.toml"));
         let formatted = holdfast(&["format", "--config", &config]);
-        assert!(formatted.status.success(), "{}", said(&formatted));
+        assert!(formatted.status.success(), "{}", output_text(&formatted));
         let log = folder.path().join(format!("{host}.log"));
-        let mut start = network.on(host, &program);
-        start.args(["start", "--config", &config]).stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap());
-        nodes.0.push((start.spawn().unwrap(), log));
+        let mut command = network.command_on(host, &binary);
+        command.args(["start", "--config", &config]).stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap());
+        nodes.0.push((command.spawn().unwrap(), log));
     }
     for host in HOSTS.into_iter().filter(|host| *host != "client") {
-        until(&format!("{host} is ready"), async || {
-            let mut curl = network.on("client", Path::new("curl"));
+        wait_until(&format!("{host} is ready"), async || {
+            let mut curl = network.command_on("client", Path::new("curl"));
             curl.args(["-sf", "-m", "2", &format!("http://{host}.test:7402/readyz")]);
             curl.output().unwrap().status.success().then_some(())
         })
@@ -155,20 +156,21 @@ async fn folders_that_were_copied_to_their_machines_are_a_cluster() {
     }
 
     let ca = path("ca.pem");
-    let login = json!({"login": made["login"], "password": made["password"],
-        "totp": Codes::new(made["totp"].as_str().unwrap()).next().await});
-    let session =
-        until("a login", async || network.ask(&ca, "", "https://eu-1.test:7401/v1/sessions", Some(login.clone())));
+    let login = json!({"login": init["login"], "password": init["password"],
+        "totp": TotpCodes::new(init["totp"].as_str().unwrap()).next().await});
+    let session = wait_until("a login", async || {
+        network.request(&ca, "", "https://eu-1.test:7401/v1/sessions", Some(login.clone()))
+    });
     let session = session.await;
     let token = session["token"].as_str().unwrap();
-    network.ask(&ca, token, "https://eu-2.test:7401/v1/tenants", Some(json!({"name": "bolt"}))).unwrap();
+    network.request(&ca, token, "https://eu-2.test:7401/v1/tenants", Some(json!({"name": "bolt"}))).unwrap();
     for host in ["us-1", "ap-1"] {
-        until(&format!("{host} knows the tenant"), async || {
-            let tenants = network.ask(&ca, token, &format!("https://{host}.test:7401/v1/tenants"), None)?;
+        wait_until(&format!("{host} knows the tenant"), async || {
+            let tenants = network.request(&ca, token, &format!("https://{host}.test:7401/v1/tenants"), None)?;
             tenants.to_string().contains("\"bolt\"").then_some(())
         })
         .await;
-        let mut status = network.on("client", &program);
+        let mut status = network.command_on("client", &binary);
         status.args([
             "cluster",
             "status",
@@ -180,9 +182,11 @@ async fn folders_that_were_copied_to_their_machines_are_a_cluster() {
             token,
         ]);
         let output = status.output().unwrap();
-        assert!(output.status.success(), "{host}: {}", said(&output));
+        assert!(output.status.success(), "{host}: {}", output_text(&output));
     }
     // The node removes the secrets of the new cluster after the start.
-    until("the secrets are gone", async || (!folder.path().join("eu-1/data/bootstrap.toml").exists()).then_some(()))
-        .await;
+    wait_until("the secrets are gone", async || {
+        (!folder.path().join("eu-1/data/bootstrap.toml").exists()).then_some(())
+    })
+    .await;
 }

@@ -1,63 +1,72 @@
 //! A command that changes one setting leaves the others unchanged, also those that somebody else changed meanwhile.
 
-use crate::backups::{done, fails, run};
-use crate::bed::{Bed, holdfast};
-use crate::settings::{append, import};
-use crate::site::{Site, edit};
+use crate::backups::{expect_failure, expect_success, run_as};
+use crate::fixture::{Fixture, replace_in_file};
+use crate::harness::{TestCluster, holdfast};
+use crate::settings::{append_to_file, import_settings};
 use serde_json::json;
 use std::fs;
 
 #[tokio::test]
-async fn a_push_undoes_no_later_change_of_the_settings() {
-    let site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
-    import(&site.bed, &site.admin).await;
-    let [mine, theirs] = ["git", "theirs"].map(|name| site.bed.path(name));
-    let settings = |line: &str| site.run(&format!("settings {line}"));
+async fn settings_push_never_undoes_later_changes() {
+    let fixture = Fixture::new(TestCluster::start("eu", "1").await, &["eu"]).await;
+    import_settings(&fixture.cluster, &fixture.admin).await;
+    let [mine, theirs] = ["git", "theirs"].map(|name| fixture.cluster.path(name));
+    let settings = |line: &str| fixture.run(&format!("settings {line}"));
     let read = |name: &str| fs::read_to_string(format!("{mine}/{name}")).unwrap();
-    done(&settings(&format!("pull {theirs}")));
-    edit(&format!("{theirs}/settings.toml"), "\"info\"", "\"warn\"");
-    done(&settings(&format!("push {theirs}")));
+    expect_success(&settings(&format!("pull {theirs}")));
+    replace_in_file(&format!("{theirs}/settings.toml"), "\"info\"", "\"warn\"");
+    expect_success(&settings(&format!("push {theirs}")));
 
-    append(&format!("{mine}/exceptions/why.md"), "Ask Ann.\n");
-    fails(&settings(&format!("push {mine}")), "is of version 1, and would undo later changes of settings.toml");
-    done(&settings(&format!("pull {mine} --merge")));
-    assert!(done(&settings(&format!("push {mine}"))).contains("All nodes run version 3."));
+    append_to_file(&format!("{mine}/exceptions/why.md"), "Ask Ann.\n");
+    expect_failure(
+        &settings(&format!("push {mine}")),
+        "is of version 1, and would undo later changes of settings.toml",
+    );
+    expect_success(&settings(&format!("pull {mine} --merge")));
+    assert!(expect_success(&settings(&format!("push {mine}"))).contains("All nodes run version 3."));
     assert!(read("settings.toml").contains("warn"));
 
-    fails(&settings(&format!("push {theirs} --delete")), "later changes of exceptions/why.md");
-    append(&format!("{theirs}/settings.toml"), "# theirs\n");
-    done(&settings(&format!("push {theirs}")));
-    append(&format!("{mine}/settings.toml"), "# mine\n");
-    fails(&settings(&format!("pull {mine} --merge")), "repeat your edits");
+    expect_failure(&settings(&format!("push {theirs} --delete")), "later changes of exceptions/why.md");
+    append_to_file(&format!("{theirs}/settings.toml"), "# theirs\n");
+    expect_success(&settings(&format!("push {theirs}")));
+    append_to_file(&format!("{mine}/settings.toml"), "# mine\n");
+    expect_failure(&settings(&format!("pull {mine} --merge")), "repeat your edits");
     assert!(read("settings.toml").ends_with("# theirs\n") && read("settings.toml.mine").ends_with("# mine\n"));
 
-    append(&format!("{mine}/settings.toml"), "[regions.eu.detection]\npipeline = 'chat.toml'\n");
+    append_to_file(&format!("{mine}/settings.toml"), "[regions.eu.detection]\npipeline = 'chat.toml'\n");
     let url = "https://localhost/services/T01/B01/aBcDeFgHiJkLmNoPqRsTuVwX";
-    append(&format!("{mine}/chat.toml"), &format!("[sinks.chat]\ntype = 'webhook'\nformat = 'slack'\nurl = '{url}'\n"));
-    fails(&settings(&format!("push {mine}")), "sinks.chat.url seems to contain a token");
+    append_to_file(
+        &format!("{mine}/chat.toml"),
+        &format!("[sinks.chat]\ntype = 'webhook'\nformat = 'slack'\nurl = '{url}'\n"),
+    );
+    expect_failure(&settings(&format!("push {mine}")), "sinks.chat.url seems to contain a token");
 }
 
 #[tokio::test]
-async fn commands_keep_what_they_do_not_name() {
-    let site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
-    let as_owner = |line: &str| run(&site.bed, &site.owner, &Vec::from_iter(line.split(' ')));
-    let quota = async || site.admin.get("/v1/tenants/acme").await.json()["quota"].take();
-    done(&site.run("tenants change acme --stored-bytes 6"));
-    let replaced = done(&site.run("tenants change acme --requests 5000 --bytes 90000000"));
+async fn partial_changes_keep_or_report_unnamed_settings() {
+    let fixture = Fixture::new(TestCluster::start("eu", "1").await, &["eu"]).await;
+    let as_owner = |line: &str| run_as(&fixture.cluster, &fixture.owner, &Vec::from_iter(line.split(' ')));
+    let quota = async || fixture.admin.get("/v1/tenants/acme").await.json()["quota"].take();
+    expect_success(&fixture.run("tenants change acme --stored-bytes 6"));
+    let replaced = expect_success(&fixture.run("tenants change acme --requests 5000 --bytes 90000000"));
     assert!(replaced.contains("removes --stored-bytes 6") && quota().await["stored_bytes"].is_null(), "{replaced}");
-    done(&site.run("tenants change acme --stored-bytes 7 --bytes none --merge"));
+    expect_success(&fixture.run("tenants change acme --stored-bytes 7 --bytes none --merge"));
     assert_eq!(quota().await, json!({"requests_per_second": 5000, "stored_bytes": 7}));
 
-    let file = site.bed.path("acme.toml");
-    append(&file, "tenant = 'acme'\nquota = { stored_bytes = 8 }\nretention = { contacts = '90d' }\n");
-    assert!(done(&site.run(&format!("apply {file}"))).contains("kept without --delete: quota.requests_per_second"));
+    let file = fixture.cluster.path("acme.toml");
+    append_to_file(&file, "tenant = 'acme'\nquota = { stored_bytes = 8 }\nretention = { contacts = '90d' }\n");
+    assert!(
+        expect_success(&fixture.run(&format!("apply {file}")))
+            .contains("kept without --delete: quota.requests_per_second")
+    );
     assert_eq!(quota().await, json!({"requests_per_second": 5000, "stored_bytes": 8}));
-    edit(&file, "90d", "9d");
-    fails(&site.run(&format!("apply {file}")), "a shorter period deletes older data");
-    done(&site.run(&format!("apply {file} --delete")));
+    replace_in_file(&file, "90d", "9d");
+    expect_failure(&fixture.run(&format!("apply {file}")), "a shorter period deletes older data");
+    expect_success(&fixture.run(&format!("apply {file} --delete")));
     assert_eq!(quota().await, json!({"stored_bytes": 8}));
 
-    done(&as_owner("tables change acme/contacts --history-days 9 --add-field until:time:max:required"));
+    expect_success(&as_owner("tables change acme/contacts --history-days 9 --add-field until:time:max:required"));
     for (field, setting, advice) in [
         ("name", "history_days = 1", "fewer delete earlier versions"),
         ("name", "expires_at = 'until'", "deletes the records whose until has passed"),
@@ -65,27 +74,36 @@ async fn commands_keep_what_they_do_not_name() {
     ] {
         let fields = format!("fields = [{{ name = '{field}', kind = 'text' }}, {{ name = 'until', kind = 'time' }}]");
         fs::write(&file, format!("tenant = 'acme'\n[tables.contacts]\n{fields}\n{setting}\n")).unwrap();
-        fails(&as_owner(&format!("apply {file}{}", if setting.is_empty() { " --delete" } else { "" })), advice);
+        expect_failure(
+            &as_owner(&format!("apply {file}{}", if setting.is_empty() { " --delete" } else { "" })),
+            advice,
+        );
     }
     let fields = "fields = [{ name = 'name', kind = 'text', max_length = 9 }, { name = 'until', kind = 'time' }]";
     fs::write(&file, format!("tenant = 'acme'\n[tables.contacts]\n{fields}\n")).unwrap();
-    let applied = done(&as_owner(&format!("apply {file}")));
+    let applied = expect_success(&as_owner(&format!("apply {file}")));
     assert!(applied.contains("kept without --delete: tables.contacts.until.required"), "{applied}");
-    assert!(done(&as_owner(&format!("apply {file} --delete --plan"))).contains("- until.merge = "));
-    let changed = done(&as_owner("tables change acme/contacts --change-field until:time"));
+    assert!(expect_success(&as_owner(&format!("apply {file} --delete --plan"))).contains("- until.merge = "));
+    let changed = expect_success(&as_owner("tables change acme/contacts --change-field until:time"));
     assert!(changed.contains("until.merge=max") && changed.contains("until.required"), "{changed}");
 
-    assert!(done(&as_owner("records put acme/contacts name=Ann name=Bea")).contains("missing before 'name=Ann'"));
-    assert!(!done(&as_owner("records put acme/contacts name=Cem name=Bea --literal-key")).contains("missing"));
-    let found = done(&as_owner("subjects find none BEA --dry-run"));
-    assert!(found.contains("contacts/name=Ann\ncontacts/name=Cem"), "{found}");
-    let rows = site.bed.path("rows.csv");
-    append(&rows, "key,name,ctiy\nk,Dee,Bern\n");
+    assert!(
+        expect_success(&as_owner("records put acme/contacts name=Ann name=Bea")).contains("missing before 'name=Ann'")
+    );
+    assert!(
+        !expect_success(&as_owner("records put acme/contacts name=Cem name=Bea --literal-key")).contains("missing")
+    );
+    let matches = expect_success(&as_owner("subjects find none BEA --dry-run"));
+    assert!(matches.contains("contacts/name=Ann\ncontacts/name=Cem"), "{matches}");
+    let rows = fixture.cluster.path("rows.csv");
+    append_to_file(&rows, "key,name,ctiy\nk,Dee,Bern\n");
     let imported = as_owner(&format!("records import acme/contacts {rows} --merge --skip-unknown --json"));
-    assert!(done(&imported).contains("left out: ctiy"));
+    assert!(expect_success(&imported).contains("left out: ctiy"));
     assert_eq!(serde_json::from_slice::<serde_json::Value>(&imported.stdout).unwrap()["counts"]["new"], 1);
-    assert!(done(&site.run("retention change changes=80d changes=90d")).contains("'changes' is given twice"));
-    let console = format!("{}/console/", site.admin.base());
-    let ca = site.bed.path("ca.pem");
-    fails(&holdfast(&["tenants", "list", "--api", &console, "--ca", &ca, "--token", "t"]), "has a path");
+    assert!(
+        expect_success(&fixture.run("retention change changes=80d changes=90d")).contains("'changes' is given twice")
+    );
+    let console = format!("{}/console/", fixture.admin.base_url());
+    let ca = fixture.cluster.path("ca.pem");
+    expect_failure(&holdfast(&["tenants", "list", "--api", &console, "--ca", &ca, "--token", "t"]), "has a path");
 }

@@ -1,60 +1,64 @@
 //! Quotas of tenants: requests over a quota are refused quickly, and other tenants are not affected.
 
-use crate::bed::{Bed, holdfast, said, until};
-use crate::people::{self, Tenant, record};
+use crate::harness::{TestCluster, holdfast, output_text, wait_until};
+use crate::people::{self, TestTenant, record_path};
 use reqwest::Method;
 use serde_json::json;
 
 #[tokio::test]
-async fn requests_beyond_a_quota_are_refused_until_it_is_raised() {
-    let bed = Bed::start("eu", "1").await;
-    let admin = people::first(&bed, &bed.client("eu-1")).await;
-    let busy = Tenant::create(&admin, "acme").await;
-    let quiet = Tenant::create(&admin, "globex").await;
-    let auditor = people::person(&admin, "olga", "platform", json!([{"role": "auditor"}])).await;
-    let change = async |quota| {
-        let ask = admin.ask(Method::PATCH, "/v1/tenants/acme").json(&json!({ "quota": quota }));
-        ask.send().await
+async fn requests_over_quota_get_429_until_raised() {
+    let cluster = TestCluster::start("eu", "1").await;
+    let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
+    let busy = TestTenant::create(&admin, "acme").await;
+    let quiet = TestTenant::create(&admin, "globex").await;
+    let auditor = people::create_user(&admin, "olga", "platform", json!([{"role": "auditor"}])).await;
+    let set_quota = async |quota| {
+        let request = admin.request(Method::PATCH, "/v1/tenants/acme").json(&json!({ "quota": quota }));
+        request.send().await
     };
-    for (wrong, location) in [
+    for (invalid, location) in [
         (json!({"requests_per_second": 0}), "quota.requests_per_second"),
         (json!({"bytes_per_second": 999}), "quota.bytes_per_second"),
         (json!({"requests": 7}), "quota"),
     ] {
-        let refused = change(wrong).await.problem(422, "invalid").json();
+        let refused = set_quota(invalid).await.assert_problem(422, "invalid").json();
         assert!(refused["violations"][0]["at"].as_str().unwrap().starts_with(location), "{refused}");
     }
-    let own = busy.admin.ask(Method::PATCH, "/v1/tenants/acme").json(&json!({"quota": {}})).send().await;
-    own.problem(403, "forbidden");
+    let self_change = busy.admin.request(Method::PATCH, "/v1/tenants/acme").json(&json!({"quota": {}})).send().await;
+    self_change.assert_problem(403, "forbidden");
 
     let token = admin.token.as_deref().unwrap();
-    let api = admin.base().to_owned();
-    let ca = bed.path("ca.pem");
-    let remote = ["--api", &api, "--ca", &ca, "--token", token];
-    let set = holdfast(&[&["tenants", "quota", "acme", "--requests", "2"][..], &remote].concat());
-    assert!(set.status.success() && said(&set).contains(" 2 "), "{}", said(&set));
-    let at = record("acme", "k");
-    let theirs = record("globex", "k");
-    let refused = until("a request is refused", async || {
-        let answers = tokio::join!(busy.agent.get(&at), busy.agent.get(&at), busy.agent.get(&at));
-        quiet.agent.get(&theirs).await.problem(404, "not-found");
-        <[_; 3]>::from(answers).into_iter().find(|answer| answer.status == 429)
+    let api = admin.base_url().to_owned();
+    let ca = cluster.path("ca.pem");
+    let connection = ["--api", &api, "--ca", &ca, "--token", token];
+    let output = holdfast(&[&["tenants", "quota", "acme", "--requests", "2"][..], &connection].concat());
+    assert!(output.status.success() && output_text(&output).contains(" 2 "), "{}", output_text(&output));
+    let path = record_path("acme", "k");
+    let quiet_path = record_path("globex", "k");
+    let refused = wait_until("a request is refused", async || {
+        let responses = tokio::join!(busy.agent.get(&path), busy.agent.get(&path), busy.agent.get(&path));
+        quiet.agent.get(&quiet_path).await.assert_problem(404, "not-found");
+        <[_; 3]>::from(responses).into_iter().find(|response| response.status == 429)
     });
-    let refused = refused.await.problem(429, "too-many-requests");
+    let refused = refused.await.assert_problem(429, "too-many-requests");
     assert_eq!(refused.header("retry-after"), "1");
     assert!(refused.json()["retry_after_ms"].as_u64().is_some_and(|ms| ms <= 1_000), "{}", refused.text);
     assert!(refused.text.contains("its users may send 2 requests a second to each node"), "{}", refused.text);
 
-    change(json!({"bytes_per_second": 1000})).await.is(200);
+    set_quota(json!({"bytes_per_second": 1000})).await.assert_status(200);
     let large = json!({"fields": {"name": "x".repeat(3_000)}});
-    busy.agent.put(&at, large).await.is(201);
-    let refused = busy.agent.get(&at).await.problem(429, "too-many-requests");
+    busy.agent.put(&path, large).await.assert_status(201);
+    let refused = busy.agent.get(&path).await.assert_problem(429, "too-many-requests");
     assert!(refused.text.contains("1000 bytes a second"), "{}", refused.text);
 
-    assert_eq!(change(json!({})).await.is(200).json()["quota"], json!({}));
-    busy.agent.get(&at).await.is(200);
-    let entries = auditor.get("/v1/audit/entries?tenant=acme&action=quota.exceeded").await.is(200).json();
-    let why = |index: usize| entries["entries"][index]["event"]["reason"].clone();
-    assert_eq!([why(0), why(1)], ["more than 1000 bytes a second", "more than 2 requests a second"], "{entries:#}");
-    bed.assert_no_panic();
+    assert_eq!(set_quota(json!({})).await.assert_status(200).json()["quota"], json!({}));
+    busy.agent.get(&path).await.assert_status(200);
+    let entries = auditor.get("/v1/audit/entries?tenant=acme&action=quota.exceeded").await.assert_status(200).json();
+    let reason = |index: usize| entries["entries"][index]["event"]["reason"].clone();
+    assert_eq!(
+        [reason(0), reason(1)],
+        ["more than 1000 bytes a second", "more than 2 requests a second"],
+        "{entries:#}"
+    );
+    cluster.assert_no_panic();
 }

@@ -1,41 +1,46 @@
 //! `holdfast renew` loses no certificate of another authority.
 
-use crate::bed::{Bed, holdfast, said};
+use crate::harness::{TestCluster, holdfast, output_text};
 
 #[test]
-fn a_certificate_of_another_authority_is_left_alone_or_kept() {
+fn renew_preserves_foreign_certificates() {
     // Both authorities have the same name.
     let one_node = ["--regions", "eu", "--nodes", "1"];
-    let bed = Bed::init(&one_node);
-    let other = Bed::init(&one_node);
-    let path = |bed: &Bed, file: &str| bed.path(&format!("nodes/eu-1/{file}"));
-    let pair = |bed: &Bed, name: &str, ending: &str| {
-        ["pem", "key"].map(|kind| std::fs::read_to_string(path(bed, &format!("{name}.{kind}{ending}"))).unwrap())
+    let cluster = TestCluster::init(&one_node);
+    let other = TestCluster::init(&one_node);
+    let path = |cluster: &TestCluster, file: &str| cluster.path(&format!("nodes/eu-1/{file}"));
+    let read_pair = |cluster: &TestCluster, name: &str, suffix: &str| {
+        ["pem", "key"]
+            .map(|extension| std::fs::read_to_string(path(cluster, &format!("{name}.{extension}{suffix}"))).unwrap())
     };
-    let borrow = || {
+    let install_foreign = || {
         for file in ["api.pem", "api.key"] {
-            std::fs::copy(path(&other, file), path(&bed, file)).unwrap();
+            std::fs::copy(path(&other, file), path(&cluster, file)).unwrap();
         }
-        pair(&bed, "api", "")
+        read_pair(&cluster, "api", "")
     };
-    let renew = |bed: &Bed, more: &[&str], is_success: bool, words: &str| {
-        let output = holdfast(&[&["renew", &bed.path("")], more].concat());
-        assert!(output.status.success() == is_success && said(&output).contains(words), "{words}: {}", said(&output));
+    let renew = |cluster: &TestCluster, extra: &[&str], is_success: bool, message: &str| {
+        let output = holdfast(&[&["renew", &cluster.path("")], extra].concat());
+        assert!(
+            output.status.success() == is_success && output_text(&output).contains(message),
+            "{message}: {}",
+            output_text(&output)
+        );
     };
 
-    let foreign = borrow();
-    let link = pair(&bed, "node", "");
-    renew(&bed, &[], true, "api.pem: left alone");
-    assert_eq!(pair(&bed, "api", ""), foreign);
-    assert_ne!(pair(&bed, "node", ""), link);
+    let foreign = install_foreign();
+    let link = read_pair(&cluster, "node", "");
+    renew(&cluster, &[], true, "api.pem: left alone");
+    assert_eq!(read_pair(&cluster, "api", ""), foreign);
+    assert_ne!(read_pair(&cluster, "node", ""), link);
 
-    renew(&bed, &["--replace-foreign"], true, "api.key.foreign: kept");
-    assert_eq!(pair(&bed, "api", ".foreign"), foreign);
-    renew(&bed, &[], true, "eu-1: new certificates");
+    renew(&cluster, &["--replace-foreign"], true, "api.key.foreign: kept");
+    assert_eq!(read_pair(&cluster, "api", ".foreign"), foreign);
+    renew(&cluster, &[], true, "eu-1: new certificates");
 
     // A second foreign certificate must not take the place of the first one's copy.
     renew(&other, &[], true, "eu-1: new certificates");
-    let second = borrow();
-    renew(&bed, &["--replace-foreign"], false, "move it away");
-    assert_eq!([pair(&bed, "api", ""), pair(&bed, "api", ".foreign")], [second, foreign]);
+    let second = install_foreign();
+    renew(&cluster, &["--replace-foreign"], false, "move it away");
+    assert_eq!([read_pair(&cluster, "api", ""), read_pair(&cluster, "api", ".foreign")], [second, foreign]);
 }

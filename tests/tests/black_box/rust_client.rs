@@ -1,8 +1,8 @@
 //! The Rust client: its example, concurrent tasks, typed records and feeds. `failover` tests it while nodes and regions
 //! fail.
 
-use crate::bed::{Bed, program, until};
-use crate::people::{self, Tenant};
+use crate::harness::{TestCluster, binary_path, wait_until};
+use crate::people::{self, TestTenant};
 use futures::FutureExt as _;
 use holdfast_client::{Cluster, Error, Find, Kind, Request, Update, object};
 use reqwest::Method;
@@ -16,26 +16,27 @@ use std::path::Path;
 mod contacts;
 
 /// Creates a tenant with the index that the example needs, and returns access to all nodes as its agent.
-async fn enter(bed: &Bed, nodes: &str) -> Cluster {
-    let acme = Tenant::create(&people::first(bed, &bed.client("eu-1")).await, "acme").await;
+async fn connect_as_agent(test_cluster: &TestCluster, nodes: &str) -> Cluster {
+    let acme =
+        TestTenant::create(&people::login_first_admin(test_cluster, &test_cluster.client("eu-1")).await, "acme").await;
     let table = "/v1/tenants/acme/tables/contacts";
-    acme.admin.ask(Method::PATCH, table).json(&json!({"add_indexes": [["city"]]})).send().await.is(200);
-    let cluster = Cluster::new(nodes, Some(Path::new(&bed.path("ca.pem")))).expect("the nodes have addresses");
+    acme.admin.request(Method::PATCH, table).json(&json!({"add_indexes": [["city"]]})).send().await.assert_status(200);
+    let cluster = Cluster::new(nodes, Some(Path::new(&test_cluster.path("ca.pem")))).expect("the nodes have addresses");
     let cluster = cluster.with_token(acme.agent.token.as_deref().expect("the agent has a session"));
-    let book = cluster.table("acme", "contacts");
-    until("the index is ready", async || {
-        book.describe().await.is_ok_and(|table| table["indexes"][0]["ready"] == true).then_some(())
+    let contacts_table = cluster.table("acme", "contacts");
+    wait_until("the index is ready", async || {
+        contacts_table.describe().await.is_ok_and(|table| table["indexes"][0]["ready"] == true).then_some(())
     })
     .await;
     cluster
 }
 
-fn address(bed: &Bed, node: &str) -> String {
-    bed.client(node).base().to_owned()
+fn node_url(test_cluster: &TestCluster, node: &str) -> String {
+    test_cluster.client(node).base_url().to_owned()
 }
 
 #[tokio::test]
-async fn the_example_of_the_readme_works() {
+async fn readme_example_works() {
     let readme = std::fs::read_to_string("../crates/client/README.md").expect("there is a README");
     let code = readme.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next()).expect("it has an example");
     let example = std::fs::read_to_string("../crates/client/examples/contacts.rs").expect("there is the example");
@@ -43,15 +44,15 @@ async fn the_example_of_the_readme_works() {
         assert!(example.contains(line), "the example has no line: {line}");
     }
 
-    let bed = Bed::start("eu", "1").await;
-    let cluster = enter(&bed, &address(&bed, "eu-1")).await;
+    let test_cluster = TestCluster::start("eu", "1").await;
+    let cluster = connect_as_agent(&test_cluster, &node_url(&test_cluster, "eu-1")).await;
     let running = tokio::spawn({
         let cluster = cluster.copy();
         async move { contacts::keep(&cluster).await }
     });
-    let book = cluster.table("acme", "contacts");
-    until("the example has written", async || {
-        let anna = book.get("c-10").await.expect("the node responds")?;
+    let contacts_table = cluster.table("acme", "contacts");
+    wait_until("the example has written", async || {
+        let anna = contacts_table.get("c-10").await.expect("the node responds")?;
         (anna.fields["city"] == "Bern" && anna.fields["visits"] == 1).then_some(())
     })
     .await;
@@ -59,37 +60,37 @@ async fn the_example_of_the_readme_works() {
     running.abort();
 
     let bern = Find::all().field("city", "Bern");
-    assert_eq!(book.count(bern.clone()).await.expect("there is an index"), 1);
-    let found = book.find(bern.prefix("c-")).collect().await;
-    assert!(matches!(found, Err(error) if error.kind() == Some(Kind::Invalid)));
+    assert_eq!(contacts_table.count(bern.clone()).await.expect("there is an index"), 1);
+    let result = contacts_table.find(bern.prefix("c-")).collect().await;
+    assert!(matches!(result, Err(error) if error.kind() == Some(Kind::Invalid)));
 
     assert!(cluster.seen().is_some(), "reads have a position");
     cluster.forget();
     assert_eq!(cluster.seen(), None);
     let missing = cluster.send(Request::get("/v1/tenants/other/tables")).await.unwrap_err();
     assert_eq!(missing.kind(), Some(Kind::NotFound), "{missing}");
-    let odd = Cluster::new(&address(&bed, "eu-1"), None).expect("an address");
+    let untrusting = Cluster::new(&node_url(&test_cluster, "eu-1"), None).expect("an address");
     assert!(
-        matches!(odd.send(Request::get("/v1/me")).await, Err(Error::Unavailable(why)) if why.contains("certificate"))
+        matches!(untrusting.send(Request::get("/v1/me")).await, Err(Error::Unavailable(reason)) if reason.contains("certificate"))
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_share_a_client_and_lose_no_value() {
-    let bed = Bed::start("eu", "1").await;
-    let cluster = enter(&bed, &address(&bed, "eu-1")).await;
-    let book = cluster.table("acme", "contacts");
+async fn shared_client_never_loses_changes_or_values() {
+    let test_cluster = TestCluster::start("eu", "1").await;
+    let cluster = connect_as_agent(&test_cluster, &node_url(&test_cluster, "eu-1")).await;
+    let contacts_table = cluster.table("acme", "contacts");
     let mut tasks = tokio::task::JoinSet::new();
-    let mut changes = book.follow(book.position().await.unwrap());
-    for (book, key) in (0..32).map(|number| (book.clone(), format!("k'{number}"))) {
+    let mut changes = contacts_table.follow(contacts_table.position().await.unwrap());
+    for (contacts_table, key) in (0..32).map(|number| (contacts_table.clone(), format!("k'{number}"))) {
         tasks.spawn(async move {
-            drop(book.get("cancelled").now_or_never());
-            book.find(Find::all()).next().await.unwrap();
-            book.create(&key, json!({"name": key, "visits": 1})).await.unwrap();
+            drop(contacts_table.get("cancelled").now_or_never());
+            contacts_table.find(Find::all()).next().await.unwrap();
+            contacts_table.create(&key, json!({"name": key, "visits": 1})).await.unwrap();
         });
     }
     tasks.join_all().await;
-    let unseen = cluster.send(Request::get(format!("{}/changes?wait=0", book.path()))).await.unwrap();
+    let unseen = cluster.send(Request::get(format!("{}/changes?wait=0", contacts_table.path()))).await.unwrap();
     assert_eq!(unseen.json::<serde_json::Value>().unwrap()["changes"], json!([]));
     for _ in 0..32 {
         if changes.next().now_or_never().is_none() {
@@ -98,11 +99,11 @@ async fn tasks_share_a_client_and_lose_no_value() {
     }
 
     for refused in [
-        book.update("k'1", Update::new().set("visits", f64::NAN)).await.map(drop),
-        book.update("k'1", Update::new().set_checked("visits", [None, Some(f64::NAN)])).await.map(drop),
-        book.replace("k'1", BTreeMap::from([("visits", Some(f32::INFINITY))]), None).await.map(drop),
-        book.insert(BTreeMap::from([("visits", u128::MAX)])).await.map(drop),
-        book.count(Find::all().field("city", f64::NAN)).await.map(drop),
+        contacts_table.update("k'1", Update::new().set("visits", f64::NAN)).await.map(drop),
+        contacts_table.update("k'1", Update::new().set_checked("visits", [None, Some(f64::NAN)])).await.map(drop),
+        contacts_table.replace("k'1", BTreeMap::from([("visits", Some(f32::INFINITY))]), None).await.map(drop),
+        contacts_table.insert(BTreeMap::from([("visits", u128::MAX)])).await.map(drop),
+        contacts_table.count(Find::all().field("city", f64::NAN)).await.map(drop),
         cluster.sql_with("acme", "SELECT $1", [f64::NAN], None).await.map(drop),
     ] {
         assert!(matches!(refused, Err(Error::Settings(_))), "{refused:?}");
@@ -114,20 +115,22 @@ async fn tasks_share_a_client_and_lose_no_value() {
 }
 
 #[tokio::test]
-async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
+async fn typed_client_round_trips_and_releases_exports() {
     #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
     struct Call {
         at: String,
         sound: Vec<u8>,
     }
-    let bed = Bed::start("eu", "1").await;
-    let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
+    let test_cluster = TestCluster::start("eu", "1").await;
+    let acme =
+        TestTenant::create(&people::login_first_admin(&test_cluster, &test_cluster.client("eu-1")).await, "acme").await;
     let fields = json!([{"name": "at", "kind": "time"}, {"name": "sound", "kind": "bytes"}]);
-    acme.admin.post("/v1/tenants/acme/tables", json!({"name": "calls", "fields": fields})).await.is(201);
-    let cluster = Cluster::new(&address(&bed, "eu-1"), Some(Path::new(&bed.path("ca.pem")))).unwrap();
-    let plain = cluster.with_token(acme.agent.token.as_deref().unwrap());
-    let cluster = plain.typed();
-    let plain = plain.table("acme", "calls");
+    acme.admin.post("/v1/tenants/acme/tables", json!({"name": "calls", "fields": fields})).await.assert_status(201);
+    let cluster =
+        Cluster::new(&node_url(&test_cluster, "eu-1"), Some(Path::new(&test_cluster.path("ca.pem")))).unwrap();
+    let untyped = cluster.with_token(acme.agent.token.as_deref().unwrap());
+    let cluster = untyped.typed();
+    let untyped = untyped.table("acme", "calls");
     let calls = cluster.table("acme", "calls");
     let mut changes = calls.follow(calls.position().await.unwrap());
 
@@ -137,11 +140,11 @@ async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
     assert_eq!(changes.next_or_idle().await.unwrap().unwrap().record.unwrap().read::<Call>().unwrap(), call);
     let rows = cluster.sql_with("acme", "SELECT at FROM calls WHERE at = $1", [&call.at], None).await.unwrap().rows;
     assert_eq!(rows, [["2027-01-04T10:00:00.123Z"]]);
-    assert_eq!(plain.get("a").await.unwrap().unwrap().fields["at"], 1_799_056_800_123_i64);
+    assert_eq!(untyped.get("a").await.unwrap().unwrap().fields["at"], 1_799_056_800_123_i64);
     let seconds = calls.update("a", Update::new().set("at", 1_799_000_001)).await;
-    assert!(matches!(&seconds, Err(Error::Settings(why)) if why.contains("looks like seconds")), "{seconds:?}");
-    plain.create("z", json!({"at": 1_799_000_001})).await.unwrap();
-    assert_eq!(plain.get("z").await.unwrap().unwrap().fields["at"], 1_799_000_001);
+    assert!(matches!(&seconds, Err(Error::Settings(reason)) if reason.contains("looks like seconds")), "{seconds:?}");
+    untyped.create("z", json!({"at": 1_799_000_001})).await.unwrap();
+    assert_eq!(untyped.get("z").await.unwrap().unwrap().fields["at"], 1_799_000_001);
 
     for batch in 0..4 {
         let put = |number| object! {"op": "put", "table": "calls", "key": format!("k{batch}-{number}"), "fields": call};
@@ -159,10 +162,18 @@ async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
     }
     for _ in 0..4 {
         let (_, closed) = std::io::pipe().unwrap();
-        let mut export = tokio::process::Command::new(program());
-        export.args(["records", "export", "acme/calls", "--api", acme.agent.base(), "--ca", &bed.path("ca.pem")]);
-        let ended = export.args(["--token", cluster.token().unwrap()]).stdout(closed).status().await.unwrap();
-        assert_eq!(ended.signal(), Some(13), "the command ends by SIGPIPE");
+        let mut export = tokio::process::Command::new(binary_path());
+        export.args([
+            "records",
+            "export",
+            "acme/calls",
+            "--api",
+            acme.agent.base_url(),
+            "--ca",
+            &test_cluster.path("ca.pem"),
+        ]);
+        let status = export.args(["--token", cluster.token().unwrap()]).stdout(closed).status().await.unwrap();
+        assert_eq!(status.signal(), Some(13), "the command ends by SIGPIPE");
     }
     let unfinished = cluster.send(Request::get(format!("{}/export?limit=1", calls.path()))).await;
     assert!(unfinished.is_ok(), "{unfinished:?}");
@@ -170,17 +181,19 @@ async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
 }
 
 #[tokio::test]
-async fn a_filtered_feed_goes_on_and_says_that_it_is_stale_unless_it_is_live() {
-    let bed = Bed::start("eu", "1").await;
+async fn field_rename_makes_filtered_feed_stale() {
+    let test_cluster = TestCluster::start("eu", "1").await;
     let table = "/v1/tenants/acme/tables/contacts";
-    let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
-    acme.admin.patch(table, json!({"history_days": 1})).await.is(200);
-    let cluster = Cluster::new(&address(&bed, "eu-1"), Some(Path::new(&bed.path("ca.pem")))).unwrap();
-    let book = cluster.with_token(acme.agent.token.as_deref().unwrap()).table("acme", "contacts");
-    let position = book.position().await.unwrap();
-    acme.admin.patch(table, json!({"rename_fields": {"city": "town"}})).await.is(200);
-    book.create("a", json!({"name": "Ann"})).await.unwrap();
-    let [mut changes, live] = [&position; 2].map(|position| book.follow(position).filter("name = Ann"));
+    let acme =
+        TestTenant::create(&people::login_first_admin(&test_cluster, &test_cluster.client("eu-1")).await, "acme").await;
+    acme.admin.patch(table, json!({"history_days": 1})).await.assert_status(200);
+    let cluster =
+        Cluster::new(&node_url(&test_cluster, "eu-1"), Some(Path::new(&test_cluster.path("ca.pem")))).unwrap();
+    let contacts_table = cluster.with_token(acme.agent.token.as_deref().unwrap()).table("acme", "contacts");
+    let position = contacts_table.position().await.unwrap();
+    acme.admin.patch(table, json!({"rename_fields": {"city": "town"}})).await.assert_status(200);
+    contacts_table.create("a", json!({"name": "Ann"})).await.unwrap();
+    let [mut changes, live] = [&position; 2].map(|position| contacts_table.follow(position).filter("name = Ann"));
     assert!(changes.next().await.unwrap().key == "a" && changes.is_stale());
     assert_eq!(live.live(true).next().await.unwrap_err().kind(), Some(Kind::ChangesGone));
 }

@@ -1,12 +1,12 @@
 //! The settings that the cluster stores, and `holdfast status`.
 
-use crate::backups::{back_up, backed_up, done, fails, files, run};
-use crate::bed::{Bed, holdfast, said, until};
+use crate::backups::{back_up, expect_failure, expect_success, list_files, run_as, start_with_backups};
 use crate::client::Client;
-use crate::growth::operator::{free_addresses, items};
+use crate::fixture::{Fixture, replace_in_file};
+use crate::growth::operator::{free_addresses, json_items};
+use crate::harness::{TestCluster, holdfast, output_text, wait_until};
 use crate::people;
-use crate::restores::{destroy, restore};
-use crate::site::{Site, edit};
+use crate::restores::{restore_region, wipe_node};
 use model::cluster::Cluster;
 use serde_json::{Value, json};
 use std::fs;
@@ -14,341 +14,388 @@ use std::path::Path;
 use std::process::Output;
 
 /// Returns a rule that alerts for each event with a message.
-fn rule(message: &str) -> String {
+fn marked_rule(message: &str) -> String {
     format!(
         "title: Marked\nname: marked\nlogsource: {{}}\ndetection:\n  one: {{message: {message}}}\n  condition: one\nlevel: low\n"
     )
 }
 
-pub fn append(path: &str, text: &str) {
+pub fn append_to_file(path: &str, text: &str) {
     fs::create_dir_all(Path::new(path).parent().unwrap()).unwrap();
     fs::write(path, fs::read_to_string(path).unwrap_or_default() + text).unwrap();
 }
 
 /// Stores the files of the nodes, and writes them into the folder `git`.
-pub async fn import(bed: &Bed, admin: &Client) {
-    until("all nodes can store settings", async || {
+pub async fn import_settings(cluster: &TestCluster, admin: &Client) {
+    wait_until("all nodes can store settings", async || {
         (admin.get("/v1/settings/node-files").await.status == 200).then_some(())
     })
     .await;
-    done(&run(bed, admin, &["settings", "import"]));
-    done(&run(bed, admin, &["settings", "pull", &bed.path("git")]));
+    expect_success(&run_as(cluster, admin, &["settings", "import"]));
+    expect_success(&run_as(cluster, admin, &["settings", "pull", &cluster.path("git")]));
 }
 
-impl Site {
-    fn push(&self, more: &[(&str, &str)]) -> Output {
-        more.iter().for_each(|(name, text)| append(&self.bed.path(&format!("git/{name}")), text));
-        self.run(&format!("settings push {}", self.bed.path("git")))
+impl Fixture {
+    fn push_settings(&self, additions: &[(&str, &str)]) -> Output {
+        additions.iter().for_each(|(name, text)| append_to_file(&self.cluster.path(&format!("git/{name}")), text));
+        self.run(&format!("settings push {}", self.cluster.path("git")))
     }
 
     fn join_by_token(&mut self, name: &str) {
         let invitation: Value =
             serde_json::from_slice(&self.run(&format!("cluster add-node {name} --region eu --json")).stdout).unwrap();
-        let folder = self.bed.path(&format!("nodes/{name}"));
-        done(&holdfast(&["join", invitation["token"].as_str().unwrap(), "--folder", &folder]));
-        self.bed.cluster = Cluster::parse(&fs::read_to_string(format!("{folder}/cluster.toml")).unwrap()).unwrap();
-        self.bed.spawn(name, &[]);
-        self.finish();
+        let folder = self.cluster.path(&format!("nodes/{name}"));
+        expect_success(&holdfast(&["join", invitation["token"].as_str().unwrap(), "--folder", &folder]));
+        self.cluster.description =
+            Cluster::parse(&fs::read_to_string(format!("{folder}/cluster.toml")).unwrap()).unwrap();
+        self.cluster.spawn(name, &[]);
+        self.wait_for_topology_change();
     }
 
-    async fn reports(&self, text: &str) {
-        until(text, async || said(&self.run("status")).contains(text).then_some(())).await;
+    async fn wait_for_status(&self, text: &str) {
+        wait_until(text, async || output_text(&self.run("status")).contains(text).then_some(())).await;
     }
 
     /// Returns the nodes that hold the leased tasks whose names start with `prefix`.
-    async fn holders(&self, start: &str) -> Vec<String> {
-        let status = self.admin.get("/v1/cluster/status").await.is(200).json();
-        let own = items(&status["duties"]).iter().filter(|one| one["duty"].as_str().unwrap().starts_with(start));
-        own.map(|one| one["node"].as_str().unwrap().to_owned()).collect()
+    async fn lease_holders(&self, prefix: &str) -> Vec<String> {
+        let status = self.admin.get("/v1/cluster/status").await.assert_status(200).json();
+        let leases =
+            json_items(&status["duties"]).iter().filter(|item| item["duty"].as_str().unwrap().starts_with(prefix));
+        leases.map(|item| item["node"].as_str().unwrap().to_owned()).collect()
     }
 
     /// Sends events, and waits for the alert about the last. Returns all alerts of the rule `marked`.
-    async fn alerts_after(&self, events: &[(&str, &str)]) -> Vec<Value> {
+    async fn send_events_and_wait(&self, events: &[(&str, &str)]) -> Vec<Value> {
         let lines: String = events
             .iter()
             .map(|(message, user)| format!("{}\n", json!({"message": message, "user": {"name": user}})))
             .collect();
-        self.admin.ask(reqwest::Method::POST, "/v1/events").body("application/x-ndjson", lines).send().await.is(202);
+        self.admin
+            .request(reqwest::Method::POST, "/v1/events")
+            .body("application/x-ndjson", lines)
+            .send()
+            .await
+            .assert_status(202);
         let last = events.last().unwrap().1;
-        until(last, async || {
+        wait_until(last, async || {
             let alerts = self.admin.get("/v1/alerts?rule=marked").await.json()["alerts"].take();
-            alerts.to_string().contains(last).then(|| items(&alerts).to_vec())
+            alerts.to_string().contains(last).then(|| json_items(&alerts).to_vec())
         })
         .await
     }
 
-    async fn shards_report(&self, text: &str, is_so: bool) {
-        until(text, async || {
+    async fn wait_for_shards(&self, text: &str, expected: bool) {
+        wait_until(text, async || {
             let status = self.admin.get("/v1/detection").await.json();
-            let is_current = items(&status["shards"]).iter().all(|one| one["report"]["has_same_rules"] == true);
-            (is_current && status["shards"].to_string().contains(text) == is_so).then_some(())
+            let is_current = json_items(&status["shards"]).iter().all(|item| item["report"]["has_same_rules"] == true);
+            (is_current && status["shards"].to_string().contains(text) == expected).then_some(())
         })
         .await;
     }
 }
 
 #[tokio::test]
-async fn a_node_with_other_files_is_reported_and_leaves_their_work_to_others_until_they_are_imported() {
-    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
-    site.join_by_token("eu-2");
-    site.reports("backup differs between eu-1 and eu-2").await;
-    site.reports("eu-2 cannot run these tasks, and leaves them to others: backup").await;
-    done(&site.run("cluster drain eu-1 --yes --no-wait"));
-    until("detection moves", async || (site.holders("detect/").await == ["eu-2"; 2]).then_some(())).await;
-    back_up(&site.bed, &site.admin);
-    assert!(site.holders("backup").await.iter().all(|node| node == "eu-1"));
+async fn node_with_different_settings_is_reported_until_import() {
+    let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
+    fixture.join_by_token("eu-2");
+    fixture.wait_for_status("backup differs between eu-1 and eu-2").await;
+    fixture.wait_for_status("eu-2 cannot run these tasks, and leaves them to others: backup").await;
+    expect_success(&fixture.run("cluster drain eu-1 --yes --no-wait"));
+    wait_until("detection moves", async || (fixture.lease_holders("detect/").await == ["eu-2"; 2]).then_some(())).await;
+    back_up(&fixture.cluster, &fixture.admin);
+    assert!(fixture.lease_holders("backup").await.iter().all(|node| node == "eu-1"));
 
-    fails(&site.run("settings import"), "differ in backup");
-    done(&site.run("settings import --from eu-1"));
-    site.finish();
-    assert!(site.holders("backup").await.iter().all(|node| node == "eu-2"));
-    back_up(&site.bed, &site.admin);
-    done(&holdfast(&["backups", "list", "--config", &site.bed.config("eu-2")]));
-    assert!(done(&holdfast(&["check-config", "--config", &site.bed.config("eu-1")])).contains("backup is ignored"));
+    expect_failure(&fixture.run("settings import"), "differ in backup");
+    expect_success(&fixture.run("settings import --from eu-1"));
+    fixture.wait_for_topology_change();
+    assert!(fixture.lease_holders("backup").await.iter().all(|node| node == "eu-2"));
+    back_up(&fixture.cluster, &fixture.admin);
+    expect_success(&holdfast(&["backups", "list", "--config", &fixture.cluster.config_path("eu-2")]));
+    assert!(
+        expect_success(&holdfast(&["check-config", "--config", &fixture.cluster.config_path("eu-1")]))
+            .contains("backup is ignored")
+    );
 
-    assert!(done(&site.run("cluster nodes")).contains("drained"));
-    assert!(done(&site.run("cluster nodes --json")).contains("\"draining\""));
+    assert!(expect_success(&fixture.run("cluster nodes")).contains("drained"));
+    assert!(expect_success(&fixture.run("cluster nodes --json")).contains("\"draining\""));
     for (path, status) in [("/readyz", 503), ("/serving", 200)] {
-        assert_eq!(site.bed.plain("eu-1", path).await.unwrap().0, status, "{path} of a drained node");
+        assert_eq!(fixture.cluster.http_get("eu-1", path).await.unwrap().0, status, "{path} of a drained node");
     }
-    done(&site.run("cluster healing off --yes"));
-    site.reports("healing is off").await;
-    site.reports("these safeguards are off: baseline, budgets, grants, retention").await;
+    expect_success(&fixture.run("cluster healing off --yes"));
+    fixture.wait_for_status("healing is off").await;
+    fixture.wait_for_status("these safeguards are off: baseline, budgets, grants, retention").await;
 }
 
 #[tokio::test]
-async fn a_pipeline_is_checked_by_all_nodes_and_one_that_lacks_its_secret_says_so() {
-    let mut site = Site::on(Bed::start("eu,us", "1").await, &["eu"]).await;
-    import(&site.bed, &site.admin).await;
+async fn all_nodes_validate_pipeline_and_report_missing_secret() {
+    let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu"]).await;
+    import_settings(&fixture.cluster, &fixture.admin).await;
     let address = free_addresses().api;
-    let stored = site.bed.path("git/eu.toml");
+    let pipeline_file = fixture.cluster.path("git/eu.toml");
     let source = format!("[sources.web]\ntype = 'http'\naddress = '{address}'\ntoken = 'root.key'\n");
-    let more = [("settings.toml", "[regions.eu.detection]\npipeline = 'eu.toml'\n"), ("eu.toml", &source)];
-    fails(&site.push(&more), "may not read");
-    edit(&stored, "root.key", "secrets/../root.key");
-    fails(&site.push(&[]), "may not read");
-    edit(&stored, "../root.key", "token");
-    fails(&site.push(&[]), "(on eu-1)");
+    let additions = [("settings.toml", "[regions.eu.detection]\npipeline = 'eu.toml'\n"), ("eu.toml", &source)];
+    expect_failure(&fixture.push_settings(&additions), "may not read");
+    replace_in_file(&pipeline_file, "root.key", "secrets/../root.key");
+    expect_failure(&fixture.push_settings(&[]), "may not read");
+    replace_in_file(&pipeline_file, "../root.key", "token");
+    expect_failure(&fixture.push_settings(&[]), "(on eu-1)");
     let secret = "0123456789abcdef".repeat(4);
-    append(&site.bed.path("nodes/eu-1/secrets/token"), &secret);
-    edit(&site.bed.path("git/settings.toml"), "\"info\"", "\"debug\"");
-    done(&site.push(&[]));
+    append_to_file(&fixture.cluster.path("nodes/eu-1/secrets/token"), &secret);
+    replace_in_file(&fixture.cluster.path("git/settings.toml"), "\"info\"", "\"debug\"");
+    expect_success(&fixture.push_settings(&[]));
     std::net::TcpStream::connect(address.to_string()).unwrap();
-    until("us logs more", async || fs::read_to_string(site.bed.log("us-1")).unwrap().contains("DEBUG").then_some(()))
-        .await;
-    done(&site.run("settings rollback"));
+    wait_until("us logs more", async || {
+        fs::read_to_string(fixture.cluster.log_path("us-1")).unwrap().contains("DEBUG").then_some(())
+    })
+    .await;
+    expect_success(&fixture.run("settings rollback"));
     std::net::TcpStream::connect(address.to_string()).unwrap_err();
 
-    edit(&site.bed.path("git/settings.toml"), "\"debug\"", "\"info\"");
-    fails(&site.push(&[]), "would undo later changes");
-    done(&site.run(&format!("settings push {} --force", site.bed.path("git"))));
-    site.join_by_token("eu-2");
-    site.reports("eu-2/secrets/token").await;
-    assert_eq!(site.run("status").status.code(), Some(2));
-    append(&site.bed.path("nodes/eu-2/secrets/token"), &secret);
+    replace_in_file(&fixture.cluster.path("git/settings.toml"), "\"debug\"", "\"info\"");
+    expect_failure(&fixture.push_settings(&[]), "would undo later changes");
+    expect_success(&fixture.run(&format!("settings push {} --force", fixture.cluster.path("git"))));
+    fixture.join_by_token("eu-2");
+    fixture.wait_for_status("eu-2/secrets/token").await;
+    assert_eq!(fixture.run("status").status.code(), Some(2));
+    append_to_file(&fixture.cluster.path("nodes/eu-2/secrets/token"), &secret);
     // Both nodes are on one machine.
-    site.reports("in use").await;
-    let own = format!("[sources.web]\ntype = 'http'\naddress = '{}'\n", free_addresses().api);
-    done(&site.push(&[("settings.toml", "[nodes.eu-2.detection]\npipeline = 'own.toml'\n"), ("own.toml", &own)]));
-    site.reports("all nodes run version 5").await;
+    fixture.wait_for_status("in use").await;
+    let node_pipeline = format!("[sources.web]\ntype = 'http'\naddress = '{}'\n", free_addresses().api);
+    expect_success(&fixture.push_settings(&[
+        ("settings.toml", "[nodes.eu-2.detection]\npipeline = 'own.toml'\n"),
+        ("own.toml", &node_pipeline),
+    ]));
+    fixture.wait_for_status("all nodes run version 5").await;
 
-    site.bed.kill("us-1");
-    let report: Value = serde_json::from_slice(&site.run("status --json").stdout).unwrap();
-    let about_us: Vec<_> =
-        items(&report["findings"]).iter().filter(|one| one["places"].to_string().contains("us")).collect();
-    assert!(about_us.len() == 10 && about_us.iter().all(|one| one["level"] == "unknown"), "{report:#}");
+    fixture.cluster.kill("us-1");
+    let report: Value = serde_json::from_slice(&fixture.run("status --json").stdout).unwrap();
+    let us_findings: Vec<_> =
+        json_items(&report["findings"]).iter().filter(|item| item["places"].to_string().contains("us")).collect();
+    assert!(us_findings.len() == 10 && us_findings.iter().all(|item| item["level"] == "unknown"), "{report:#}");
     assert_eq!(report["level"], "critical");
-    site.bed.kill("eu-1");
-    assert_eq!(site.run("status").status.code(), Some(3));
+    fixture.cluster.kill("eu-1");
+    assert_eq!(fixture.run("status").status.code(), Some(3));
 }
 
 /// Starts a node with stored settings, on which a changed rule may raise three alerts.
-async fn with_strict_rollout() -> Site {
-    let with_rule = |bed: &Bed| {
-        append(&bed.path("nodes/eu-1/own/pack/marked.yml"), &rule("old"));
-        append(&bed.path("nodes/eu-1/own/packs.toml"), "[[pack]]\nname = 'own'\nfolders = ['pack']\n");
-        append(&bed.config("eu-1"), "\n[detection]\nrules = 'own'\nrollout = { alerts_free = 3 }\n");
+async fn start_with_strict_rollout() -> Fixture {
+    let with_rule = |cluster: &TestCluster| {
+        append_to_file(&cluster.path("nodes/eu-1/own/pack/marked.yml"), &marked_rule("old"));
+        append_to_file(&cluster.path("nodes/eu-1/own/packs.toml"), "[[pack]]\nname = 'own'\nfolders = ['pack']\n");
+        append_to_file(&cluster.config_path("eu-1"), "\n[detection]\nrules = 'own'\nrollout = { alerts_free = 3 }\n");
     };
-    let site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await;
-    import(&site.bed, &site.admin).await;
-    site.shards_report("steady", true).await;
-    site
+    let fixture =
+        Fixture::new(TestCluster::start_configured(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"])
+            .await;
+    import_settings(&fixture.cluster, &fixture.admin).await;
+    fixture.wait_for_shards("steady", true).await;
+    fixture
 }
 
 #[tokio::test]
-async fn a_watched_rule_is_rolled_back_for_a_flood_after_a_crash() {
-    let mut site = with_strict_rollout().await;
-    fs::write(site.bed.path("git/rules/pack/marked.yml"), rule("new")).unwrap();
-    done(&site.push(&[]));
-    site.shards_report("\"phase\":\"shadow\"", true).await;
-    done(&site.run("rules promote marked --reason ours"));
-    site.shards_report("\"phase\":\"watched\"", true).await;
-    site.alerts_after(&[("new", "user-a")]).await;
-    site.bed.kill("eu-1");
-    site.bed.restart("eu-1").await;
+async fn flooding_rule_is_rolled_back_after_crash() {
+    let mut fixture = start_with_strict_rollout().await;
+    fs::write(fixture.cluster.path("git/rules/pack/marked.yml"), marked_rule("new")).unwrap();
+    expect_success(&fixture.push_settings(&[]));
+    fixture.wait_for_shards("\"phase\":\"shadow\"", true).await;
+    expect_success(&fixture.run("rules promote marked --reason ours"));
+    fixture.wait_for_shards("\"phase\":\"watched\"", true).await;
+    fixture.send_events_and_wait(&[("new", "user-a")]).await;
+    fixture.cluster.kill("eu-1");
+    fixture.cluster.restart("eu-1").await;
     let users = Vec::from_iter((0..50).map(|number| format!("noisy-{number}")));
-    site.alerts_after(&Vec::from_iter(users.iter().map(|user| ("new", user.as_str())))).await;
-    site.shards_report("would have raised", true).await;
-    site.alerts_after(&[("old", "user-b")]).await;
+    fixture.send_events_and_wait(&Vec::from_iter(users.iter().map(|user| ("new", user.as_str())))).await;
+    fixture.wait_for_shards("would have raised", true).await;
+    fixture.send_events_and_wait(&[("old", "user-b")]).await;
 }
 
 #[tokio::test]
-async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analyst_saves_an_exception() {
-    let mut site = with_strict_rollout().await;
-    let file = site.bed.path("git/rules/pack/marked.yml");
-    edit(&file, "condition: one", "condition: two");
-    fails(&site.push(&[]), "marked.yml:");
-    fs::write(&file, rule("new")).unwrap();
-    done(&site.push(&[]));
-    site.shards_report("\"phase\":\"shadow\"", true).await;
-    site.bed.kill("eu-1");
-    site.bed.restart("eu-1").await;
-    assert_eq!(site.alerts_after(&[("new", "user-a"), ("old", "user-b")]).await.len(), 1);
+async fn shadow_and_rejected_rules_stay_off_after_crash() {
+    let mut fixture = start_with_strict_rollout().await;
+    let file = fixture.cluster.path("git/rules/pack/marked.yml");
+    replace_in_file(&file, "condition: one", "condition: two");
+    expect_failure(&fixture.push_settings(&[]), "marked.yml:");
+    fs::write(&file, marked_rule("new")).unwrap();
+    expect_success(&fixture.push_settings(&[]));
+    fixture.wait_for_shards("\"phase\":\"shadow\"", true).await;
+    fixture.cluster.kill("eu-1");
+    fixture.cluster.restart("eu-1").await;
+    assert_eq!(fixture.send_events_and_wait(&[("new", "user-a"), ("old", "user-b")]).await.len(), 1);
 
     let users: Vec<String> = (0..50).map(|number| format!("noisy-{number}")).collect();
     let flood: Vec<_> = users.iter().map(|user| ("new", user.as_str())).chain([("old", "user-c")]).collect();
-    site.alerts_after(&flood).await;
-    site.reports("new rules have failed their trial").await;
-    site.bed.kill("eu-1");
-    site.bed.restart("eu-1").await;
-    let alerts = site.alerts_after(&[("new", "user-d"), ("old", "user-e")]).await;
+    fixture.send_events_and_wait(&flood).await;
+    fixture.wait_for_status("new rules have failed their trial").await;
+    fixture.cluster.kill("eu-1");
+    fixture.cluster.restart("eu-1").await;
+    let alerts = fixture.send_events_and_wait(&[("new", "user-d"), ("old", "user-e")]).await;
     assert_eq!(alerts.len(), 3);
-    site.shards_report("would have raised", true).await;
-    done(&site.run("settings rollback"));
-    site.shards_report("would have raised", false).await;
+    fixture.wait_for_shards("would have raised", true).await;
+    expect_success(&fixture.run("settings rollback"));
+    fixture.wait_for_shards("would have raised", false).await;
 
-    let analyst = people::person(&site.admin, "sam", "platform", json!([{"role": "soc"}])).await;
+    let analyst = people::create_user(&fixture.admin, "sam", "platform", json!([{"role": "soc"}])).await;
     let id = alerts[0]["id"].as_str().unwrap();
-    done(&run(
-        &site.bed,
+    expect_success(&run_as(
+        &fixture.cluster,
         &analyst,
         &["alerts", "exception", id, "--entity", "user:user-f", "--reason", "ours", "--save"],
     ));
-    site.shards_report("\"phase\":\"shadow\"", true).await;
-    done(&run(&site.bed, &analyst, &["rules", "promote", "marked", "--reason", "ours"]));
-    site.shards_report("\"phase\":\"shadow\"", false).await;
-    assert_eq!(site.alerts_after(&[("old", "user-f"), ("old", "user-g")]).await.len(), 4);
+    fixture.wait_for_shards("\"phase\":\"shadow\"", true).await;
+    expect_success(&run_as(&fixture.cluster, &analyst, &["rules", "promote", "marked", "--reason", "ours"]));
+    fixture.wait_for_shards("\"phase\":\"shadow\"", false).await;
+    assert_eq!(fixture.send_events_and_wait(&[("old", "user-f"), ("old", "user-g")]).await.len(), 4);
     analyst
-        .ask(reqwest::Method::PATCH, "/v1/settings")
+        .request(reqwest::Method::PATCH, "/v1/settings")
         .json(&json!({"files": {"settings.toml": ""}}))
         .send()
         .await
-        .is(403);
-    let forced = site.run(&format!("settings push {} --force", site.bed.path("git")));
-    assert!(done(&forced).contains("unless you give --delete: rules/pack/exception-"));
+        .assert_status(403);
+    let forced = fixture.run(&format!("settings push {} --force", fixture.cluster.path("git")));
+    assert!(expect_success(&forced).contains("unless you give --delete: rules/pack/exception-"));
 }
 
 /// Starts a node with a pack for all tenants, which has the rule `marked`.
-async fn with_pack() -> Site {
-    let with_rule = |bed: &Bed| {
-        append(&bed.path("nodes/eu-1/own/pack/marked.yml"), &rule("old"));
-        append(&bed.path("nodes/eu-1/own/packs.toml"), "[[pack]]\nname = 'own'\nfolders = ['pack']\ntenants = ['*']\n");
-        append(&bed.config("eu-1"), "\n[detection]\nrules = 'own'\n");
+async fn start_with_shared_pack() -> Fixture {
+    let with_rule = |cluster: &TestCluster| {
+        append_to_file(&cluster.path("nodes/eu-1/own/pack/marked.yml"), &marked_rule("old"));
+        append_to_file(
+            &cluster.path("nodes/eu-1/own/packs.toml"),
+            "[[pack]]\nname = 'own'\nfolders = ['pack']\ntenants = ['*']\n",
+        );
+        append_to_file(&cluster.config_path("eu-1"), "\n[detection]\nrules = 'own'\n");
     };
-    Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await
+    Fixture::new(TestCluster::start_configured(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await
 }
 
 /// Waits until the audit log of `owner` says that a tenant has lost the rule `marked`.
-async fn loss(site: &Site, owner: &str, tenant: &str) {
-    until("the entry is written", async || {
-        let log = site.admin.get(&format!("/v1/audit/entries?tenant={owner}&action=rule.disable")).await.text;
+async fn wait_for_disable_entry(fixture: &Fixture, owner: &str, tenant: &str) {
+    wait_until("the entry is written", async || {
+        let log = fixture.admin.get(&format!("/v1/audit/entries?tenant={owner}&action=rule.disable")).await.text;
         log.contains(&format!("tenants/{tenant}/rules/marked")).then_some(())
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_rule_that_is_disabled_for_one_tenant_is_in_its_audit_log() {
-    let site = with_pack().await;
-    import(&site.bed, &site.admin).await;
-    site.shards_report("steady", true).await;
-    done(&site.push(&[("rules/packs.toml", "[[tenant]]\nname = 'acme'\ndisable = ['marked']\n")]));
-    loss(&site, "acme", "acme").await;
+async fn disabling_rule_for_tenant_is_audited() {
+    let fixture = start_with_shared_pack().await;
+    import_settings(&fixture.cluster, &fixture.admin).await;
+    fixture.wait_for_shards("steady", true).await;
+    expect_success(
+        &fixture.push_settings(&[("rules/packs.toml", "[[tenant]]\nname = 'acme'\ndisable = ['marked']\n")]),
+    );
+    wait_for_disable_entry(&fixture, "acme", "acme").await;
 }
 
 #[tokio::test]
-async fn a_pack_that_unnamed_tenants_lose_is_in_the_audit_log() {
-    let site = with_pack().await;
-    import(&site.bed, &site.admin).await;
-    site.shards_report("steady", true).await;
-    edit(&site.bed.path("git/rules/packs.toml"), "'*'", "'bolt'");
-    done(&site.push(&[]));
-    loss(&site, "platform", "*").await;
+async fn narrowing_pack_from_all_tenants_is_audited() {
+    let fixture = start_with_shared_pack().await;
+    import_settings(&fixture.cluster, &fixture.admin).await;
+    fixture.wait_for_shards("steady", true).await;
+    replace_in_file(&fixture.cluster.path("git/rules/packs.toml"), "'*'", "'bolt'");
+    expect_success(&fixture.push_settings(&[]));
+    wait_for_disable_entry(&fixture, "platform", "*").await;
 }
 
 #[tokio::test]
-async fn a_pack_that_a_tenant_loses_while_all_nodes_are_down_is_in_its_audit_log() {
-    let mut site = with_pack().await;
-    site.shards_report("steady", true).await;
-    site.bed.kill("eu-1");
-    edit(&site.bed.path("nodes/eu-1/own/packs.toml"), "['*']", "['bolt']\n[[tenant]]\nname = 'acme'");
-    site.bed.restart("eu-1").await;
-    loss(&site, "acme", "acme").await;
+async fn pack_removed_while_offline_is_audited() {
+    let mut fixture = start_with_shared_pack().await;
+    fixture.wait_for_shards("steady", true).await;
+    fixture.cluster.kill("eu-1");
+    replace_in_file(&fixture.cluster.path("nodes/eu-1/own/packs.toml"), "['*']", "['bolt']\n[[tenant]]\nname = 'acme'");
+    fixture.cluster.restart("eu-1").await;
+    wait_for_disable_entry(&fixture, "acme", "acme").await;
 }
 
 #[tokio::test]
-async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings() {
-    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
-    import(&site.bed, &site.admin).await;
-    back_up(&site.bed, &site.admin);
-    let vault = site.bed.path("vault");
-    edit(&site.bed.path("git/settings.toml"), "/backups", "/vault");
-    fails(&site.push(&[]), "backup.to");
+async fn backup_destination_changes_live_and_settings_restore() {
+    let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
+    import_settings(&fixture.cluster, &fixture.admin).await;
+    back_up(&fixture.cluster, &fixture.admin);
+    let vault = fixture.cluster.path("vault");
+    replace_in_file(&fixture.cluster.path("git/settings.toml"), "/backups", "/vault");
+    expect_failure(&fixture.push_settings(&[]), "backup.to");
     fs::create_dir(&vault).unwrap();
-    done(&site.push(&[]));
-    back_up(&site.bed, &site.admin);
-    let before = crate::backups::now().await;
-    let old = files(Path::new(&site.bed.path("backups")));
-    done(&site.push(&[("rules/marked.yml", &rule("late"))]));
-    back_up(&site.bed, &site.admin);
+    expect_success(&fixture.push_settings(&[]));
+    back_up(&fixture.cluster, &fixture.admin);
+    let before = crate::backups::timestamp_now().await;
+    let old = list_files(Path::new(&fixture.cluster.path("backups")));
+    expect_success(&fixture.push_settings(&[("rules/marked.yml", &marked_rule("late"))]));
+    back_up(&fixture.cluster, &fixture.admin);
 
-    destroy(&mut site.bed, "eu-1");
-    fails(&restore(&site.bed, "eu-1", &[]), &format!("went on at {vault}"));
-    done(&restore(&site.bed, "eu-1", &["--location", &vault, "--at", &before]));
-    site.bed.restart("eu-1").await;
-    let first = &site.bed.first;
-    let mut codes = people::Codes::new(&site.bed.first.totp);
+    wipe_node(&mut fixture.cluster, "eu-1");
+    expect_failure(&restore_region(&fixture.cluster, "eu-1", &[]), &format!("went on at {vault}"));
+    expect_success(&restore_region(&fixture.cluster, "eu-1", &["--location", &vault, "--at", &before]));
+    fixture.cluster.restart("eu-1").await;
+    let credentials = &fixture.cluster.first_admin;
+    let mut codes = people::TotpCodes::new(&fixture.cluster.first_admin.totp);
     codes.next().await;
-    site.admin = people::login(&site.bed.client("eu-1"), &first.login, &first.password, Some(codes.next().await)).await;
-    site.admin.get("/v1/detection/rules/marked").await.is(200);
-    back_up(&site.bed, &site.admin);
-    assert_eq!(files(Path::new(&site.bed.path("backups"))), old, "the destination in node.toml is ignored");
+    fixture.admin = people::login(
+        &fixture.cluster.client("eu-1"),
+        &credentials.login,
+        &credentials.password,
+        Some(codes.next().await),
+    )
+    .await;
+    fixture.admin.get("/v1/detection/rules/marked").await.assert_status(200);
+    back_up(&fixture.cluster, &fixture.admin);
+    assert_eq!(list_files(Path::new(&fixture.cluster.path("backups"))), old, "the destination in node.toml is ignored");
 
-    fs::rename(&vault, site.bed.path("unmounted")).unwrap();
-    fails(&site.run("status"), "CRITICAL backups");
-    assert!(said(&site.push(&[("rules/note.md", "a change that needs no backups")])).contains("version 4 is stored"));
+    fs::rename(&vault, fixture.cluster.path("unmounted")).unwrap();
+    expect_failure(&fixture.run("status"), "CRITICAL backups");
+    assert!(
+        output_text(&fixture.push_settings(&[("rules/note.md", "a change that needs no backups")]))
+            .contains("version 4 is stored")
+    );
 }
 
 #[tokio::test]
-async fn a_restore_repeats_no_alert_of_a_rule_that_has_changed_since() {
-    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
-    import(&site.bed, &site.admin).await;
-    site.shards_report("steady", true).await;
+async fn restore_repeats_no_alert_of_changed_rule() {
+    let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
+    import_settings(&fixture.cluster, &fixture.admin).await;
+    fixture.wait_for_shards("steady", true).await;
     for (messages, user) in [("old", "user-a"), ("[old, new]", "user-b")] {
-        let _ = fs::remove_file(site.bed.path("git/rules/marked.yml"));
-        done(&site.push(&[("rules/marked.yml", &rule(messages))]));
-        site.shards_report("\"phase\":\"shadow\"", true).await;
-        done(&site.run("rules promote marked --reason ours"));
-        site.shards_report("\"phase\":\"shadow\"", false).await;
-        site.alerts_after(&[("old", user)]).await;
+        let _ = fs::remove_file(fixture.cluster.path("git/rules/marked.yml"));
+        expect_success(&fixture.push_settings(&[("rules/marked.yml", &marked_rule(messages))]));
+        fixture.wait_for_shards("\"phase\":\"shadow\"", true).await;
+        expect_success(&fixture.run("rules promote marked --reason ours"));
+        fixture.wait_for_shards("\"phase\":\"shadow\"", false).await;
+        fixture.send_events_and_wait(&[("old", user)]).await;
     }
-    back_up(&site.bed, &site.admin);
+    back_up(&fixture.cluster, &fixture.admin);
 
-    destroy(&mut site.bed, "eu-1");
-    done(&restore(&site.bed, "eu-1", &[]));
-    site.bed.restart("eu-1").await;
-    let first = &site.bed.first;
-    let mut codes = people::Codes::new(&site.bed.first.totp);
+    wipe_node(&mut fixture.cluster, "eu-1");
+    expect_success(&restore_region(&fixture.cluster, "eu-1", &[]));
+    fixture.cluster.restart("eu-1").await;
+    let credentials = &fixture.cluster.first_admin;
+    let mut codes = people::TotpCodes::new(&fixture.cluster.first_admin.totp);
     codes.next().await;
-    site.admin = people::login(&site.bed.client("eu-1"), &first.login, &first.password, Some(codes.next().await)).await;
-    let alerts = site.alerts_after(&[("old", "user-a"), ("new", "user-c")]).await;
+    fixture.admin = people::login(
+        &fixture.cluster.client("eu-1"),
+        &credentials.login,
+        &credentials.password,
+        Some(codes.next().await),
+    )
+    .await;
+    let alerts = fixture.send_events_and_wait(&[("old", "user-a"), ("new", "user-c")]).await;
     assert_eq!(alerts.len(), 4, "one for each event: {alerts:#?}");
 }
 
 #[tokio::test]
-async fn a_node_that_joins_keeps_events_as_long_as_the_others() {
-    let longer = |bed: &Bed| append(&bed.config("eu-1"), "\n[archive]\nretention_days = [900, 900, 900, 900]\n");
-    let mut site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], longer).await, &["eu"]).await;
-    site.join_by_token("eu-2");
-    assert!(fs::read_to_string(site.bed.config("eu-2")).unwrap().contains("retention_days = [900, 900, 900, 900]"));
+async fn joining_node_inherits_archive_retention() {
+    let extend_retention = |cluster: &TestCluster| {
+        append_to_file(&cluster.config_path("eu-1"), "\n[archive]\nretention_days = [900, 900, 900, 900]\n")
+    };
+    let mut fixture = Fixture::new(
+        TestCluster::start_configured(&["--regions", "eu", "--nodes", "1"], extend_retention).await,
+        &["eu"],
+    )
+    .await;
+    fixture.join_by_token("eu-2");
+    assert!(
+        fs::read_to_string(fixture.cluster.config_path("eu-2"))
+            .unwrap()
+            .contains("retention_days = [900, 900, 900, 900]")
+    );
 }

@@ -1,10 +1,10 @@
 //! Replicas, regions and recordings catch up over 1 MB/s with a round trip of 150 ms.
 
-use crate::bed::{Bed, until};
+use crate::fixture::{BUCKET, Fixture, replace_in_file};
 use crate::growth::operator::free_addresses;
-use crate::people::record;
-use crate::retention::retain;
-use crate::site::{BUCKET, Site, edit};
+use crate::harness::{TestCluster, wait_until};
+use crate::people::record_path;
+use crate::retention::set_retention;
 use reqwest::Method;
 use serde_json::json;
 use std::fs;
@@ -16,23 +16,23 @@ use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-const DELAY: Duration = Duration::from_millis(75);
-const PER_BYTE: Duration = Duration::from_micros(1);
+const ONE_WAY_DELAY: Duration = Duration::from_millis(75);
+const TIME_PER_BYTE: Duration = Duration::from_micros(1);
 /// The length of the router's queue. Packets beyond it are lost.
-const QUEUE: Duration = Duration::from_millis(150);
+const QUEUE_DELAY_MAX: Duration = Duration::from_millis(150);
 const RECORDS: usize = 50;
 const CHANGES: &str = "/v1/tenants/acme/tables/contacts/changes?wait=0";
 
 /// Returns the address of a slow path to a node, for one peer.
-async fn slow_path(target: SocketAddr) -> SocketAddr {
+async fn start_slow_link(target: SocketAddr) -> SocketAddr {
     let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
     let address = socket.local_addr().unwrap();
     let mut lanes = [(); 2].map(|()| {
         let socket = Arc::clone(&socket);
         let (lane, mut packets) = mpsc::unbounded_channel::<(Instant, Vec<u8>, SocketAddr)>();
         tokio::spawn(async move {
-            while let Some((at, packet, to)) = packets.recv().await {
-                sleep_until(at).await;
+            while let Some((deliver_at, packet, to)) = packets.recv().await {
+                sleep_until(deliver_at).await;
                 let _ = socket.send_to(&packet, to).await;
             }
         });
@@ -45,10 +45,13 @@ async fn slow_path(target: SocketAddr) -> SocketAddr {
             peer = if from == target { peer } else { from };
             let (lane, free_at) = &mut lanes[usize::from(from == target)];
             let now = Instant::now();
-            if *free_at < now + QUEUE && size <= 1_472 {
-                *free_at = now.max(*free_at) + PER_BYTE * size as u32;
-                let _ =
-                    lane.send((*free_at + DELAY, packet[..size].to_vec(), if from == target { peer } else { target }));
+            if *free_at < now + QUEUE_DELAY_MAX && size <= 1_472 {
+                *free_at = now.max(*free_at) + TIME_PER_BYTE * size as u32;
+                let _ = lane.send((
+                    *free_at + ONE_WAY_DELAY,
+                    packet[..size].to_vec(),
+                    if from == target { peer } else { target },
+                ));
             }
         }
     });
@@ -56,101 +59,114 @@ async fn slow_path(target: SocketAddr) -> SocketAddr {
 }
 
 /// Starts a node at an address that the others do not know, so that all its traffic takes the paths that it dials.
-async fn start_far_away(bed: &mut Bed, name: &str) {
-    let mut own = bed.cluster.clone();
-    for node in own.regions.iter_mut().flat_map(|region| &mut region.nodes) {
+async fn start_behind_slow_link(cluster: &mut TestCluster, name: &str) {
+    let mut description = cluster.description.clone();
+    for node in description.regions.iter_mut().flat_map(|region| &mut region.nodes) {
         node.link = if node.name == name {
             free_addresses().link
         } else {
-            slow_path(node.link.socket_address().unwrap()).await.into()
+            start_slow_link(node.link.socket_address().unwrap()).await.into()
         };
     }
-    fs::write(bed.path("far.toml"), own.to_toml()).unwrap();
-    edit(&bed.config(name), "\ncluster = ", &format!("\ncluster = {:?} # ", bed.path("far.toml")));
-    bed.spawn(name, &[]);
+    fs::write(cluster.path("far.toml"), description.to_toml()).unwrap();
+    replace_in_file(
+        &cluster.config_path(name),
+        "\ncluster = ",
+        &format!("\ncluster = {:?} # ", cluster.path("far.toml")),
+    );
+    cluster.spawn(name, &[]);
 }
 
-async fn write_megabytes(site: &Site, records: usize) {
-    let app = site.app("eu-1");
+async fn write_megabytes(fixture: &Fixture, records: usize) {
+    let app = fixture.app_client("eu-1");
     for key in 0..records {
         // Text that cannot be compressed away.
         let hash = |index| BuildHasherDefault::<DefaultHasher>::default().hash_one((key, index));
         let name: String = (0..3_000).map(|index| format!("{:016x}", hash(index))).collect();
-        app.put(&record("acme", &key.to_string()), json!({"fields": {"name": name}})).await.is(201);
+        app.put(&record_path("acme", &key.to_string()), json!({"fields": {"name": name}})).await.assert_status(201);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_is_ready_once_it_has_caught_up_and_only_then_may_another_node_stop() {
-    let mut site = Site::on(Bed::start("eu", "3").await, &["eu"]).await;
-    let says = async |bed: &Bed, node: &str, path: &str, text: &str| {
-        until(&format!("{node}{path}: {text}"), async || {
-            bed.plain(node, path).await.filter(|(_, body)| body.contains(text))
+async fn follower_is_ready_only_after_catching_up() {
+    let mut fixture = Fixture::new(TestCluster::start("eu", "3").await, &["eu"]).await;
+    let status_once_body_has = async |cluster: &TestCluster, node: &str, path: &str, text: &str| {
+        wait_until(&format!("{node}{path}: {text}"), async || {
+            cluster.http_get(node, path).await.filter(|(_, body)| body.contains(text))
         })
         .await
         .0
     };
-    assert_eq!(says(&site.bed, "eu-3", "/stoppable", "stoppable").await, 200);
-    site.bed.stop("eu-3").await;
+    assert_eq!(status_once_body_has(&fixture.cluster, "eu-3", "/stoppable", "stoppable").await, 200);
+    fixture.cluster.stop("eu-3").await;
     // It may have been the leader.
-    let write = async || site.app("eu-1").put(&record("acme", "first"), json!({"fields": {"name": "Ann"}})).await;
-    until("the other nodes take writes", async || write().await.status.is_success().then_some(())).await;
-    write_megabytes(&site, RECORDS).await;
-    assert!(site.bed.is_ready("eu-1").await && site.bed.is_ready("eu-2").await);
+    let write = async || {
+        fixture.app_client("eu-1").put(&record_path("acme", "first"), json!({"fields": {"name": "Ann"}})).await
+    };
+    wait_until("the other nodes take writes", async || write().await.status.is_success().then_some(())).await;
+    write_megabytes(&fixture, RECORDS).await;
+    assert!(fixture.cluster.is_ready("eu-1").await && fixture.cluster.is_ready("eu-2").await);
 
-    start_far_away(&mut site.bed, "eu-3").await;
-    assert_eq!(says(&site.bed, "eu-2", "/stoppable", "down or behind: eu-3").await, 503);
-    site.bed.ready("eu-3").await;
-    site.app("eu-3").get(&format!("{}?level=local", record("acme", &(RECORDS - 1).to_string()))).await.is(200);
-    assert_eq!(says(&site.bed, "eu-2", "/stoppable", "stoppable").await, 200);
+    start_behind_slow_link(&mut fixture.cluster, "eu-3").await;
+    assert_eq!(status_once_body_has(&fixture.cluster, "eu-2", "/stoppable", "down or behind: eu-3").await, 503);
+    fixture.cluster.wait_ready("eu-3").await;
+    fixture
+        .app_client("eu-3")
+        .get(&format!("{}?level=local", record_path("acme", &(RECORDS - 1).to_string())))
+        .await
+        .assert_status(200);
+    assert_eq!(status_once_body_has(&fixture.cluster, "eu-2", "/stoppable", "stoppable").await, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_region_gets_the_records_and_recordings_that_it_has_missed() {
-    let mut site = Site::on(Bed::start("eu,us", "1").await, &["eu", "us"]).await;
-    site.write("us-1", "first").await;
-    site.bed.kill("us-1");
-    write_megabytes(&site, RECORDS).await;
+async fn region_catches_up_on_records_and_recordings() {
+    let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu", "us"]).await;
+    fixture.write_sample("us-1", "first").await;
+    fixture.cluster.kill("us-1");
+    write_megabytes(&fixture, RECORDS).await;
     for name in 0..6 {
         let upload = json!({"name": name.to_string(), "content": "UklG".repeat(200_000)});
-        site.app("eu-1").post(&format!("{BUCKET}/recordings"), upload).await.is(201);
+        fixture.app_client("eu-1").post(&format!("{BUCKET}/recordings"), upload).await.assert_status(201);
     }
-    site.write("eu-1", "last").await;
-    start_far_away(&mut site.bed, "us-1").await;
-    site.bed.ready("us-1").await;
-    until("us has all files", async || (site.recordings("us-1").len() == 8).then_some(())).await;
-    site.has("us-1", "last").await;
+    fixture.write_sample("eu-1", "last").await;
+    start_behind_slow_link(&mut fixture.cluster, "us-1").await;
+    fixture.cluster.wait_ready("us-1").await;
+    wait_until("us has all files", async || (fixture.recording_files("us-1").len() == 8).then_some(())).await;
+    fixture.wait_for_sample("us-1", "last").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_outlasts_the_retention_of_changes_is_fetched_once() {
-    let mut site = Site::on(Bed::start("eu,us", "1").await, &["eu", "us"]).await;
-    retain(&site.admin, json!({"logs": {"changes": 1, "missing-changes": 2}})).await;
-    site.write("us-1", "first").await;
-    site.bed.kill("us-1");
-    let app = site.app("eu-1");
-    let put = async |key: String| app.put(&record("acme", &key), json!({"fields": {"name": key}})).await.is(201);
+async fn slow_snapshot_is_fetched_only_once() {
+    let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu", "us"]).await;
+    set_retention(&fixture.admin, json!({"logs": {"changes": 1, "missing-changes": 2}})).await;
+    fixture.write_sample("us-1", "first").await;
+    fixture.cluster.kill("us-1");
+    let app = fixture.app_client("eu-1");
+    let put = async |key: String| {
+        app.put(&record_path("acme", &key), json!({"fields": {"name": key}})).await.assert_status(201)
+    };
     let missed = put("missed".into()).await.header("holdfast-session").to_owned();
-    write_megabytes(&site, 3 * RECORDS).await;
-    let follow = || app.ask(Method::GET, CHANGES).header("holdfast-session", &missed).send();
-    until("changes are purged", async || (follow().await.kind() == "changes-gone").then_some(())).await;
+    write_megabytes(&fixture, 3 * RECORDS).await;
+    let follow = || app.request(Method::GET, CHANGES).header("holdfast-session", &missed).send();
+    wait_until("changes are purged", async || (follow().await.problem_type() == "changes-gone").then_some(())).await;
 
-    start_far_away(&mut site.bed, "us-1").await;
-    let partition = format!(r#""partition":"{}""#, model::TenantId::new(1).partition(site.bed.cluster.partitions));
-    let logged = |text: &str| {
-        let log = fs::read_to_string(site.bed.log("us-1")).unwrap();
+    start_behind_slow_link(&mut fixture.cluster, "us-1").await;
+    let partition =
+        format!(r#""partition":"{}""#, model::TenantId::new(1).partition(fixture.cluster.description.partitions));
+    let count_log_lines = |text: &str| {
+        let log = fs::read_to_string(fixture.cluster.log_path("us-1")).unwrap();
         log.lines().filter(|line| line.contains(text) && line.contains(&partition)).count()
     };
-    until("the snapshot begins", async || (logged("fetching a snapshot") > 0).then_some(())).await;
+    wait_until("the snapshot begins", async || (count_log_lines("fetching a snapshot") > 0).then_some(())).await;
     let mut written = 0;
-    until("the snapshot ends", async || {
+    wait_until("the snapshot ends", async || {
         written += 1;
         put(format!("meanwhile-{written}")).await;
-        (logged("the snapshot is merged") > 0).then_some(())
+        (count_log_lines("the snapshot is merged") > 0).then_some(())
     })
     .await;
-    site.write("eu-1", "last").await;
-    site.has("us-1", "last").await;
-    site.app("us-1").get(&record("acme", "meanwhile-1")).await.is(200);
-    assert_eq!(logged("fetching a snapshot"), 1);
+    fixture.write_sample("eu-1", "last").await;
+    fixture.wait_for_sample("us-1", "last").await;
+    fixture.app_client("us-1").get(&record_path("acme", "meanwhile-1")).await.assert_status(200);
+    assert_eq!(count_log_lines("fetching a snapshot"), 1);
 }

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// The time limit of a run with substitutes.
-const WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A substitute for cargo. It handles the queries of `./dev`, and builds programs that print their arguments.
-const CARGO: &str = r#"#!/bin/bash
+const FAKE_CARGO: &str = r#"#!/bin/bash
 echo "cargo $*" >>"$HOME/calls"
 case "$1" in
   metadata)
@@ -35,19 +35,19 @@ case "$1" in
 esac
 "#;
 /// A substitute for the Rust compiler. It prints the target.
-const RUSTC: &str = "#!/bin/bash\necho 'host: x86_64-unknown-linux-gnu'\n";
+const FAKE_RUSTC: &str = "#!/bin/bash\necho 'host: x86_64-unknown-linux-gnu'\n";
 /// A substitute for the C++ compiler. It writes an object file.
-const CXX: &str = "#!/bin/bash\n[ -e \"$HOME/broken-cxx\" ] && { echo 'fatal error: no such header'; exit 1; }\n\
+const FAKE_CXX: &str = "#!/bin/bash\n[ -e \"$HOME/broken-cxx\" ] && { echo 'fatal error: no such header'; exit 1; }\n\
                    while [ \"$1\" != -o ]; do shift; done; echo object >\"$2\"\n";
 /// A substitute for dpkg-query that reports every package as installed.
-const DPKG_QUERY: &str = "#!/bin/bash\nprintf 'install ok installed'\n";
+const FAKE_DPKG_QUERY: &str = "#!/bin/bash\nprintf 'install ok installed'\n";
 
 /// A checkout, an empty home folder and the substitutes.
-struct Machine {
+struct FakeMachine {
     folder: TempDir,
 }
 
-impl Machine {
+impl FakeMachine {
     fn new() -> Self {
         let machine = Self { folder: TempDir::new().unwrap() };
         for folder in ["checkout/.cargo", "checkout/crates/storage", "bin", "home"] {
@@ -56,7 +56,9 @@ impl Machine {
         for file in ["dev", "Cargo.lock", "crates/storage/build-rocksdb"] {
             fs::copy(Path::new("..").join(file), machine.path(&format!("checkout/{file}"))).unwrap();
         }
-        for (name, text) in [("cargo", CARGO), ("rustc", RUSTC), ("clang++-14", CXX), ("dpkg-query", DPKG_QUERY)] {
+        for (name, text) in
+            [("cargo", FAKE_CARGO), ("rustc", FAKE_RUSTC), ("clang++-14", FAKE_CXX), ("dpkg-query", FAKE_DPKG_QUERY)]
+        {
             let path = machine.path(&format!("bin/{name}"));
             fs::write(&path, text).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
@@ -68,11 +70,11 @@ impl Machine {
         machine
     }
 
-    fn path(&self, inside: &str) -> String {
-        self.folder.path().join(inside).to_str().unwrap().to_owned()
+    fn path(&self, relative: &str) -> String {
+        self.folder.path().join(relative).to_str().unwrap().to_owned()
     }
 
-    fn start(&self, arguments: &[&str]) -> Child {
+    fn start_dev(&self, arguments: &[&str]) -> Child {
         self.start_program(&self.path("checkout/dev"), arguments)
     }
 
@@ -85,51 +87,51 @@ impl Machine {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
 
-    fn run(&self, arguments: &[&str]) -> (Option<i32>, String) {
-        said(self.start(arguments).wait_with_output().unwrap())
+    fn run_dev(&self, arguments: &[&str]) -> (Option<i32>, String) {
+        code_and_output(self.start_dev(arguments).wait_with_output().unwrap())
     }
 
-    fn calls(&self) -> String {
+    fn logged_calls(&self) -> String {
         fs::read_to_string(self.path("home/calls")).unwrap_or_default()
     }
 }
 
-fn said(output: Output) -> (Option<i32>, String) {
+fn code_and_output(output: Output) -> (Option<i32>, String) {
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     (output.status.code(), text)
 }
 
-fn until(what: &str, is_so: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < WITHIN, "timed out after {WITHIN:?}: {what}");
+fn wait_until(description: &str, condition: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?}: {description}");
         std::thread::park_timeout(Duration::from_millis(10));
     }
 }
 
 #[test]
-fn the_first_demo_builds_everything_and_runs_the_second_builds_nothing_twice() {
-    let machine = Machine::new();
-    let (code, text) = machine.run(&["demo", "--keep"]);
+fn first_demo_builds_and_second_reuses_build() {
+    let machine = FakeMachine::new();
+    let (code, text) = machine.run_dev(&["demo", "--keep"]);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("chaos ran with: demo --binary") && text.contains("--keep"), "{text}");
     assert!(text.contains("building RocksDB"), "{text}");
-    let (code, text) = machine.run(&["demo"]);
+    let (code, text) = machine.run_dev(&["demo"]);
     assert_eq!(code, Some(0), "{text}");
     assert!(!text.contains("building RocksDB"), "{text}");
-    assert_eq!(machine.calls().matches("cargo metadata").count(), 1);
+    assert_eq!(machine.logged_calls().matches("cargo metadata").count(), 1);
 }
 
 #[test]
-fn the_lines_of_the_releases_readmes_build_and_find_the_program() {
-    let machine = Machine::new();
+fn released_readme_build_commands_work() {
+    let machine = FakeMachine::new();
     let bash = |lines: &str| {
         let script = format!("set -e\n{lines}");
-        said(machine.start_program("bash", &["-c", &script]).wait_with_output().unwrap())
+        code_and_output(machine.start_program("bash", &["-c", &script]).wait_with_output().unwrap())
     };
     for (release, last) in [("259cb90", "holdfast init"), ("27d2cf5c", "./dev demo"), ("45b0837b", "./dev demo")] {
         let readme = fs::read_to_string(format!("releases/{release}/readme.sh")).unwrap();
-        let is_wanted = |line: &&str| ["./dev ", "PATH=", last].iter().any(|begin| line.starts_with(begin));
+        let is_wanted = |line: &&str| ["./dev ", "PATH=", last].iter().any(|prefix| line.starts_with(prefix));
         let (tests, lines): (Vec<&str>, Vec<&str>) =
             readme.lines().filter(is_wanted).partition(|line| line.starts_with("./dev test"));
         let (code, text) = bash(&lines.join("\n"));
@@ -144,76 +146,80 @@ fn the_lines_of_the_releases_readmes_build_and_find_the_program() {
 }
 
 #[test]
-fn an_upgrade_goes_from_each_release_or_from_one() {
-    let machine = Machine::new();
+fn upgrade_runs_from_all_releases_or_one() {
+    let machine = FakeMachine::new();
     for release in ["259cb90", "27d2cf5c", "45b0837b", "a3cf2b85"] {
         let folder = machine.path(&format!("home/.cache/holdfast/released-{release}"));
         fs::create_dir_all(&folder).unwrap();
         fs::copy(machine.path("bin/rustc"), format!("{folder}/holdfast")).unwrap();
     }
-    let (code, text) = machine.run(&["upgrade", "--keep"]);
+    let (code, text) = machine.run_dev(&["upgrade", "--keep"]);
     assert_eq!(code, Some(0), "{text}");
-    for way in
+    for arguments in
         ["259cb90/holdfast --with-stop", "45b0837b/holdfast --with-stop --transfers", "a3cf2b85/holdfast --transfers"]
     {
-        assert!(text.contains(&format!("{way} --keep")), "{text}");
+        assert!(text.contains(&format!("{arguments} --keep")), "{text}");
     }
-    let (code, text) = machine.run(&["upgrade", "--keep", "--release", "27d2cf5c"]);
+    let (code, text) = machine.run_dev(&["upgrade", "--keep", "--release", "27d2cf5c"]);
     assert!(code == Some(0) && text.contains("--transfers --keep\n") && !text.contains("259cb90"), "{text}");
-    for wrong in [&["upgrade", "--release", "main"][..], &["upgrade", "--release"]] {
-        let (code, text) = machine.run(wrong);
+    for invalid in [&["upgrade", "--release", "main"][..], &["upgrade", "--release"]] {
+        let (code, text) = machine.run_dev(invalid);
         assert!(code == Some(1) && text.contains("259cb90 27d2cf5c"), "{text}");
     }
 }
 
 #[test]
-fn the_tests_of_one_crate_build_nothing_else_and_name_what_did_not_run() {
-    let machine = Machine::new();
+fn crate_tests_skip_other_builds_and_list_ignored() {
+    let machine = FakeMachine::new();
     fs::write(machine.path("checkout/crates/storage/Cargo.toml"), "[package]\nname = \"disks\"\n").unwrap();
     let run = |output: &str| {
         fs::write(machine.path("home/output"), output).unwrap();
-        machine.run(&["test", "storage", "crash"])
+        machine.run_dev(&["test", "storage", "crash"])
     };
     let (code, text) = run("test public ... ignored, needs data\ntest result: ok. 1 passed\n");
     assert!(code == Some(0) && text.contains("NOT RUN") && text.ends_with("    public\n"), "{text}");
-    let calls = machine.calls();
+    let calls = machine.logged_calls();
     assert!(calls.contains("-p disks -p features") && calls.ends_with(" crash\n"), "{calls}");
     assert!(!calls.contains("cargo build"), "{calls}");
     let (code, text) = run("test result: ok. 0 passed; 3 filtered out\n");
     assert!(code == Some(1) && text.contains("no test has run"), "{text}");
-    let (code, text) = machine.run(&["test", "stroage"]);
+    let (code, text) = machine.run_dev(&["test", "stroage"]);
     assert!(code == Some(1) && text.contains("crates: storage"), "{text}");
 }
 
 #[test]
-fn a_check_builds_nothing_and_fails_on_a_warning() {
-    let machine = Machine::new();
+fn check_builds_nothing_and_fails_on_warnings() {
+    let machine = FakeMachine::new();
     for (output, expected) in [("Finished", 0), ("warning: `store` (lib) generated 1 warning", 1)] {
         fs::write(machine.path("home/output"), output).unwrap();
-        let (code, text) = machine.run(&["check"]);
+        let (code, text) = machine.run_dev(&["check"]);
         assert!(code == Some(expected) && !text.contains("building"), "{text}");
     }
 }
 
 #[test]
-fn a_benchmark_builds_only_the_programs_that_it_needs() {
-    let machine = Machine::new();
+fn bench_builds_only_needed_binaries() {
+    let machine = FakeMachine::new();
     for (options, programs) in [
         (["--only", "detection"], "benches"),
         (["--binary", "shipped"], "benches"),
         (["--only", "writes"], "benches --bin holdfast"),
         (["--only", "ycsb,sums"], "benches --bin holdfast --bin holdfast-search"),
     ] {
-        let (code, text) = machine.run(&[&["bench", "--postgres", "here"][..], &options].concat());
+        let (code, text) = machine.run_dev(&[&["bench", "--postgres", "here"][..], &options].concat());
         assert!(code == Some(0) && text.contains("benches ran with"), "{text}");
-        assert!(machine.calls().ends_with(&format!("-p benches --bin {programs}\n")), "{}", machine.calls());
+        assert!(
+            machine.logged_calls().ends_with(&format!("-p benches --bin {programs}\n")),
+            "{}",
+            machine.logged_calls()
+        );
     }
 }
 
 #[test]
-fn a_compiler_that_fails_is_told_with_its_log_and_what_to_do() {
-    let machine = Machine::new();
-    for (file, why, advice) in [
+fn build_failure_prints_log_and_advice() {
+    let machine = FakeMachine::new();
+    for (file, error, advice) in [
         ("broken-cxx", "no such header", "run it again once that is mended"),
         ("broken", "could not compile", "run it again once that is mended"),
         ("broken", "No space left on device (os error 28)", "HOLDFAST_CACHE"),
@@ -221,45 +227,45 @@ fn a_compiler_that_fails_is_told_with_its_log_and_what_to_do() {
         ("broken", "failed to download from the registry", "network"),
     ] {
         let path = machine.path(&format!("home/{file}"));
-        fs::write(&path, why).unwrap();
-        let (code, text) = machine.run(&["demo"]);
+        fs::write(&path, error).unwrap();
+        let (code, text) = machine.run_dev(&["demo"]);
         assert!(code.is_some_and(|code| code != 0), "{text}");
-        for part in [why, "FAILED: ", ".log", advice] {
-            assert!(text.contains(part), "{part}: {text}");
+        for fragment in [error, "FAILED: ", ".log", advice] {
+            assert!(text.contains(fragment), "{fragment}: {text}");
         }
         let log = text.lines().find_map(|line| line.trim().strip_prefix("log: ")).unwrap();
-        assert!(fs::read_to_string(log).unwrap().contains(why), "{log}");
+        assert!(fs::read_to_string(log).unwrap().contains(error), "{log}");
         fs::remove_file(path).unwrap();
     }
-    assert_eq!(machine.run(&["demo"]).0, Some(0));
+    assert_eq!(machine.run_dev(&["demo"]).0, Some(0));
 }
 
 #[test]
-fn what_an_interrupted_build_started_ends_with_it() {
+fn interrupted_build_kills_its_children() {
     for signal in ["INT", "TERM", "HUP"] {
-        let machine = Machine::new();
+        let machine = FakeMachine::new();
         fs::write(machine.path("home/hang"), "").unwrap();
-        let child = machine.start(&["demo"]);
+        let child = machine.start_dev(&["demo"]);
         let sleeper = machine.path("home/sleeper");
-        until("the compiler runs", || fs::read_to_string(&sleeper).is_ok_and(|text| text.ends_with('\n')));
+        wait_until("the compiler runs", || fs::read_to_string(&sleeper).is_ok_and(|text| text.ends_with('\n')));
         let sleeper = fs::read_to_string(&sleeper).unwrap();
         let process = format!("/proc/{}", sleeper.trim());
         assert!(Path::new(&process).exists());
         let sent = Command::new("sh").args(["-c", &format!("kill -{signal} {}", child.id())]).status();
         assert!(sent.unwrap().success());
-        let (code, text) = said(child.wait_with_output().unwrap());
+        let (code, text) = code_and_output(child.wait_with_output().unwrap());
         assert!(code.is_some_and(|code| code > 128), "{signal}: {code:?} {text}");
         assert!(text.contains("interrupted"), "{signal}: {text}");
-        until("the compiler's own process has ended", || !Path::new(&process).exists());
+        wait_until("the compiler's own process has ended", || !Path::new(&process).exists());
     }
 }
 
 #[test]
-fn a_machine_without_a_toolchain_or_with_a_wrong_command_is_told_so() {
-    let machine = Machine::new();
-    let (code, text) = machine.run(&["dmeo"]);
+fn missing_toolchain_and_unknown_command_are_reported() {
+    let machine = FakeMachine::new();
+    let (code, text) = machine.run_dev(&["dmeo"]);
     assert!(code.is_some_and(|code| code != 0) && text.contains("there is no command 'dmeo'"), "{text}");
     fs::remove_file(machine.path("bin/cargo")).unwrap();
-    let (code, text) = machine.run(&["demo"]);
+    let (code, text) = machine.run_dev(&["demo"]);
     assert!(code.is_some_and(|code| code != 0) && text.contains("https://rustup.rs"), "{text}");
 }

@@ -1,71 +1,75 @@
 //! Checks of audit actions: the code writes every action of the catalogue, and the rule pack names no others.
 
-use crate::tree::{Tree, shipped};
-use crate::{clean, finds};
+use crate::tree::{FileTree, production_files};
+use crate::{assert_finds, assert_no_violations};
 use regex::Regex;
 use std::collections::BTreeSet;
 
 const CATALOGUE: &str = "crates/audit/src/event/action.rs";
 
 /// Returns the variants of the catalogue and their names.
-fn catalogue(tree: &Tree) -> Vec<(&str, &str)> {
+fn catalogue(tree: &FileTree) -> Vec<(&str, &str)> {
     let entry = Regex::new(r#"(?m)^ +(\w+) = "(.+)",$"#).expect("the pattern is well formed");
     let text = tree.get(CATALOGUE).unwrap_or_default();
-    entry.captures_iter(text).map(|found| found.extract::<2>().1.into()).collect()
+    entry.captures_iter(text).map(|captures| captures.extract::<2>().1.into()).collect()
 }
 
 /// Checks that the programs write every action of the catalogue.
-fn unwritten(tree: &Tree) -> Vec<String> {
+fn check_actions_are_written(tree: &FileTree) -> Vec<String> {
     let action = Regex::new(r"\baudit::Action::(\w+)").expect("the pattern is well formed");
-    let uses = shipped(tree).flat_map(|(_, text)| action.captures_iter(text));
-    let written: BTreeSet<&str> = uses.map(|found| found.extract::<1>().1[0]).collect();
-    let rest = catalogue(tree).into_iter().filter(|(variant, _)| !written.contains(variant));
-    rest.map(|(_, name)| format!("{CATALOGUE}: nothing writes {name}")).collect()
+    let uses = production_files(tree).flat_map(|(_, text)| action.captures_iter(text));
+    let written: BTreeSet<&str> = uses.map(|captures| captures.extract::<1>().1[0]).collect();
+    let unused = catalogue(tree).into_iter().filter(|(variant, _)| !written.contains(variant));
+    unused.map(|(_, name)| format!("{CATALOGUE}: nothing writes {name}")).collect()
 }
 
 /// Returns the actions that a rule or test case names.
-fn named(text: &str) -> Vec<&str> {
+fn mentioned_actions(text: &str) -> Vec<&str> {
     let action = Regex::new(r"\b(?:action|api\.operation): (\[.+?\]|[a-z_.]+)").expect("the pattern is well formed");
-    let lists = action.captures_iter(text).map(|found| found.extract::<1>().1[0]);
+    let lists = action.captures_iter(text).map(|captures| captures.extract::<1>().1[0]);
     lists.flat_map(|list| list.trim_matches(['[', ']']).split(", ")).collect()
 }
 
 /// Checks that rules name actions of the catalogue, and their test cases too. Experimental rules may wait for others.
-fn unknown(tree: &Tree) -> Vec<String> {
+fn check_rule_actions(tree: &FileTree) -> Vec<String> {
     let is_case = |path: &str| path.contains("/tests/");
     let pack = || tree.files("cluster/rules/", ".yml");
     let rules = pack().filter(|(path, _)| !is_case(path));
     let rules = rules.flat_map(|(path, text)| text.split("\n---\n").map(move |rule| (path, rule)));
     // Rules for other products name those products' operations.
     let rules = rules.filter(|(_, rule)| !rule.contains("{product: ") || rule.contains("{product: holdfast"));
-    let (waiting, rules): (Vec<_>, Vec<_>) = rules.partition(|(_, rule)| rule.contains("\nstatus: experimental\n"));
+    let (experimental, rules): (Vec<_>, Vec<_>) =
+        rules.partition(|(_, rule)| rule.contains("\nstatus: experimental\n"));
     let written: BTreeSet<&str> = catalogue(tree).into_iter().map(|(_, name)| name).collect();
-    let awaited: BTreeSet<&str> = waiting.iter().flat_map(|(_, rule)| named(rule)).collect();
-    let mut found = Vec::new();
+    let planned: BTreeSet<&str> = experimental.iter().flat_map(|(_, rule)| mentioned_actions(rule)).collect();
+    let mut violations = Vec::new();
     for (path, text) in rules.into_iter().chain(pack().filter(|(path, _)| is_case(path))) {
-        let is_known = |name: &&str| written.contains(name) || is_case(path) && awaited.contains(name);
-        found.extend(
-            named(text).into_iter().filter(|name| !is_known(name)).map(|name| format!("{path}: nothing writes {name}")),
+        let is_known = |name: &&str| written.contains(name) || is_case(path) && planned.contains(name);
+        violations.extend(
+            mentioned_actions(text)
+                .into_iter()
+                .filter(|name| !is_known(name))
+                .map(|name| format!("{path}: nothing writes {name}")),
         );
     }
-    found
+    violations
 }
 
 #[test]
-fn every_action_is_written_and_rules_name_no_others() {
-    let tree = Tree::repository();
+fn audit_actions_match_code_and_rules() {
+    let tree = FileTree::read_repository();
     assert!(!catalogue(&tree).is_empty());
-    clean(&unwritten(&tree));
-    clean(&unknown(&tree));
+    assert_no_violations(&check_actions_are_written(&tree));
+    assert_no_violations(&check_rule_actions(&tree));
 }
 
 #[test]
-fn planted_actions_are_found() {
+fn checks_catch_unwritten_and_unknown_actions() {
     let catalogue = "    Login = \"login\",\n    Logout = \"logout\",\n";
     let used = "draft(audit::Action::Login)";
-    finds(unwritten, &[(CATALOGUE, catalogue), ("crates/a/src/b.rs", used)], &["logout"]);
+    assert_finds(check_actions_are_written, &[(CATALOGUE, catalogue), ("crates/a/src/b.rs", used)], &["logout"]);
     let rules = "s:\n  api.operation: [login, a.b]\n---\nname: x\nstatus: experimental\ns:\n  api.operation: c.d";
     let cases = "- {audit: {action: logout, user: ann}}\n- {audit: {action: c.d}}\n- {audit: {action: e.f}}";
     let files = [(CATALOGUE, catalogue), ("cluster/rules/a.yml", rules), ("cluster/rules/tests/a.yml", cases)];
-    finds(unknown, &files, &["a.b", "e.f"]);
+    assert_finds(check_rule_actions, &files, &["a.b", "e.f"]);
 }

@@ -1,14 +1,14 @@
 //! Checks that each rule which the inventory calls enforced has a test.
 
-use crate::tree::Tree;
-use crate::{clean, finds};
+use crate::tree::FileTree;
+use crate::{assert_finds, assert_no_violations};
 use regex::Regex;
 use std::collections::BTreeSet;
 
 const INVENTORY: &str = "crates/machine/src/inventory.rs";
 
 /// Each line has a test, a function of `./dev breaks` or a run of the simulator, and the cells that it covers.
-const TESTS: &str = "
+const COVERAGE: &str = "
 a_hidden_category_stays_hidden_in_random_histories Records.category Versions.category Conflicts.category
 a_feed_shows_neither_an_uninstructed_field_nor_a_restricted_record Changes.category Changes.restriction
 a_category_that_the_purpose_may_not_use_is_in_no_response AuditValues.category Counters.category
@@ -58,20 +58,22 @@ crates/sim/src/run/subjects Versions.search Copies.search AuditValues.search
 crates/sim/src/run/subjects SavedSearches.search SavedSearches.erasure
 ";
 
-fn untested(tree: &Tree, tests: &str) -> Vec<String> {
+fn check_coverage(tree: &FileTree, tests: &str) -> Vec<String> {
     let rule = Regex::new(r#"(?m)^    (\w+) ".+" \{$|^        (\w+): Enforced"#).expect("the pattern is well formed");
     let mut place = "";
     let mut enforced = BTreeSet::new();
-    for found in rule.captures_iter(tree.get(INVENTORY).expect("there is an inventory")) {
-        match found.get(1) {
+    for captures in rule.captures_iter(tree.get(INVENTORY).expect("there is an inventory")) {
+        match captures.get(1) {
             Some(name) => place = name.as_str(),
-            None => drop(enforced.insert(format!("{place}.{}", &found[2]))),
+            None => drop(enforced.insert(format!("{place}.{}", &captures[2]))),
         }
     }
     let mut violations = Vec::new();
     for (test, cells) in tests.lines().filter_map(|line| line.split_once(' ')) {
         let definitions = [format!("fn {test}("), format!("def {test}(")];
-        if !tree.holds(test) && !tree.files("", "").any(|(_, text)| definitions.iter().any(|one| text.contains(one))) {
+        if !tree.contains(test)
+            && !tree.files("", "").any(|(_, text)| definitions.iter().any(|definition| text.contains(definition)))
+        {
             violations.push(format!("there is no test {test}"));
         }
         let unknown = cells.split(' ').filter(|cell| !enforced.remove(*cell));
@@ -82,10 +84,14 @@ fn untested(tree: &Tree, tests: &str) -> Vec<String> {
 }
 
 #[test]
-fn each_enforced_rule_has_a_test() {
-    clean(&untested(&Tree::repository(), TESTS));
+fn every_enforced_rule_has_test() {
+    assert_no_violations(&check_coverage(&FileTree::read_repository(), COVERAGE));
     let inventory = "    Notes \"notes\" {\n        hold: Enforced(\"\"),\n        search: Exempt(\"\"),\n";
     let files = [(INVENTORY, inventory), ("a.rs", "fn kept() {}")];
-    finds(|tree| untested(tree, "kept Notes.hold"), &files, &[]);
-    finds(|tree| untested(tree, "gone Notes.search"), &files, &["no test gone", "not enforced", "Notes.hold has no"]);
+    assert_finds(|tree| check_coverage(tree, "kept Notes.hold"), &files, &[]);
+    assert_finds(
+        |tree| check_coverage(tree, "gone Notes.search"),
+        &files,
+        &["no test gone", "not enforced", "Notes.hold has no"],
+    );
 }

@@ -4,31 +4,31 @@
 
 mod actions;
 mod code;
+mod compile_fail;
 mod cycles;
 mod defects;
 mod deploy;
 mod docs;
 mod inventory;
 mod manifests;
-mod refused;
 mod sbom;
 mod skips;
 mod tree;
 
-use tree::Tree;
+use tree::FileTree;
 
 /// Fails with all violations, one per line.
-fn clean(violations: &[String]) {
+fn assert_no_violations(violations: &[String]) {
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
 /// Runs a check on made-up files. It must find one violation for each of `fragments`, in order, which contains that
 /// text.
 #[track_caller]
-fn finds(check: impl Fn(&Tree) -> Vec<String>, files: &[(&str, &str)], words: &[&str]) {
-    let found = check(&Tree::of(files));
-    assert_eq!(found.len(), words.len(), "{found:#?}");
-    for (violation, word) in found.iter().zip(words) {
-        assert!(violation.contains(word), "{violation:?} does not contain {word:?}");
+fn assert_finds(check: impl Fn(&FileTree) -> Vec<String>, files: &[(&str, &str)], fragments: &[&str]) {
+    let violations = check(&FileTree::from_files(files));
+    assert_eq!(violations.len(), fragments.len(), "{violations:#?}");
+    for (violation, fragment) in violations.iter().zip(fragments) {
+        assert!(violation.contains(fragment), "{violation:?} does not contain {fragment:?}");
     }
 }

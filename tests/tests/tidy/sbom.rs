@@ -5,16 +5,16 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 #[test]
-fn the_sbom_has_the_libraries_of_the_programs_and_none_of_their_tests() {
+fn sbom_lists_runtime_dependencies_only() {
     let names = ["holdfast", "holdfast-search", "direct", "indirect", "of-tests"];
     let packages = names.map(|name| {
         json!({"id": name, "name": name, "version": "1.0.0+c", "license": "MIT/Apache-2.0",
             "targets": [{"name": name, "kind": ["bin"]}]})
     });
-    let uses = |name: &str, kind: Option<&str>| json!({"pkg": name, "dep_kinds": [{"kind": kind}]});
+    let dependency = |name: &str, kind: Option<&str>| json!({"pkg": name, "dep_kinds": [{"kind": kind}]});
     let nodes = names.map(|name| match name {
-        "holdfast" => json!({"id": name, "deps": [uses("direct", None), uses("of-tests", Some("dev"))]}),
-        "direct" => json!({"id": name, "deps": [uses("indirect", None)]}),
+        "holdfast" => json!({"id": name, "deps": [dependency("direct", None), dependency("of-tests", Some("dev"))]}),
+        "direct" => json!({"id": name, "deps": [dependency("indirect", None)]}),
         _ => json!({"id": name, "deps": []}),
     });
     let metadata = json!({"packages": packages, "resolve": {"nodes": nodes}, "workspace_members": &names[..2]});
@@ -25,10 +25,10 @@ fn the_sbom_has_the_libraries_of_the_programs_and_none_of_their_tests() {
     let sbom: Value = serde_json::from_slice(&script.wait_with_output().unwrap().stdout).unwrap();
 
     let components = sbom["components"].as_array().unwrap();
-    let purls: Vec<&str> = components.iter().map(|one| one["purl"].as_str().unwrap()).collect();
+    let purls: Vec<&str> = components.iter().map(|component| component["purl"].as_str().unwrap()).collect();
     let crates: Vec<&str> = purls.iter().copied().filter(|purl| purl.starts_with("pkg:cargo/")).collect();
     assert_eq!(crates, ["pkg:cargo/direct@1.0.0%2Bc", "pkg:cargo/indirect@1.0.0%2Bc"]);
     assert_eq!(components[0]["licenses"][0]["expression"], "MIT OR Apache-2.0");
-    let has = |name: &str| purls.iter().any(|purl| purl.starts_with(&format!("pkg:npm/{name}@")));
-    assert!(has("preact") && !has("typescript"), "{purls:?}");
+    let has_npm_package = |name: &str| purls.iter().any(|purl| purl.starts_with(&format!("pkg:npm/{name}@")));
+    assert!(has_npm_package("preact") && !has_npm_package("typescript"), "{purls:?}");
 }

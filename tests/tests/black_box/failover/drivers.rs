@@ -1,6 +1,6 @@
 //! The drivers of the clients. Each takes a command as a list in JSON, and replies with a value or `{"failed": …}`.
 
-use crate::bed::WITHIN;
+use crate::harness::TIMEOUT;
 use futures::future::join_all;
 use holdfast_client::{Cluster, Error, Record, Table, Update};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 pub const CLIENTS: [&str; 4] = ["rust", "python", "asyncio", "typescript"];
 
 enum Driver {
-    Rust(Native),
+    Rust(RustDriver),
     Process(Child, Lines<BufReader<ChildStdout>>),
 }
 
@@ -24,8 +24,8 @@ pub struct Drivers(Vec<Driver>);
 impl Drivers {
     /// Starts the drivers in the folder in which the clients are installed.
     pub fn start(folder: &Path, nodes: &str, ca: &str, token: &str) -> Self {
-        let process = |program: &str, arguments: &[&str]| {
-            let mut command = Command::new(program);
+        let spawn_driver = |binary: &str, arguments: &[&str]| {
+            let mut command = Command::new(binary);
             command.args(arguments).current_dir(folder).env("PYTHONPATH", "site").env("NODE_EXTRA_CA_CERTS", ca);
             command.env("HOLDFAST_API", nodes).env("HOLDFAST_CA", ca).env("HOLDFAST_TOKEN", token);
             command.env("HOLDFAST_DISCOVER", "no").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
@@ -34,39 +34,39 @@ impl Drivers {
             Driver::Process(child, replies)
         };
         let cluster = Cluster::new(nodes, Some(Path::new(ca))).unwrap();
-        let cluster = cluster.with_token(token).discovering(false).within(2 * WITHIN);
+        let cluster = cluster.with_token(token).discovering(false).within(2 * TIMEOUT);
         let table = cluster.table("acme", "rust");
         Self(vec![
-            Driver::Rust(Native { cluster, table, followed: Arc::default(), followers: JoinSet::new() }),
-            process("python3", &["driver.py", "python"]),
-            process("python3", &["driver.py", "asyncio", "async"]),
-            process("node", &["driver.js", "typescript"]),
+            Driver::Rust(RustDriver { cluster, table, changes_seen: Arc::default(), followers: JoinSet::new() }),
+            spawn_driver("python3", &["driver.py", "python"]),
+            spawn_driver("python3", &["driver.py", "asyncio", "async"]),
+            spawn_driver("node", &["driver.js", "typescript"]),
         ])
     }
 
     /// Gives each client a command of its own, all at once, and returns their replies.
-    pub async fn ask_each(&mut self, commands: Vec<Value>) -> Vec<Value> {
-        let each = self.0.iter_mut().zip(CLIENTS).zip(commands);
-        join_all(each.map(|((driver, name), command)| driver.ask(name, command))).await
+    pub async fn send_each(&mut self, commands: Vec<Value>) -> Vec<Value> {
+        let pairs = self.0.iter_mut().zip(CLIENTS).zip(commands);
+        join_all(pairs.map(|((driver, name), command)| driver.send(name, command))).await
     }
 
-    pub async fn ask(&mut self, command: Value) -> Vec<Value> {
-        self.ask_each(vec![command; CLIENTS.len()]).await
+    pub async fn send_all(&mut self, command: Value) -> Vec<Value> {
+        self.send_each(vec![command; CLIENTS.len()]).await
     }
 
     /// Checks that all clients give this reply.
-    pub async fn expect(&mut self, command: Value, reply: Value) {
+    pub async fn expect_reply(&mut self, command: Value, reply: Value) {
         let name = command[0].to_string();
-        assert_eq!(self.ask(command).await, vec![reply; CLIENTS.len()], "{name} in {CLIENTS:?}");
+        assert_eq!(self.send_all(command).await, vec![reply; CLIENTS.len()], "{name} in {CLIENTS:?}");
     }
 }
 
 impl Driver {
-    async fn ask(&mut self, name: &str, command: Value) -> Value {
+    async fn send(&mut self, name: &str, command: Value) -> Value {
         let line = format!("{command}\n").replace("TABLE", name);
-        let asking = async {
+        let exchange = async {
             match self {
-                Self::Rust(native) => match native.carry_out(serde_json::from_str(&line).unwrap()).await {
+                Self::Rust(driver) => match driver.execute(serde_json::from_str(&line).unwrap()).await {
                     Ok(reply) => reply,
                     Err(Error::Refused(problem)) => json!({"failed": problem.status.as_u16()}),
                     Err(Error::OutcomeUnknown(_)) => json!({"failed": "unknown"}),
@@ -79,22 +79,22 @@ impl Driver {
                 }
             }
         };
-        let reply = tokio::time::timeout(3 * WITHIN, asking).await;
+        let reply = tokio::time::timeout(3 * TIMEOUT, exchange).await;
         reply.unwrap_or_else(|_| panic!("{name} does not reply to {}", command[0]))
     }
 }
 
 /// The driver of the Rust client.
-struct Native {
+struct RustDriver {
     cluster: Cluster,
     table: Table,
-    followed: Arc<Mutex<Vec<Value>>>,
+    changes_seen: Arc<Mutex<Vec<Value>>>,
     followers: JoinSet<()>,
 }
 
-impl Native {
-    async fn carry_out(&mut self, command: Value) -> Result<Value, Error> {
-        let text = |at: usize| command[at].as_str().unwrap();
+impl RustDriver {
+    async fn execute(&mut self, command: Value) -> Result<Value, Error> {
+        let text = |index: usize| command[index].as_str().unwrap();
         let fields = |record: Option<Record>| json!(record.map(|record| record.fields));
         let keys = |records: Vec<Record>| records.into_iter().map(|record| record.key).collect::<Value>();
         let table = self.table.clone();
@@ -123,19 +123,19 @@ impl Native {
                 self.follow(text(1));
                 Ok(Value::Null)
             }
-            "followed" => Ok(Value::Array(self.followed.lock().unwrap().clone())),
+            "followed" => Ok(Value::Array(self.changes_seen.lock().unwrap().clone())),
             other => panic!("there is no command {other}"),
         }
     }
 
     fn follow(&mut self, position: &str) {
-        self.followed = Arc::default();
+        self.changes_seen = Arc::default();
         let mut changes = self.table.follow(position);
-        let followed = Arc::clone(&self.followed);
+        let changes_seen = Arc::clone(&self.changes_seen);
         self.followers.spawn(async move {
             loop {
                 let change = changes.next().await.expect("the feed goes on");
-                followed.lock().unwrap().push(json!({"id": change.id, "position": changes.position()}));
+                changes_seen.lock().unwrap().push(json!({"id": change.id, "position": changes.position()}));
             }
         });
     }

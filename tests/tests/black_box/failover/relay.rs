@@ -12,18 +12,18 @@ use tokio::task::JoinSet;
 pub const LARGE_BYTES: usize = 16 * 1024;
 
 #[derive(Default)]
-struct Faults {
-    refuses: AtomicBool,
-    loses: AtomicBool,
+struct RelayFaults {
+    refuse_connections: AtomicBool,
+    drop_responses: AtomicBool,
     /// The number of connections whose responses were dropped.
-    lost: AtomicUsize,
+    dropped_count: AtomicUsize,
 }
 
 pub struct Relay {
     pub url: String,
-    faults: Arc<Faults>,
+    faults: Arc<RelayFaults>,
     connections: Arc<Mutex<JoinSet<io::Result<()>>>>,
-    _listening: JoinSet<()>,
+    _accept_task: JoinSet<()>,
 }
 
 impl Relay {
@@ -32,44 +32,44 @@ impl Relay {
         let node = node.trim_start_matches("https://").to_owned();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let url = format!("https://{}", listener.local_addr().unwrap());
-        let faults = Arc::new(Faults::default());
+        let faults = Arc::new(RelayFaults::default());
         let connections = Arc::new(Mutex::new(JoinSet::new()));
-        let shared = Arc::clone(&faults);
+        let task_faults = Arc::clone(&faults);
         let open = Arc::clone(&connections);
-        let mut listening = JoinSet::new();
-        listening.spawn(async move {
+        let mut accept_task = JoinSet::new();
+        accept_task.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                open.lock().unwrap().spawn(carry(client, node.clone(), Arc::clone(&shared)));
+                open.lock().unwrap().spawn(forward(client, node.clone(), Arc::clone(&task_faults)));
             }
         });
-        Self { url, faults, connections, _listening: listening }
+        Self { url, faults, connections, _accept_task: accept_task }
     }
 
     /// Refuses new connections, or accepts them again.
-    pub fn refuse(&self, refuses: bool) {
-        self.faults.refuses.store(refuses, SeqCst);
+    pub fn set_refusing(&self, is_refusing: bool) {
+        self.faults.refuse_connections.store(is_refusing, SeqCst);
     }
 
     /// Drops the responses to large requests, until the next [`Relay::close`].
-    pub fn lose(&self) {
-        self.faults.lost.store(0, SeqCst);
-        self.faults.loses.store(true, SeqCst);
+    pub fn drop_responses(&self) {
+        self.faults.dropped_count.store(0, SeqCst);
+        self.faults.drop_responses.store(true, SeqCst);
     }
 
-    pub fn lost(&self) -> usize {
-        self.faults.lost.load(SeqCst)
+    pub fn dropped_count(&self) -> usize {
+        self.faults.dropped_count.load(SeqCst)
     }
 
     /// Closes all connections.
     pub async fn close(&self) {
-        self.faults.loses.store(false, SeqCst);
+        self.faults.drop_responses.store(false, SeqCst);
         let mut open = std::mem::take(&mut *self.connections.lock().unwrap());
         open.shutdown().await;
     }
 }
 
-async fn carry(mut client: TcpStream, address: String, faults: Arc<Faults>) -> io::Result<()> {
-    let node = if faults.refuses.load(SeqCst) { None } else { TcpStream::connect(&address).await.ok() };
+async fn forward(mut client: TcpStream, address: String, faults: Arc<RelayFaults>) -> io::Result<()> {
+    let node = if faults.refuse_connections.load(SeqCst) { None } else { TcpStream::connect(&address).await.ok() };
     let Some(mut node) = node else {
         // A load balancer without a node ends the connection like this, before the handshake.
         client.shutdown().await?;
@@ -77,30 +77,30 @@ async fn carry(mut client: TcpStream, address: String, faults: Arc<Faults>) -> i
     };
     client.set_nodelay(true)?;
     node.set_nodelay(true)?;
-    let mut up = vec![0; 4 * LARGE_BYTES];
-    let mut down = vec![0; 4 * LARGE_BYTES];
-    let mut sent = 0;
+    let mut request_buffer = vec![0; 4 * LARGE_BYTES];
+    let mut response_buffer = vec![0; 4 * LARGE_BYTES];
+    let mut sent_bytes = 0;
     loop {
         tokio::select! {
             biased;
-            read = client.read(&mut up) => {
+            read = client.read(&mut request_buffer) => {
                 let size = read?;
                 if size == 0 {
                     return Ok(());
                 }
-                if sent < LARGE_BYTES && faults.loses.load(SeqCst) {
-                    sent += size;
-                    faults.lost.fetch_add(usize::from(sent >= LARGE_BYTES), SeqCst);
+                if sent_bytes < LARGE_BYTES && faults.drop_responses.load(SeqCst) {
+                    sent_bytes += size;
+                    faults.dropped_count.fetch_add(usize::from(sent_bytes >= LARGE_BYTES), SeqCst);
                 }
-                node.write_all(&up[..size]).await?;
+                node.write_all(&request_buffer[..size]).await?;
             }
-            read = node.read(&mut down) => {
+            read = node.read(&mut response_buffer) => {
                 let size = read?;
                 if size == 0 {
                     return Ok(());
                 }
-                if sent < LARGE_BYTES {
-                    client.write_all(&down[..size]).await?;
+                if sent_bytes < LARGE_BYTES {
+                    client.write_all(&response_buffer[..size]).await?;
                 }
             }
         }

@@ -1,14 +1,14 @@
 //! boto3 and rclone with their defaults, from the variables that `holdfast dev` prints.
 
-use crate::backups::done;
-use crate::bed::program;
+use crate::backups::expect_success;
+use crate::harness::binary_path;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 /// Runs a script of this folder in a shell, with none of the machine's settings for S3.
-pub fn script(home: &Path, prelude: &str, name: &str) -> Command {
+pub fn script_command(home: &Path, prelude: &str, name: &str) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", &format!("{prelude}\nexec timeout 120 \"$@\""), "sh"]);
     if name.ends_with(".py") {
@@ -22,9 +22,9 @@ pub fn script(home: &Path, prelude: &str, name: &str) -> Command {
     command
 }
 
-struct Trial(Child);
+struct DevProcess(Child);
 
-impl Drop for Trial {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -34,12 +34,12 @@ impl Drop for Trial {
 #[test]
 fn boto3_and_rclone_work_with_their_defaults() {
     let home = TempDir::new().unwrap();
-    let mut dev = Command::new(program());
+    let mut dev = Command::new(binary_path());
     dev.args(["dev", "--port", "0", "--keep"]).arg(home.path().join("cluster"));
-    let mut trial = Trial(dev.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
-    let mut lines = BufReader::new(trial.0.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut process = DevProcess(dev.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(process.0.stdout.take().unwrap()).lines().map(Result::unwrap);
     let export = lines.find(|line| line.starts_with("export AWS_")).expect("it prints the variables for S3");
     for name in ["sdk.py", "rclone.sh"] {
-        done(&script(home.path(), &export, name).output().unwrap());
+        expect_success(&script_command(home.path(), &export, name).output().unwrap());
     }
 }

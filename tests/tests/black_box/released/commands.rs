@@ -1,39 +1,39 @@
 //! The binary accepts the commands and flags of the third and fourth releases. Each call ends with `--help`, so it has
 //! no effect.
 
-use super::stored;
-use crate::bed::{holdfast, said};
+use super::read_release_file;
+use crate::harness::{holdfast, output_text};
 use std::collections::BTreeSet;
 
 /// Returns the parts of a line of `commands.txt` that the program does not know.
-fn unknown(line: &str) -> Vec<String> {
+fn unsupported_parts(line: &str) -> Vec<String> {
     let (flags, command): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.starts_with("--"));
-    let help = |more: &[&str]| holdfast(&[&command[..], more, &["--help"]].concat());
+    let help = |extra: &[&str]| holdfast(&[&command[..], extra, &["--help"]].concat());
     let page = help(&[]);
     if !page.status.success() {
         return vec![command.join(" ")];
     }
-    let page = said(&page);
+    let page = output_text(&page);
     // An option begins its line, at most after its short form. Other lines may mention flags of other commands.
     let options = page.lines().filter(|line| line.trim_start().starts_with('-'));
     let listed: Vec<&str> = options.filter_map(|line| line.split(' ').find(|word| word.starts_with("--"))).collect();
     // A renamed flag stays as an alias, which the help does not list.
-    let is_refused = |flag: &&str| said(&help(&[&format!("{flag}=1")])).contains("unexpected argument");
+    let is_refused = |flag: &&str| output_text(&help(&[&format!("{flag}=1")])).contains("unexpected argument");
     let refused = flags.into_iter().filter(|flag| !listed.contains(flag)).filter(is_refused);
     refused.map(|flag| format!("{} {flag}", command.join(" "))).collect()
 }
 
 #[test]
-fn released_commands_take_each_of_their_flags() {
-    let commands = ["45b0837b", "a3cf2b85"].map(|release| stored(release, "commands.txt"));
+fn released_commands_and_flags_are_accepted() {
+    let commands = ["45b0837b", "a3cf2b85"].map(|release| read_release_file(release, "commands.txt"));
     assert_eq!(commands.each_ref().map(|commands| commands.lines().count()), [293, 312]);
     // Most lines are the same in both.
     let lines: BTreeSet<&str> = commands.iter().flat_map(|commands| commands.lines()).collect();
-    assert_eq!(lines.into_iter().flat_map(unknown).collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(lines.into_iter().flat_map(unsupported_parts).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
-fn a_lost_command_or_flag_is_found() {
-    assert_eq!(unknown("cluster shrink --api"), ["cluster shrink"]);
-    assert_eq!(unknown("cluster nodes --api --colour --json"), ["cluster nodes --colour"]);
+fn removed_command_or_flag_is_detected() {
+    assert_eq!(unsupported_parts("cluster shrink --api"), ["cluster shrink"]);
+    assert_eq!(unsupported_parts("cluster nodes --api --colour --json"), ["cluster nodes --colour"]);
 }

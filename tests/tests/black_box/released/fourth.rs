@@ -3,10 +3,16 @@
 mod changes;
 mod slow;
 
-use super::expected::{Accounts, Log, Read, Recording, Search, Tokens, compare, continues, nodes};
-use super::{Age, names, start, start_from, start_with, stored, unpack, verify_audit_logs};
-use crate::backups::{back_up, done};
-use crate::bed::{Bed, holdfast};
+use super::expected::{
+    Accounts, StoredAuditLog, StoredRead, StoredRecording, StoredSearch, Tokens, assert_log_continues,
+    assert_reads_match, region_nodes,
+};
+use super::{
+    ClusterAge, node_names, read_release_file, start_release, start_release_with, start_with_retries, unpack,
+    verify_audit_logs,
+};
+use crate::backups::{back_up, expect_success};
+use crate::harness::{TestCluster, holdfast};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -15,113 +21,117 @@ use std::process::Command;
 
 const RELEASE: &str = "a3cf2b85";
 /// A time shortly after it was written, at which nothing has expired.
-pub const SOON: &str = "2027-01-04 16:00:00 UTC";
+pub const FRESH_TIME: &str = "2027-01-04 16:00:00 UTC";
 
 #[derive(Deserialize)]
-struct Expected {
+struct FourthReleaseState {
     accounts: Accounts,
-    audit_logs: BTreeMap<String, Vec<Log>>,
+    audit_logs: BTreeMap<String, Vec<StoredAuditLog>>,
     /// The key that signs the backups of each region.
     signers: BTreeMap<String, String>,
-    searches: Vec<Search>,
+    searches: Vec<StoredSearch>,
     /// A time before `us` lost its disk, and with it the data of `gapco`.
     before_loss: String,
-    gapco: Lost,
+    gapco: LostTenant,
     restricted_sha256: String,
     badge: Value,
-    recordings: Vec<Recording>,
-    reads: Vec<Read>,
+    recordings: Vec<StoredRecording>,
+    reads: Vec<StoredRead>,
 }
 
 #[derive(Deserialize)]
-struct Lost {
+struct LostTenant {
     notes: BTreeMap<String, Value>,
     sha256: String,
 }
 
-pub async fn opens_whole_and_comes_back() {
-    let mut bed = start(RELEASE, Age::Fresh).await;
-    let mut expected = expected();
-    let tokens = is_whole(&bed, &mut expected).await;
-    changes::exceed_baseline(&bed, &tokens).await;
-    changes::make(&bed, &mut expected, &tokens).await;
+pub async fn check_upgrade_and_restore() {
+    let mut cluster = start_release(RELEASE, ClusterAge::Fresh).await;
+    let mut expected = load_expected();
+    let tokens = assert_intact(&cluster, &mut expected).await;
+    changes::exceed_baseline(&cluster, &tokens).await;
+    changes::apply_all(&cluster, &mut expected, &tokens).await;
     // The region that starts first after a restore needs the newest control plane.
     for node in ["us-1", "eu-1"] {
-        back_up(&bed, &bed.client(node).with(&tokens["ada"]));
+        back_up(&cluster, &cluster.client(node).with_token(&tokens["ada"]));
     }
-    names(&bed).iter().for_each(|name| bed.kill(name));
-    bed.assert_no_panic();
+    node_names(&cluster).iter().for_each(|name| cluster.kill(name));
+    cluster.assert_no_panic();
 
     let with_new_backups = || {
-        let new = unpack(RELEASE);
-        fs::remove_dir_all(new.path("backups")).unwrap();
-        done(&Command::new("cp").args(["-a", &bed.path("backups"), &new.path("")]).output().unwrap());
-        new
+        let copy = unpack(RELEASE);
+        fs::remove_dir_all(copy.path("backups")).unwrap();
+        expect_success(&Command::new("cp").args(["-a", &cluster.path("backups"), &copy.path("")]).output().unwrap());
+        copy
     };
-    let restored = start_from(with_new_backups, |bed| restore_all(bed, &["--identity", &bed.path("backup.key")])).await;
+    let restored = start_with_retries(with_new_backups, |cluster| {
+        restore_all(cluster, &["--identity", &cluster.path("backup.key")])
+    })
+    .await;
     expected.reads.retain(|read| !read.not_restored);
-    is_whole(&restored, &mut expected).await;
+    assert_intact(&restored, &mut expected).await;
     restored.assert_no_panic();
 }
 
 /// Restores the backups as that release left them, and those of us by its handover.
-pub async fn is_restored() {
-    let by_handover = |bed: &mut Bed| {
-        restore_all(bed, &["--identity", &bed.path("once.key"), "--handover", &bed.path("us.handover")]);
+pub async fn check_released_backups() {
+    let by_handover = |cluster: &mut TestCluster| {
+        restore_all(cluster, &["--identity", &cluster.path("once.key"), "--handover", &cluster.path("us.handover")]);
     };
-    let bed = start_with(RELEASE, by_handover).await;
-    let mut expected = expected();
+    let cluster = start_release_with(RELEASE, by_handover).await;
+    let mut expected = load_expected();
     expected.reads.retain(|read| !read.not_restored);
-    let tokens = is_whole(&bed, &mut expected).await;
-    changes::make(&bed, &mut expected, &tokens).await;
-    bed.assert_no_panic();
+    let tokens = assert_intact(&cluster, &mut expected).await;
+    changes::apply_all(&cluster, &mut expected, &tokens).await;
+    cluster.assert_no_panic();
 }
 
-fn expected() -> Expected {
-    serde_json::from_str(&stored(RELEASE, "expected.json")).unwrap()
+fn load_expected() -> FourthReleaseState {
+    serde_json::from_str(&read_release_file(RELEASE, "expected.json")).unwrap()
 }
 
 /// Leaves the first node of each region, restores both onto empty disks, and starts them.
-fn restore_all(bed: &mut Bed, key_of_us: &[&str]) {
-    bed.cluster.regions.iter_mut().for_each(|region| region.nodes.truncate(1));
-    for gone in ["eu-2", "eu-3", "eu-1/data", "us-1/data"] {
-        fs::remove_dir_all(bed.path(&format!("nodes/{gone}"))).unwrap();
+fn restore_all(cluster: &mut TestCluster, us_key_options: &[&str]) {
+    cluster.description.regions.iter_mut().for_each(|region| region.nodes.truncate(1));
+    for folder in ["eu-2", "eu-3", "eu-1/data", "us-1/data"] {
+        fs::remove_dir_all(cluster.path(&format!("nodes/{folder}"))).unwrap();
     }
     for file in ["cluster.toml", "nodes/us-1/cluster.toml"] {
-        fs::write(bed.path(file), bed.cluster.to_toml()).unwrap();
+        fs::write(cluster.path(file), cluster.description.to_toml()).unwrap();
     }
     // A restored cluster has forgotten the online authority.
-    fs::copy(bed.path("ca.pem"), bed.path("nodes/us-1/ca.pem")).unwrap();
-    done(&holdfast(&["certificates", "renew", &bed.path(""), "--replace-foreign"]));
-    for (node, key) in [("eu-1", &["--identity", &bed.path("backup.key")][..]), ("us-1", key_of_us)] {
-        let restore = ["restore", "region", "--config", &bed.config(node), "--location", &bed.path("backups")];
-        done(&holdfast(&[&restore, key].concat()));
+    fs::copy(cluster.path("ca.pem"), cluster.path("nodes/us-1/ca.pem")).unwrap();
+    expect_success(&holdfast(&["certificates", "renew", &cluster.path(""), "--replace-foreign"]));
+    for (node, key) in [("eu-1", &["--identity", &cluster.path("backup.key")][..]), ("us-1", us_key_options)] {
+        let restore =
+            ["restore", "region", "--config", &cluster.config_path(node), "--location", &cluster.path("backups")];
+        expect_success(&holdfast(&[&restore, key].concat()));
     }
-    bed.spawn("eu-1", &[]);
-    bed.spawn("us-1", &["--rejoin"]);
+    cluster.spawn("eu-1", &[]);
+    cluster.spawn("us-1", &["--rejoin"]);
 }
 
 /// Compares everything on all nodes. Returns the tokens that it has used.
-async fn is_whole(bed: &Bed, expected: &mut Expected) -> Tokens {
-    let tokens = expected.accounts.tokens(bed, &expected.reads).await;
-    compare(bed, &expected.reads, &tokens, Age::Fresh).await;
+async fn assert_intact(cluster: &TestCluster, expected: &mut FourthReleaseState) -> Tokens {
+    let tokens = expected.accounts.tokens(cluster, &expected.reads).await;
+    assert_reads_match(cluster, &expected.reads, &tokens, ClusterAge::Fresh).await;
     for (region, logs) in &expected.audit_logs {
-        for (_, node) in nodes(bed, region) {
+        for (_, node) in region_nodes(cluster, region) {
             for recording in expected.recordings.iter().filter(|recording| recording.r#in.contains(region)) {
-                recording.plays(&node, &tokens).await;
+                recording.assert_content(&node, &tokens).await;
             }
-            let sam = node.with(&tokens["sam"]);
+            let sam = node.with_token(&tokens["sam"]);
             for log in logs {
-                continues(&sam, log).await;
+                assert_log_continues(&sam, log).await;
             }
             // A region searches only its own events, and these were sent to eu.
             for search in expected.searches.iter().filter(|_| region == "eu") {
-                search.finds(&sam).await;
+                search.assert_rows(&sam).await;
             }
-            let answer = sam.post("/v1/events/search", serde_json::json!({"sql": "SELECT 1"})).await;
-            assert_eq!(answer.is(200).json()["dialect"], "postgresql");
+            let response = sam.post("/v1/events/search", serde_json::json!({"sql": "SELECT 1"})).await;
+            assert_eq!(response.assert_status(200).json()["dialect"], "postgresql");
         }
     }
-    verify_audit_logs(bed, &tokens["sam"]);
+    verify_audit_logs(cluster, &tokens["sam"]);
     tokens
 }

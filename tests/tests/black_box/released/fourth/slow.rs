@@ -1,7 +1,7 @@
 //! The cluster that the fourth release stored knows who held a badge before the upgrade.
 
-use super::{RELEASE, SOON, expected};
-use crate::released::{Age, at, client, start};
+use super::{FRESH_TIME, RELEASE, load_expected};
+use crate::released::{ClusterAge, node_client, run_at_time, start_release};
 use reqwest::Method;
 use serde_json::json;
 use std::time::Duration;
@@ -10,20 +10,24 @@ use tokio::time::{sleep, timeout};
 /// Visits are judged once a minute.
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_late_visit_is_judged_by_the_fourth_release_s_earlier_holder() {
-    at(SOON, judges_late_visit()).await;
+async fn late_visit_uses_badge_holder_from_before_upgrade() {
+    run_at_time(FRESH_TIME, check_late_visit()).await;
 }
 
-async fn judges_late_visit() {
-    let bed = start(RELEASE, Age::Fresh).await;
-    let mut expected = expected();
-    let sam = client(&bed, "eu-1").with(&expected.accounts.token(&bed, "sam").await);
+async fn check_late_visit() {
+    let cluster = start_release(RELEASE, ClusterAge::Fresh).await;
+    let mut expected = load_expected();
+    let sam = node_client(&cluster, "eu-1").with_token(&expected.accounts.token(&cluster, "sam").await);
     let visit =
         json!({"product": "badge", "time": expected.badge["time"], "site": "fra1", "door": "D3", "badge": "4711"});
-    sam.ask(Method::POST, "/v1/events").body("application/x-ndjson", visit.to_string()).send().await.is(202);
+    sam.request(Method::POST, "/v1/events")
+        .body("application/x-ndjson", visit.to_string())
+        .send()
+        .await
+        .assert_status(202);
     let judged = async {
         loop {
-            let visits = sam.get("/v1/sites/fra1/visits").await.is(200).json();
+            let visits = sam.get("/v1/sites/fra1/visits").await.assert_status(200).json();
             match visits["mismatches"].as_array().unwrap().iter().find(|visit| visit["door"] == "D3") {
                 Some(visit) => return visit["person"].clone(),
                 None => sleep(Duration::from_secs(1)).await,

@@ -13,39 +13,39 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// The timeout for every condition that a test waits for.
-pub const WITHIN: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval of polling.
-const PAUSE: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The number of attempts to start a cluster. Another process may take a port that was free a moment before; then a new
 /// cluster is created.
-pub const ATTEMPTS: usize = 5;
+pub const START_ATTEMPTS_MAX: usize = 5;
 /// The line of `[recordings]` that every node gets. By default, recordings need a tenth of the disk to be free.
-pub const RESERVE: &str = "reserve_mib = 64";
+pub const RESERVE_SETTING: &str = "reserve_mib = 64";
 
-/// Calls `poll` until it returns a value. Panics with `condition` after [`WITHIN`].
-pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let looking = async {
+/// Calls `poll` until it returns a value. Panics with `condition` after [`TIMEOUT`].
+pub async fn wait_until<T>(condition: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let polling = async {
         loop {
-            if let Some(seen) = look().await {
-                return seen;
+            if let Some(value) = poll().await {
+                return value;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(WITHIN, looking).await.unwrap_or_else(|_| panic!("timed out after {WITHIN:?}: {what}"))
+    tokio::time::timeout(TIMEOUT, polling).await.unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?}: {condition}"))
 }
 
 /// Returns the path of the binary under test.
-pub fn program() -> PathBuf {
-    let beside = || std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("holdfast");
-    let path = std::env::var_os("HOLDFAST_BINARY").map_or_else(beside, PathBuf::from);
+pub fn binary_path() -> PathBuf {
+    let default_path = || std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("holdfast");
+    let path = std::env::var_os("HOLDFAST_BINARY").map_or_else(default_path, PathBuf::from);
     assert!(path.is_file(), "no binary at {}: build it, or set HOLDFAST_BINARY", path.display());
     path
 }
 
 /// Runs `holdfast` with these arguments, and waits until it exits.
 pub fn holdfast(arguments: &[&str]) -> Output {
-    Command::new(program())
+    Command::new(binary_path())
         .args(arguments)
         .env("XDG_STATE_HOME", std::env::temp_dir())
         .output()
@@ -53,43 +53,43 @@ pub fn holdfast(arguments: &[&str]) -> Output {
 }
 
 /// Returns the output of a command, from both streams.
-pub fn said(output: &Output) -> String {
+pub fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 /// Returns the folder of the cluster's own rule pack. Tests run in their package's folder, but the program does not.
-pub fn rules() -> String {
+pub fn rule_pack_path() -> String {
     std::fs::canonicalize("../cluster/rules").expect("the pack is in the repository").display().to_string()
 }
 
 /// A placeholder in the arguments of `init` for a folder outside the cluster's. Each start attempt needs a new folder,
 /// because `init` overwrites no keys.
-pub const OUTSIDE: &str = "<outside>";
+pub const OUTSIDE_FOLDER: &str = "<outside>";
 
 /// The credentials of the first administrator, from `holdfast init`.
-pub struct First {
+pub struct AdminCredentials {
     pub login: String,
     pub password: String,
     pub totp: String,
 }
 
 /// A cluster in a temporary folder. Dropping it kills the nodes, and prints the end of their logs if the test failed.
-pub struct Bed {
+pub struct TestCluster {
     folder: TempDir,
-    pub cluster: Cluster,
-    pub first: First,
-    nodes: BTreeMap<String, Child>,
+    pub description: Cluster,
+    pub first_admin: AdminCredentials,
+    processes: BTreeMap<String, Child>,
 }
 
-impl Drop for Bed {
+impl Drop for TestCluster {
     fn drop(&mut self) {
-        for child in self.nodes.values_mut() {
+        for child in self.processes.values_mut() {
             let _ = child.kill();
             let _ = child.wait();
         }
         if std::thread::panicking() {
-            for (_, node) in self.cluster.nodes() {
-                let log = std::fs::read_to_string(self.log(&node.name)).unwrap_or_default();
+            for (_, node) in self.description.nodes() {
+                let log = std::fs::read_to_string(self.log_path(&node.name)).unwrap_or_default();
                 let tail: Vec<&str> = log.lines().rev().take(15).collect();
                 eprintln!("--- the end of the log of {}", node.name);
                 tail.into_iter().rev().for_each(|line| eprintln!("{line}"));
@@ -98,7 +98,7 @@ impl Drop for Bed {
     }
 }
 
-impl Bed {
+impl TestCluster {
     /// Creates a cluster without starting it.
     pub fn init(arguments: &[&str]) -> Self {
         (0..100).map(|_| Self::init_once(arguments)).find(Self::claim_ports).expect("there are unclaimed ports")
@@ -110,7 +110,7 @@ impl Bed {
         const PORTS_PER_NODE: usize = 5;
         static CLAIMED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
         let links: Vec<u16> =
-            self.cluster.nodes().filter_map(|(_, node)| Some(node.link.socket_address()?.port())).collect();
+            self.description.nodes().filter_map(|(_, node)| Some(node.link.socket_address()?.port())).collect();
         let mut ports = links.iter().take(1).flat_map(|first| *first..).take(PORTS_PER_NODE * links.len()).collect();
         let mut claimed = CLAIMED.lock().unwrap();
         let is_free = claimed.is_disjoint(&ports);
@@ -125,24 +125,26 @@ impl Bed {
         let path = folder.path().join("cluster");
         let init = ["init", path.to_str().expect("the path is text"), "--base-port", "0", "--json"];
         let outside = folder.path().join("outside");
-        let placed = arguments.iter().map(|word| if *word == OUTSIDE { outside.to_str().unwrap() } else { word });
-        let output = holdfast(&Vec::from_iter(init.into_iter().chain(placed)));
-        assert!(output.status.success(), "{}", said(&output));
-        let made: serde_json::Value = serde_json::from_slice(&output.stdout).expect("init --json prints JSON");
-        let text = |name: &str| made[name].as_str().unwrap_or_else(|| panic!("init printed no {name}")).to_owned();
-        let cluster = std::fs::read_to_string(path.join("cluster.toml")).expect("init wrote a description");
-        let bed = Self {
+        let substituted =
+            arguments.iter().map(|word| if *word == OUTSIDE_FOLDER { outside.to_str().unwrap() } else { word });
+        let output = holdfast(&Vec::from_iter(init.into_iter().chain(substituted)));
+        assert!(output.status.success(), "{}", output_text(&output));
+        let credentials: serde_json::Value = serde_json::from_slice(&output.stdout).expect("init --json prints JSON");
+        let text =
+            |name: &str| credentials[name].as_str().unwrap_or_else(|| panic!("init printed no {name}")).to_owned();
+        let description = std::fs::read_to_string(path.join("cluster.toml")).expect("init wrote a description");
+        let cluster = Self {
             folder,
-            cluster: Cluster::parse(&cluster).expect("the description can be read"),
-            first: First { login: text("login"), password: text("password"), totp: text("totp") },
-            nodes: BTreeMap::new(),
+            description: Cluster::parse(&description).expect("the description can be read"),
+            first_admin: AdminCredentials { login: text("login"), password: text("password"), totp: text("totp") },
+            processes: BTreeMap::new(),
         };
-        for (_, node) in bed.cluster.nodes() {
-            let config = std::fs::read_to_string(bed.config(&node.name)).expect("init wrote a configuration");
-            let config = config.replacen("[s3]\n", &format!("[recordings]\n{RESERVE}\n\n[s3]\n"), 1);
-            std::fs::write(bed.config(&node.name), config).expect("a configuration can be written");
+        for (_, node) in cluster.description.nodes() {
+            let config = std::fs::read_to_string(cluster.config_path(&node.name)).expect("init wrote a configuration");
+            let config = config.replacen("[s3]\n", &format!("[recordings]\n{RESERVE_SETTING}\n\n[s3]\n"), 1);
+            std::fs::write(cluster.config_path(&node.name), config).expect("a configuration can be written");
         }
-        bed
+        cluster
     }
 
     /// Starts a cluster and waits until every node is ready.
@@ -152,32 +154,32 @@ impl Bed {
 
     /// Starts a cluster that `holdfast init` created with these arguments.
     pub async fn start_with(arguments: &[&str]) -> Self {
-        Self::start_changed(arguments, |_| {}).await
+        Self::start_configured(arguments, |_| {}).await
     }
 
-    /// Like [`Bed::start_with`], but calls `configure` on the new cluster before the nodes start.
-    pub async fn start_changed(arguments: &[&str], change: impl Fn(&Self)) -> Self {
-        for _ in 0..ATTEMPTS {
-            let mut bed = Self::init(arguments);
-            change(&bed);
-            let names: Vec<String> = bed.cluster.nodes().map(|(_, node)| node.name.clone()).collect();
+    /// Like [`TestCluster::start_with`], but calls `configure` on the new cluster before the nodes start.
+    pub async fn start_configured(arguments: &[&str], configure: impl Fn(&Self)) -> Self {
+        for _ in 0..START_ATTEMPTS_MAX {
+            let mut cluster = Self::init(arguments);
+            configure(&cluster);
+            let names: Vec<String> = cluster.description.nodes().map(|(_, node)| node.name.clone()).collect();
             for name in &names {
-                bed.spawn(name, &["--first", "--bootstrap", &bed.path("bootstrap.toml")]);
+                cluster.spawn(name, &["--first", "--bootstrap", &cluster.path("bootstrap.toml")]);
             }
-            if bed.all_ready(&names).await {
-                return bed;
+            if cluster.wait_all_ready(&names).await {
+                return cluster;
             }
         }
-        panic!("no cluster started in {ATTEMPTS} attempts");
+        panic!("no cluster started in {START_ATTEMPTS_MAX} attempts");
     }
 
     /// Waits until all nodes are ready. Returns false if one found its port taken.
-    pub async fn all_ready(&mut self, names: &[String]) -> bool {
+    pub async fn wait_all_ready(&mut self, names: &[String]) -> bool {
         for name in names {
-            let what = format!("{name} is ready");
-            let ready = until(&what, async || {
-                if self.ended(name).is_some() {
-                    let log = std::fs::read_to_string(self.log(name)).unwrap_or_default();
+            let condition = format!("{name} is ready");
+            let ready = wait_until(&condition, async || {
+                if self.exit_status(name).is_some() {
+                    let log = std::fs::read_to_string(self.log_path(name)).unwrap_or_default();
                     assert!(log.contains("in use"), "{name} ended:\n{log}");
                     return Some(false);
                 }
@@ -191,73 +193,73 @@ impl Bed {
     }
 
     /// Returns a path in the cluster's folder.
-    pub fn path(&self, inside: &str) -> String {
-        self.folder.path().join("cluster").join(inside).to_str().expect("the path is text").to_owned()
+    pub fn path(&self, relative: &str) -> String {
+        self.folder.path().join("cluster").join(relative).to_str().expect("the path is text").to_owned()
     }
 
-    /// Returns the folder that replaced [`OUTSIDE`].
-    pub fn outside(&self) -> PathBuf {
+    /// Returns the folder that replaced [`OUTSIDE_FOLDER`].
+    pub fn outside_folder(&self) -> PathBuf {
         self.folder.path().join("outside")
     }
 
     /// Returns the path of a node's configuration.
-    pub fn config(&self, name: &str) -> String {
+    pub fn config_path(&self, name: &str) -> String {
         self.path(&format!("nodes/{name}/node.toml"))
     }
 
     /// Returns the path of a node's log.
-    pub fn log(&self, name: &str) -> PathBuf {
+    pub fn log_path(&self, name: &str) -> PathBuf {
         self.folder.path().join(format!("{name}.log"))
     }
 
     /// Starts a node, which appends to its log.
     pub fn spawn(&mut self, name: &str, arguments: &[&str]) {
-        self.spawn_as(Command::new(program()), name, arguments);
+        self.spawn_command(Command::new(binary_path()), name, arguments);
     }
 
-    /// Like [`Bed::spawn`], with a prepared command for the binary.
-    pub fn spawn_as(&mut self, mut command: Command, name: &str, arguments: &[&str]) {
-        let log = File::options().create(true).append(true).open(self.log(name)).expect("a log can be opened");
-        command.args(["start", "--config", &self.config(name)]).args(arguments);
+    /// Like [`TestCluster::spawn`], with a prepared command for the binary.
+    pub fn spawn_command(&mut self, mut command: Command, name: &str, arguments: &[&str]) {
+        let log = File::options().create(true).append(true).open(self.log_path(name)).expect("a log can be opened");
+        command.args(["start", "--config", &self.config_path(name)]).args(arguments);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.nodes.insert(name.to_owned(), command.spawn().expect("the program can be started"));
+        self.processes.insert(name.to_owned(), command.spawn().expect("the program can be started"));
     }
 
     /// Starts a node that ran before, and waits until it is ready.
     pub async fn restart(&mut self, name: &str) {
         self.spawn(name, &[]);
-        self.ready(name).await;
+        self.wait_ready(name).await;
     }
 
     /// Waits until a node is ready.
-    pub async fn ready(&self, name: &str) {
-        let deadline = tokio::time::Instant::now() + WITHIN;
+    pub async fn wait_ready(&self, name: &str) {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
-            let response = tokio::time::timeout(WITHIN, self.plain(name, "/readyz")).await;
+            let response = tokio::time::timeout(TIMEOUT, self.http_get(name, "/readyz")).await;
             if matches!(response, Ok(Some((200, _)))) {
                 return;
             }
             if tokio::time::Instant::now() > deadline {
-                let log = std::fs::read_to_string(self.log(name)).unwrap_or_default();
+                let log = std::fs::read_to_string(self.log_path(name)).unwrap_or_default();
                 panic!("{name} is not ready: {response:?}\n{}", log.lines().last().unwrap_or_default());
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Whether a node reports that it is ready.
     pub async fn is_ready(&self, name: &str) -> bool {
-        self.plain(name, "/readyz").await.is_some_and(|(status, _)| status == 200)
+        self.http_get(name, "/readyz").await.is_some_and(|(status, _)| status == 200)
     }
 
     /// Returns the id of a node's process.
     pub fn process_id(&self, name: &str) -> u32 {
-        self.nodes[name].id()
+        self.processes[name].id()
     }
 
     /// Kills a node at once.
     pub fn kill(&mut self, name: &str) {
-        let mut child = self.nodes.remove(name).expect("the node runs");
+        let mut child = self.processes.remove(name).expect("the node runs");
         child.kill().expect("a child can be killed");
         child.wait().expect("a killed child ends");
     }
@@ -268,7 +270,7 @@ impl Bed {
     }
 
     pub fn signal(&self, name: &str, signal: &str) {
-        let id = self.nodes[name].id().to_string();
+        let id = self.processes[name].id().to_string();
         let sent = Command::new("sh").args(["-c", &format!("kill -{signal} {id}")]).status();
         assert!(sent.is_ok_and(|status| status.success()), "SIG{signal} can be sent");
     }
@@ -276,19 +278,19 @@ impl Bed {
     /// Sends SIGTERM to a node, and waits until it exits.
     pub async fn stop(&mut self, name: &str) -> std::process::ExitStatus {
         self.terminate(name);
-        let status = until(&format!("{name} ends"), async || self.ended(name)).await;
-        self.nodes.remove(name);
+        let status = wait_until(&format!("{name} ends"), async || self.exit_status(name)).await;
+        self.processes.remove(name);
         status
     }
 
     /// Returns the exit status of a node, once it has ended.
-    pub fn ended(&mut self, name: &str) -> Option<std::process::ExitStatus> {
-        self.nodes.get_mut(name)?.try_wait().expect("the child's status can be read")
+    pub fn exit_status(&mut self, name: &str) -> Option<std::process::ExitStatus> {
+        self.processes.get_mut(name)?.try_wait().expect("the child's status can be read")
     }
 
     /// Sends a plain HTTP request to a node's address for metrics and health.
-    pub async fn plain(&self, name: &str, path: &str) -> Option<(u16, String)> {
-        let (_, node) = self.cluster.node_by_name(name).expect("the node is described");
+    pub async fn http_get(&self, name: &str, path: &str) -> Option<(u16, String)> {
+        let (_, node) = self.description.node_by_name(name).expect("the node is described");
         let mut stream = TcpStream::connect(node.metrics.to_string()).await.ok()?;
         stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n").as_bytes()).await.ok()?;
         let mut text = String::new();
@@ -299,7 +301,7 @@ impl Bed {
 
     /// Returns a client of a node, without a session.
     pub fn client(&self, name: &str) -> Client {
-        let (_, node) = self.cluster.node_by_name(name).expect("the node is described");
+        let (_, node) = self.description.node_by_name(name).expect("the node is described");
         Client::new(
             node.api.socket_address().expect("an address of this machine"),
             Path::new(&self.path("ca.pem")),
@@ -309,7 +311,7 @@ impl Bed {
 
     /// Returns a client of a node that uses another source address of this machine.
     pub fn client_from(&self, name: &str, address: &str) -> Client {
-        let (_, node) = self.cluster.node_by_name(name).expect("the node is described");
+        let (_, node) = self.description.node_by_name(name).expect("the node is described");
         Client::new(
             node.api.socket_address().expect("an address of this machine"),
             Path::new(&self.path("ca.pem")),
@@ -319,8 +321,8 @@ impl Bed {
 
     /// Checks that no node has panicked.
     pub fn assert_no_panic(&self) {
-        for (_, node) in self.cluster.nodes() {
-            let log = std::fs::read_to_string(self.log(&node.name)).unwrap_or_default();
+        for (_, node) in self.description.nodes() {
+            let log = std::fs::read_to_string(self.log_path(&node.name)).unwrap_or_default();
             assert!(!log.contains("panicked"), "{}:\n{log}", node.name);
         }
     }
