@@ -33,7 +33,7 @@ pub struct AlertWatcher {
 }
 
 impl AlertWatcher {
-    /// Creates a service account that reads alerts. Those about the set-up so far do not count.
+    /// Creates a service account that reads alerts. Alerts raised before this call are ignored.
     pub async fn start(admin: &Cluster) -> Result<Self> {
         let account = json!({"name": "watcher", "tenant": "platform", "grants": [{"role": "soc"}]});
         let created: serde_json::Value =

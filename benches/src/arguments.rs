@@ -65,7 +65,7 @@ pub struct Arguments {
     #[arg(long, default_value = "20")]
     pub quiet_tenants: std::num::NonZeroUsize,
     /// Measure only the use of disks, at 500 writes a second for this many minutes.
-    #[arg(long, value_name = "MINUTES", conflicts_with = "single")]
+    #[arg(long, value_name = "MINUTES", conflicts_with = "only")]
     pub disk: Option<u32>,
     /// Measure only backups and restores, of this many gigabytes each; needs three times as much room.
     #[arg(long, value_name = "GB", value_delimiter = ',', conflicts_with_all = ["only", "disk"])]

@@ -36,13 +36,13 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 /// One measurement.
 #[derive(Clone, Debug, Serialize)]
 pub struct BackgroundCost {
-    /// The work beside the clients.
+    /// The kind of background work.
     pub work: &'static str,
-    /// The requests in a second without it.
+    /// Requests per second without the background work.
     pub alone: f64,
-    /// The requests in a second while it went on.
+    /// Requests per second during the background work.
     pub beside: f64,
-    /// The time for which it went on.
+    /// The duration of the background work.
     pub seconds: f64,
 }
 
@@ -103,8 +103,8 @@ impl BackgroundCost {
     }
 }
 
-/// Starts clients and resumes the stopped nodes. Measures the clients' rate from the arrival of the first missed record
-/// on a node to that of the last, and again afterwards.
+/// Starts clients and resumes the stopped nodes. Measures the clients' rate between the arrivals of the first and the
+/// last missed record on the lagging node, and again afterwards.
 async fn measure_catch_up(
     holdfast: &Holdfast,
     work: &'static str,
@@ -169,7 +169,8 @@ fn missed_key(label: &str, number: usize) -> String {
     format!("{label}-missed-{number}")
 }
 
-/// Writes the records that stopped nodes miss. Waits for the work that this leaves, which is no part of catching up.
+/// Writes the records that stopped nodes miss. Then waits until the servers are idle, so that deferred work from these
+/// writes is not measured as catching up.
 async fn write_missed_records(holdfast: &Holdfast, node: usize, label: &str) -> Result<()> {
     sleep(SETTLE_TIME).await;
     let mut client = holdfast.connect(node, 0, Protocol::Http1).await?;

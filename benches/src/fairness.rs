@@ -216,7 +216,7 @@ async fn measure_flood_rate(
     read_result.map(|_| rate)
 }
 
-/// Lets the quiet tenants send, and measures after [`WARM_UP`]. Those that had no turn come first the next time.
+/// Lets the quiet tenants send, and measures after [`WARM_UP`]. Tenants that had no turn come first in the next phase.
 async fn measure_phase(
     holdfast: &Arc<Holdfast>,
     clients: &mut Vec<(usize, HoldfastClient)>,

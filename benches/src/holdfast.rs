@@ -139,7 +139,7 @@ impl Holdfast {
         Ok(HoldfastClient { connection, target: self.target(address, tenant)?, durability: None, level: "" })
     }
 
-    /// Opens a client of the node that this one names as the leader, as the client libraries do.
+    /// Asks `node` for the leader and opens a client of the leader, as the client libraries do.
     async fn connect_to_leader(&self, node: usize, tenant: usize) -> Result<HoldfastClient> {
         let mut client = self.connect(node, tenant, Protocol::Http1).await?;
         let response = client.record_request(Method::GET, "none", Bytes::new()).await?;

@@ -85,7 +85,7 @@ pub enum LoadOperation {
     Read,
     /// Reads that may be old, because one server answers them from its own state.
     LocalRead,
-    /// The same, with `combine_reads` set on Holdfast's tables.
+    /// Like `LocalRead`, with `combine_reads` set on Holdfast's tables.
     CombinedRead,
 }
 

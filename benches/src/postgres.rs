@@ -45,7 +45,8 @@ const STATEMENTS: [(&str, &str); 4] = [
     ("scan", "SELECT key, value FROM items WHERE key >= $1 ORDER BY key LIMIT $2"),
 ];
 
-/// Returns the folder with the programs: the given one, or that of Debian's newest version with pgaudit.
+/// Returns the folder with PostgreSQL's programs: `explicit` if given, or else the folder of Debian's newest version
+/// with pgaudit.
 pub fn find_bin_folder(explicit: Option<&Path>) -> Result<PathBuf> {
     if let Some(folder) = explicit {
         return folder.canonicalize().with_context(|| folder.display().to_string());
@@ -127,7 +128,7 @@ impl Postgres {
         format!("{NAME} {}", self.version)
     }
 
-    /// Creates a table with the column `tenant` before these, of which the application gets only its tenant's rows.
+    /// Creates a table with a `tenant` column followed by `columns`. The application sees only its own tenant's rows.
     pub async fn create_table(&self, name: &str, columns: &str) -> Result<()> {
         let tenant = "current_setting('app.tenant')::int";
         // As a subquery, the setting is read once for a statement instead of for each row.
@@ -218,7 +219,8 @@ fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Returns the arguments with which `env` runs a program in a folder, and not as root. The program ends with this one.
+/// Returns the arguments with which `env` runs a program in a folder, and not as root. The program ends when this
+/// process does.
 fn unprivileged_arguments(folder: &Path, binary: &Path, arguments: &[&str]) -> Vec<String> {
     let mut env_arguments = vec![format!("--chdir={}", folder.display()), "setpriv".into(), "--pdeathsig=QUIT".into()];
     if is_root() {

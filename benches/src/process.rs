@@ -80,7 +80,7 @@ struct ProcessStat {
     parent_pid: u32,
     /// The processor seconds of the process, including its threads.
     cpu_s: f64,
-    /// Those of its children that have ended.
+    /// The processor seconds of its children that have exited.
     exited_children_cpu_s: f64,
 }
 

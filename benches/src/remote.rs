@@ -1,8 +1,8 @@
 //! Measures replication from a commit in one region to its commit in another, over a link with a known round trip.
 //!
 //! There are two regions of one node each, and four measurements: the receiving node's own metric, the latency of a
-//! write that waits for the other region (`Holdfast-Durability: remote:1`), the time until a client there sees the write,
-//! and that until followers of changes get it.
+//! write that waits for the other region (`Holdfast-Durability: remote:1`), the time until a client there sees the
+//! write, and the time until followers of the change feed get it.
 
 use crate::change_feed;
 use crate::cluster::LocalCluster;
@@ -44,7 +44,7 @@ pub struct RemoteLatency {
     pub seen_p50_ms: f64,
     /// The median time from the response to a write until a follower of changes in the same region has it.
     pub fed_here_p50_ms: f64,
-    /// The median time until one in the other region has it.
+    /// The median time until a follower in the other region has the write.
     pub fed_there_p50_ms: f64,
     /// The target for the median time from commit to commit: RTT/2 + 20 ms.
     pub target_p50_ms: f64,

@@ -103,8 +103,8 @@ impl WorkerStats {
     fn merge(&mut self, other: Self) -> Result<()> {
         self.latency_us.add(other.latency_us)?;
         self.each_second.iter_mut().zip(other.each_second).for_each(|(sum, count)| *sum += count);
-        self.completed = self.completed + other.completed;
-        self.failures = self.failures + other.failures;
+        self.completed += other.completed;
+        self.failures += other.failures;
         Ok(())
     }
 }

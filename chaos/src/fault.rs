@@ -136,7 +136,7 @@ impl FaultContext<'_> {
         names.position(|region| region == name).with_context(|| format!("the cluster has no region '{name}'"))
     }
 
-    /// Returns the UDP link ports of a region's nodes, and those of all others.
+    /// Returns the UDP link ports of a region's nodes, and the ports of all other nodes.
     fn link_ports(&self, region: &str) -> (Vec<u16>, Vec<u16>) {
         let description = self.cluster.description();
         let (inside, outside): (Vec<_>, Vec<_>) =

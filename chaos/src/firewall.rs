@@ -131,7 +131,7 @@ fn create_cluster(binary: &Path) -> Result<LocalCluster> {
 
 /// Gives each node a namespace, and joins them by a bridge that has this program's addresses.
 fn create_namespaces(cluster: &mut LocalCluster) -> Result<()> {
-    // `run_ip` keeps the names of namespaces in this folder.
+    // `ip` keeps the names of namespaces in this folder.
     std::fs::create_dir_all("/run/netns").context("/run/netns cannot be created")?;
     run_command(Command::new("mount").args(["-t", "tmpfs", "tmpfs", "/run/netns"]))?;
     let mut ip_commands =

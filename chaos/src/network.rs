@@ -26,7 +26,7 @@ pub fn check_nftables() -> Result<(), String> {
 }
 
 impl LinkCut {
-    /// Drops packets from the ports of the first side to those of the second; with `both_ways` also in the other direction.
+    /// Drops packets from the `from` ports to the `to` ports, and with `both_ways` also in the other direction.
     pub fn between(from: &[u16], to: &[u16], both_ways: bool) -> Result<Self> {
         let table = format!("holdfast_drill_{}", std::process::id());
         let cut = Self { table };

@@ -1,6 +1,6 @@
 //! A node as a separate process, which can be started, killed, stopped, continued and wiped.
 //!
-//! Dropping a [`NodeProcess`] kills its process, unless it was released.
+//! Dropping a [`NodeProcess`] kills its process, unless it was detached.
 
 use anyhow::{Context as _, Result, bail};
 use std::fs::File;
@@ -15,7 +15,7 @@ const LOG_TAIL_BYTES: usize = 2_000;
 /// The stored state with which a node starts.
 #[derive(Clone, Copy, Debug)]
 pub enum StartMode<'a> {
-    /// No data, in a new cluster. The path is that of the first administrator's file.
+    /// No data, in a new cluster. The path names the file with the first administrator's credentials.
     Bootstrap(&'a Path),
     /// The data that it had stored.
     Restart,

@@ -51,7 +51,8 @@ pub struct Phases {
     pub rate: u32,
     /// Seconds before the fault.
     pub baseline_s: u32,
-    /// Seconds from the fault until it is healed, at least. For half as long, the service must have met its level.
+    /// The minimum seconds from the fault until it is healed. The service must have met its level for half of this
+    /// time.
     pub fault_s: u32,
     /// Seconds from the healing to the end of the load, at least.
     pub settle_s: u32,

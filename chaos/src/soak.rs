@@ -70,8 +70,8 @@ pub async fn run(binary: &Path, options: &SoakOptions) -> Result<bool> {
         let report = run_seed(binary, options, seed, None).await?;
         report.violations.iter().for_each(|violation| println!("VIOLATION {violation}"));
         failed_seeds.extend((!report.violations.is_empty()).then_some(seed));
-        seeds = seeds + 1;
-        requests = requests + report.requests;
+        seeds += 1;
+        requests += report.requests;
     }
     println!("{seeds} seeds, {requests} requests, {} s, failed: {failed_seeds:?}", started.elapsed().as_secs());
     Ok(failed_seeds.is_empty())

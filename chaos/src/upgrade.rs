@@ -258,7 +258,7 @@ async fn check_downgrade_refused(
     let names = [name.to_owned()];
     install(cluster, &names, old_binary).await?;
     let mut ready = cluster.wait_until_ready(REFUSAL_WAIT).await;
-    // It may stop only at the first entry that it cannot read.
+    // The old binary may keep running until it reaches the first entry that it cannot read.
     if ready.is_ok() {
         tokio::time::sleep(PHASE_DURATION).await;
         ready = cluster.wait_until_ready(Duration::ZERO).await;
@@ -276,7 +276,7 @@ async fn check_downgrade_refused(
     Ok(finding)
 }
 
-/// Stops those of the nodes that run, and starts all with another version.
+/// Stops the named nodes if they are running, and starts all of them with another binary.
 async fn install(cluster: &mut LocalCluster, names: &[String], binary: &Path) -> Result<()> {
     for name in names {
         let node = cluster.node(name)?;

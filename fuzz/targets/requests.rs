@@ -39,12 +39,12 @@ fn parse_request(bytes: &[u8]) -> Option<Request> {
 async fn check_response(client: &Client, request: Request) {
     // The response to HEAD has no body, and SCIM has errors of its own.
     let has_problems = request.method() != Method::HEAD && !request.uri().path().starts_with("/scim/");
-    let response = client.permitted(request.uri().path()).request(request).await;
+    let response = client.authorised_for(request.uri().path()).request(request).await;
     // The program that runs searches is not built for fuzzing: they have targets of their own.
     let is_search = response.status == 503 && response.text().contains("holdfast-search");
     assert!(is_search || !response.status.is_server_error(), "{} {}", response.status, response.text());
     if response.status.is_client_error() && has_problems {
-        response.kind();
+        response.problem_type();
     }
 }
 
@@ -58,6 +58,6 @@ fuzz_target!(|bytes: &[u8]| {
     // A request may have deleted the tenant with its users.
     let control = client.node.control();
     let has_user =
-        control.user("alice").and_then(|alice| control.effective_account(alice.id, fixture::BEGIN_MS)).is_some();
+        control.user("alice").and_then(|alice| control.effective_account(alice.id, fixture::START_MS)).is_some();
     NODE.set((has_user && count < REQUESTS_MAX).then_some((client, runtime, count + 1)));
 });

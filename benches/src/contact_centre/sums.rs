@@ -72,7 +72,7 @@ struct SumComparison {
     calls: usize,
     holdfast: QueryTimings,
     postgres: QueryTimings,
-    /// The reason why Holdfast has refused a run. No run follows that one.
+    /// The reason why Holdfast refused a run. After a refusal, Holdfast is not queried again.
     refusal: Option<String>,
 }
 

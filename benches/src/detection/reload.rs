@@ -37,7 +37,7 @@ pub(super) fn run(
     let mut detector = Detector::new(load()?.0, DetectorOptions::default());
     feed_events(&mut detector, events, &mut |effect| count_effect(effect, &mut without_reload))?;
 
-    // At a tick, so that both runs report the growth of bursts at the same times.
+    // The events are split at a tick, so that both runs report the growth of bursts at the same times.
     let half = events.len() / 2;
     let (first_half, second_half) =
         events.split_at(if half < EVENTS_PER_TICK { half } else { half - half % EVENTS_PER_TICK });

@@ -40,7 +40,7 @@ impl TestObject {
             if length == 0 || piece[..length] != bytes[..length] {
                 return false;
             }
-            offset = offset + length as u64;
+            offset += length as u64;
             bytes = &bytes[length..];
         }
         true

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const SIZE_BYTES: u64 = 2 << 20;
-/// The time limit of the uploads, and that of the repair.
+/// The time limit of each stage: the uploads and the repair.
 const STAGE_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

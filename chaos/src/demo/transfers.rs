@@ -14,7 +14,7 @@ pub(super) async fn open_bank(demo: &mut Demo, manager: &Session) -> Result<Bank
     Ok(bank)
 }
 
-/// Tells how many pages were read, given their times and those of the outage.
+/// Prints how many pages of balances were read, in total and during the outage.
 pub(super) fn report_pages(demo: &mut Demo, page_times: &[Instant], outage: &Range<Instant>) {
     let during_outage = page_times.iter().filter(|time| outage.contains(*time)).count();
     demo.record_measurement("pages", page_times.len());

@@ -104,7 +104,7 @@ impl FleetState {
                 continue;
             }
             for (path, node) in self.deployment.node_names().iter().filter_map(|node| Some((blob_path(node)?, node))) {
-                // A node may just have handed it over.
+                // The node may just have handed the blob over to another node.
                 let Ok(bytes) = fs::read(&path) else { continue };
                 fs::remove_file(&path)?;
                 self.hidden_files
@@ -190,7 +190,7 @@ impl MachineProvider for Fleet {
         let region = region_name(region);
         stringify_error(deployment.stop_region(&region, token).await)?;
         on_loss();
-        stringify_error(deployment.replace_region(&region, restores).await)
+        stringify_error(deployment.replace_region(&region, from_backup).await)
     }
 
     async fn restore_tenant(&self, tenant: &str, region: usize, token: &str) -> Option<Result<(), String>> {

@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 use std::slice::from_ref;
 use std::time::{Duration, Instant};
 
-/// The time limit of the first files, and that of the takeover. Both follow steps that come once a minute.
+/// The time limit for the first archive files to appear, and for the takeover. Both depend on steps that run once a
+/// minute.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(180);
 const ANALYST: TestUser = TestUser {
     login: "ana",

@@ -49,7 +49,7 @@ pub trait Gateway: Send + Sync + 'static {
         false
     }
 
-    /// Returns the URL of the node that leads a tenant's group, unless the client has asked that one itself.
+    /// Returns the URL of the node that leads a tenant's group, unless the client sent the request to that node.
     fn leader_url(&self, _tenant: TenantId, _is_relayed: bool) -> Option<String> {
         None
     }
@@ -79,8 +79,8 @@ pub trait Gateway: Send + Sync + 'static {
         Err(RelayError::NotExecuted)
     }
 
-    /// Sends a request for a search job to the region's other nodes, and returns the response of the one that has it.
-    /// Fails if one that may have it does not respond.
+    /// Sends a request for a search job to the region's other nodes, and returns the response of the node that has the
+    /// job. Fails if a node that may have the job does not respond.
     async fn find_job(&self, _request: &RelayedRequest) -> Result<Option<RelayedResponse>, RelayError> {
         Ok(None)
     }

@@ -141,7 +141,7 @@ struct RequestInfo {
     is_relayed: bool,
     method: &'static str,
     route: Option<MatchedPath>,
-    /// Only of reads, so that writes do not pay for it.
+    /// Set only for `GET` requests, so that writes do not pay for the copy.
     uri: Option<Uri>,
     origin: Option<HeaderValue>,
     accepts_gzip: bool,

@@ -15,7 +15,7 @@ pub struct PageSealer {
 }
 
 impl PageSealer {
-    /// Creates a seal for the list of `route` with `parameters`, whose order matters. If the format of a list's
+    /// Creates a sealer for the list of `route` with `parameters`, whose order matters. If the format of a list's
     /// positions changes, add a version number to its `route`, so that no release misreads the tokens of another.
     pub fn new(secrets: Vec<Secret>, session: &Session, route: &str, parameters: &[Option<&str>]) -> Self {
         let mut context = session.user().get().to_be_bytes().to_vec();

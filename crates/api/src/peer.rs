@@ -3,7 +3,7 @@
 use crate::problem::Problem;
 use std::net::IpAddr;
 
-/// The client's address, set by the server: that of the connection's peer, or the one that a trusted proxy reports.
+/// The client's address, set by the server: the connection's peer address, or the address that a trusted proxy reports.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientAddress(pub IpAddr);
 

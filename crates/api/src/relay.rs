@@ -63,7 +63,8 @@ pub(crate) struct RelayedId(pub(crate) u128);
 #[derive(Clone, Copy)]
 pub(crate) struct TenantNotHere;
 
-/// Returns whether a path is served on a node that has its tenant: the one that it names, or else the session's.
+/// Returns whether a request for this path must be served by a node that holds its tenant. That is the tenant named in
+/// the path, or else the session's tenant.
 pub(crate) fn is_routed(path: &str) -> bool {
     path.starts_with("/v1/tenants/") || path.starts_with("/v1/subject-requests/") || reads_archive(path)
 }

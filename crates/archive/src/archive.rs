@@ -119,8 +119,8 @@ impl Archive {
         self.state.write().buffer.push(stream, sequence, row, now_ms);
     }
 
-    /// A faster [`Self::append`] for an audit log entry. Its owner is the tenant that it names if that one `exists`,
-    /// else the platform.
+    /// A faster [`Self::append`] for an audit log entry. The entry belongs to the tenant that it names if `exists`
+    /// accepts that tenant, and otherwise to the platform.
     pub fn append_audit(
         &self,
         stream: &str,

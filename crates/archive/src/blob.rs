@@ -62,7 +62,7 @@ impl BlobReader {
             let rest = rest.ok_or(io::ErrorKind::UnexpectedEof)?;
             let (filled, unfilled) = bytes.split_at_mut(rest.len().min(bytes.len()));
             filled.copy_from_slice(&rest[..filled.len()]);
-            offset = offset + filled.len() as u64;
+            offset += filled.len() as u64;
             bytes = unfilled;
         }
         Ok(())

@@ -11,7 +11,8 @@ use std::path::Path;
 /// The suffix of unfinished files. They are removed at the next start.
 pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
-/// From this many files on, one `syncfs` replaces an `fsync` of each, since every sync delays those of the Raft log.
+/// From this many files on, one `syncfs` replaces an `fsync` of each file, since every sync delays the syncs of the
+/// Raft log.
 const SYNCFS_FILES_MIN: usize = 16;
 
 /// Adds the path of the file or folder to an error.

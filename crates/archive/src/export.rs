@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-/// The column for the raw line. It is filled only if the caller sets `with_lines`.
+/// The column for the raw line. It is filled only if the caller sets `with_raw_lines`.
 const RAW_COLUMN: &str = "raw";
 /// The column with the event's id.
 const UID_COLUMN: &str = "uid";

@@ -60,7 +60,7 @@ pub struct Removal {
 }
 
 impl RetentionPolicy {
-    /// Returns whether all events of a tenant have to go.
+    /// Returns whether all events of a tenant must be deleted: it is erased and has no legal hold.
     pub fn is_erased(&self, tenant: &str) -> bool {
         self.erased.contains(tenant) && self.holds.iter().all(|hold| *hold.tenant != *tenant)
     }

@@ -355,7 +355,7 @@ mod tests {
     fn request_and_snapshot_round_trip() {
         let folder = tempfile::tempdir().unwrap();
         let archive = crate::LocalArchive::open(folder.path()).unwrap();
-        archive.take("events/eu", 0, Some(entry("acme", 0, 1_795_467_600_000, r#"{"a":1}"#)), 0);
+        archive.append("events/eu", 0, Some(entry("acme", 0, 1_795_467_600_000, r#"{"a":1}"#)), 0);
         archive.flush_to_disk().unwrap();
         let buffered = [entry("acme", 1, 1_795_467_600_000, r#"{"a":2}"#)];
         let files = archive.files();

@@ -88,7 +88,7 @@ impl ArchiveImport {
         if commit.epoch > 0 {
             return Err(io::Error::other("cannot import into an archive that is not empty"));
         }
-        // A frame ends the previous file. All files get epoch 1, that of the empty archive's first commit.
+        // A frame ends the previous file. All files get epoch 1, because the import is the archive's first commit.
         if let Some((partition, stray, rows)) = self.file.take() {
             archive.write(NewFile { partition, stray, rows, bytes }, 1, &mut self.written).map_err(io::Error::other)?;
         }

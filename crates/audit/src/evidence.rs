@@ -227,7 +227,7 @@ mod tests {
         CosignerKey::new("c", region, signing_key(seed).verifying_key()).unwrap()
     }
 
-    /// Returns a bundle of `eu`, whose key has the seed 1. That of `us` has the seed 2.
+    /// Returns a bundle of the region `eu`, whose key has the seed 1. The key of `us` has the seed 2.
     fn bundle_file(is_countersigned: bool) -> Vec<u8> {
         let subject =
             EvidenceScope { cluster: "c".into(), regions: vec!["eu".into(), "us".into()], ..EvidenceScope::default() };

@@ -32,7 +32,7 @@ pub struct TreeNode {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Frontier {
     size: u64,
-    /// One root for each bit set in `size`, that of the largest subtree first.
+    /// One subtree root for each bit set in `size`, from the largest subtree to the smallest.
     peaks: Vec<Hash>,
 }
 

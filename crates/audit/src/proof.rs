@@ -109,7 +109,7 @@ pub fn compute_root<E>(
 }
 
 /// Checks that the leaf with this hash is at this index in the tree of this size and root (RFC 9162, 2.1.3.2). On each
-/// level, `node` is the index of the current node and `last` that of the last one: the RFC's `fn` and `sn`.
+/// level, `node` is the index of the current node and `last` is the index of the last node: the RFC's `fn` and `sn`.
 pub fn verify_inclusion(
     leaf: &Hash,
     index: u64,
@@ -127,7 +127,8 @@ pub fn verify_inclusion(
         if last == 0 {
             return Err(InvalidProofError);
         }
-        // The sibling is on the left for a right child, and for a last node, which first rises until it is one.
+        // The sibling is on the left if the node is a right child, or the last node of its level. A last node first
+        // moves up until it is a right child.
         if node & 1 == 1 || node == last {
             hash = node_hash(sibling, &hash);
             while node & 1 == 0 && node != 0 {

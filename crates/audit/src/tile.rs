@@ -64,7 +64,7 @@ pub enum BundleError {
         position: usize,
     },
     /// There are more entries than a bundle can have.
-    #[error("the bundle has more than {WIDTH} entries")]
+    #[error("the bundle has more than {TILE_WIDTH} entries")]
     TooManyEntries,
 }
 

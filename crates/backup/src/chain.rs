@@ -26,9 +26,9 @@ pub struct Chain {
     pub(crate) bridged_backups: Vec<Manifest>,
     /// The tenants that were copied to the region during the bridged backups. The chain lacks their records.
     pub(crate) copied_tenants: BTreeSet<TenantId>,
-    /// The archive of events in the first one.
+    /// The archive of events in the first backup.
     pub archive: Option<Segment>,
-    /// The [`Manifest::taken_ms`] of the first one.
+    /// The [`Manifest::taken_ms`] of the first backup.
     taken_ms: u64,
 }
 
@@ -80,7 +80,8 @@ impl Chain {
         Ok(self)
     }
 
-    /// Does the same for a backup without [`Manifest::taken_ms`], by the latest stamp in a group's full state.
+    /// Like [`Self::ensure_no_later_changes`], for a backup without [`Manifest::taken_ms`]. Uses the latest stamp in a
+    /// group's full state instead.
     pub(crate) fn ensure_no_later_stamp(&self, at_ms: u64, stamp_ms: u64) -> Result<(), ManifestError> {
         if self.taken_ms > 0 {
             return Ok(());

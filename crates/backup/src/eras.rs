@@ -40,7 +40,8 @@ impl Catalog {
 
     /// Returns the backups among which a point in time is to be found, or `None` if there are none at all.
     ///
-    /// [`ManifestError::Misdated`] if the time is ambiguous. The exact timestamp of a backup never is.
+    /// Fails with [`ManifestError::Misdated`] if the time is ambiguous. The exact timestamp of a backup is never
+    /// ambiguous.
     pub(crate) fn era_numbers_at(&self, at_ms: u64) -> Result<Option<RangeInclusive<u64>>, ManifestError> {
         let eras = self.eras()?;
         let mut disputed = None;

@@ -83,7 +83,7 @@ impl Catalog {
             let (manifests, segments): (Vec<_>, Vec<_>) =
                 expired.iter().cloned().partition(|name| name.ends_with(MANIFEST_SUFFIX));
             self.store.remove(&manifests).and_then(|()| self.store.remove(&segments))?;
-            count = count + expired.len();
+            count += expired.len();
             after = last.clone();
         }
     }

@@ -30,9 +30,9 @@ pub struct Manifest {
     pub region: String,
     /// The incarnation of the region. A new one restarts its logs, or continues from an earlier state.
     pub incarnation: u16,
-    /// The number, one more than that of the backup before.
+    /// The backup's number, which is one more than the previous backup's.
     pub number: u64,
-    /// The number of the full backup that this one continues; its own if it is a full one.
+    /// The number of the full backup that this backup continues. For a full backup, this is its own number.
     pub full: u64,
     /// The time of that full backup, in milliseconds since 1970.
     pub full_ms: u64,
@@ -64,15 +64,17 @@ pub struct Manifest {
     /// restore their rows without their bytes, do not know this member, and so reject the manifest.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recipients: Option<u32>,
-    /// Whether this full backup continues the one before although data has moved. Its increments then have each
-    /// partition's changes in the part of its new group, and do not lead to its state.
+    /// Whether this full backup continues the previous backup although data has moved between groups. In that case its
+    /// increments store each partition's changes under the partition's new group, and applying them does not yield this
+    /// backup's full state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bridges: bool,
     /// The time by which a full backup had taken all its states. They can have changes up to then.
     #[serde(default, skip_serializing_if = "is_default")]
     pub taken_ms: u64,
-    /// The first of the backups up to this one that were made before another region had confirmed this region's
-    /// history; 0 if it is confirmed. They continue a wrong history if the region was rolled back.
+    /// The number of the first backup in the run, ending with this one, that was made before another region had
+    /// confirmed this region's history; 0 if the history is confirmed. If the region was rolled back, these backups
+    /// continue a wrong history.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unconfirmed_from: u64,
 }
@@ -129,7 +131,7 @@ pub struct GroupSummary {
     /// The digest of the control plane's objects, in hexadecimal; empty for other groups.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub objects: String,
-    /// The [states](machine::backups::bridge::copy_of) of moved tenants.
+    /// The [states](machine::backups::across_moves::tenant_copy_digests) of moved tenants.
     #[serde(default, skip_serializing_if = "is_default")]
     pub copies: BTreeMap<u64, Vec<String>>,
 }
@@ -206,7 +208,8 @@ impl Manifest {
         parts.flatten().chain(&self.archive)
     }
 
-    /// Returns whether each moved tenant shares one of its [states](State::copies) here with these later ones.
+    /// Returns whether each moved tenant has a [state](GroupSummary::copies) that appears both in this manifest and in
+    /// the `later` summaries.
     pub(crate) fn has_same_tenant_copies<'a>(&self, later: impl Iterator<Item = &'a GroupSummary>) -> bool {
         later
             .flat_map(|current| &current.copies)

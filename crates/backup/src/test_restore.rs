@@ -29,7 +29,7 @@ pub struct TestRestoreReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneLocation {
     pub site: Option<String>,
-    /// See [`machine`].
+    /// See [`machine_id`].
     pub machine: Option<String>,
 }
 

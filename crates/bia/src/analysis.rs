@@ -40,7 +40,7 @@ impl Asset {
     }
 }
 
-/// A consistent business impact analysis. One in the format of an earlier release has only classes and assets.
+/// A consistent business impact analysis. An analysis in the format of an earlier release has only classes and assets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Bia {
     #[serde(skip)]
@@ -66,7 +66,7 @@ impl Bia {
         self.targets[&(class, disruption)]
     }
 
-    /// Returns the target of an asset for a disruption: its own, or else that of its class.
+    /// Returns the target of an asset for a disruption: the asset's own target, or else the target of its class.
     pub fn asset_target(&self, asset: &Asset, disruption: Disruption) -> RecoveryTarget {
         asset.targets.get(&disruption).copied().unwrap_or_else(|| self.target(asset.class, disruption))
     }
@@ -89,8 +89,8 @@ impl Bia {
         Some(strictest_ms)
     }
 
-    /// Returns two RPOs in milliseconds for each class: that for logical corruption, which sets the backup schedule,
-    /// and that for a destroyed region, which sets the replication target.
+    /// Returns two RPOs in milliseconds for each class: the RPO for logical corruption, which sets the backup schedule,
+    /// and the RPO for a destroyed region, which sets the replication target.
     pub fn recovery_points(&self) -> [[u64; 2]; ContinuityClass::COUNT] {
         let disruptions = [Disruption::LogicalCorruption, Disruption::RegionDestroyed];
         ContinuityClass::ALL.map(|class| disruptions.map(|disruption| self.target(class, disruption).rpo_ms))

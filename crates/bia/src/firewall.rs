@@ -13,7 +13,7 @@ const BASE_RULES: &str = "    ct state established,related accept\n    icmpv6 ty
     nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, \
     mld2-listener-report } accept\n";
 
-/// The port at which nodes test each other's firewalls: that of the discard service.
+/// The port at which nodes test each other's firewalls. It is the port of the discard service.
 pub const CLOSED_PORT: u16 = 9;
 
 /// Returns the ports of a node's machine to which a flow leads.

@@ -91,7 +91,7 @@ impl Sealer {
         let tag = self.key.seal(self.chunk_index, is_last, &mut self.frame[start..]);
         self.frame.extend_from_slice(&tag);
         self.pending_bytes = 0;
-        self.chunk_index = self.chunk_index + 1;
+        self.chunk_index += 1;
     }
 }
 

@@ -10,7 +10,7 @@ use model::{NodeId, RegionId, Topology};
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum NodeRank {
     Active,
-    /// It has shed the slot for lack of space.
+    /// The node has given up the slot for lack of space.
     Full,
     /// It still has its files.
     Draining,
@@ -36,8 +36,8 @@ pub fn ranked_nodes(topology: &Topology, region: RegionId, slot: u8) -> Vec<Node
     nodes
 }
 
-/// Returns the [`ranked_nodes`] nodes that may take an upload. Joining and leaving ones may not, unless there is no other: a
-/// small region would need them for its majority.
+/// Returns the [`ranked_nodes`] that may accept an upload. Joining and leaving nodes are left out unless there are no
+/// others, because a small region would otherwise depend on them for its majority.
 pub fn eligible_nodes(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     let mut nodes = ranked_nodes(topology, region, slot);
     let serving_count = nodes.partition_point(|node| node_rank(topology, *node, slot) <= NodeRank::Draining);

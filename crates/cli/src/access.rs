@@ -65,7 +65,7 @@ pub enum Command {
         #[arg(long)]
         waiting: bool,
         /// List all of the tenant. Owners of groups and other approvers get those that they decide on.
-        #[arg(long, conflicts_with = "pending_notifications")]
+        #[arg(long, conflicts_with = "waiting")]
         all: bool,
     },
     /// Show a request with its history.

@@ -153,7 +153,7 @@ async fn execute_steps(
     while let Some(step) = steps.get(completed.len()) {
         match send_step(client, step, proposal).await {
             Ok(Response(body)) => completed.push(json!({"login": body["login"], "password": step.request.body["password"], "totp_uri": body["totp_uri"]})),
-            // An earlier step has appointed the second approver, or this one always needs an approval.
+            // Either an earlier step has appointed the second approver, or this step always needs an approval.
             Err(error) if proposal.is_none() && error_kind(&error) == Some(Kind::ApprovalRequired) => {
                 let opened_id = crate::access::proposals::id_from_error(&error);
                 let withdrawal = ProposalDecision { approve: false, why: Some("one proposal covers the rest of the file".into()) };

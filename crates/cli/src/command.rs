@@ -202,7 +202,8 @@ pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
 /// Runs a command line, whose first word is the name of the binary. Exits with status 2 if it cannot be parsed.
 pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
     let parsed = parse(line).unwrap_or_else(|error| error.exit());
-    // These survive a closed output pipe: a node must keep serving, and a drill must heal the fault that it injected.
+    // These commands survive a closed output pipe: a node must keep serving, and a drill must heal the fault that it
+    // injected.
     match matches!(parsed.subcommand_name(), Some("start" | "dev" | "drill")) {
         true => execute_until_approved(&parsed),
         false => pipe::exit_on_broken_pipe(|| execute_until_approved(&parsed)),

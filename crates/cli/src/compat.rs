@@ -1,7 +1,8 @@
 //! Translates the command lines of earlier releases, which scripts rely on, to the current commands.
 //!
-//! They are translated before parsing, so help, completions and manual pages have only the current ones. A translation
-//! keeps the released defaults, and never leads to a prompt. Flags that only changed their name are aliases instead.
+//! Old command lines are translated before parsing, so help, completions and manual pages show only the current
+//! commands. A translation keeps the released defaults, and never leads to a prompt. Flags that only changed their name
+//! are aliases instead.
 
 use std::ffi::OsString;
 
@@ -232,7 +233,8 @@ mod tests {
             let words = translate_line(line.split(" --").next().unwrap());
             let help = parse_words(&format!("{words} --help")).unwrap_err().to_string();
             for flag in ["--yes", "--no-prompt"] {
-                // The first asks only if `--sign` has no value, which no release accepted; the second before a loss.
+                // `access logs` prompts only if `--sign` has no value, which no release accepted. `records import`
+                // prompts only before it removes values.
                 let may_ask = ["access logs", "records import"].iter().any(|command| line.starts_with(command));
                 let prompts = help.contains(&format!("  {flag}")) && !may_ask;
                 assert_eq!(prompts, words.contains(flag), "{line}");

@@ -115,20 +115,21 @@ impl Cluster {
         Self { token: Some(token.into()), position: Arc::default(), kinds_cache: Arc::default(), ..self.clone() }
     }
 
-    /// Returns access with another time limit of requests; it is 10 seconds at first.
+    /// Returns access with another time limit for requests. The default is 10 seconds.
     #[must_use]
     pub fn within(&self, limit: Duration) -> Self {
         Self { timeout: limit, ..self.clone() }
     }
 
-    /// Returns access that tries again until the time is over, as at first, or asks each node once at most.
+    /// Returns access that retries until the time limit if `is_patient` is true, which is the default. Otherwise it
+    /// asks each node at most once.
     #[must_use]
     pub fn patient(&self, is_patient: bool) -> Self {
         Self { retries_until_timeout: is_patient, ..self.clone() }
     }
 
-    /// Returns access that also uses the nodes that the cluster names, as at first, or only those that it was given.
-    /// Turn it off behind a load balancer.
+    /// Returns access that also uses the nodes that the cluster reports if `discovers` is true, which is the default.
+    /// Otherwise it uses only the given nodes. Turn discovery off behind a load balancer.
     #[must_use]
     pub fn discovering(&self, discovers: bool) -> Self {
         Self { is_discovering: discovers, ..self.clone() }
@@ -187,7 +188,7 @@ impl Cluster {
         self.send_to(&mut None, request).await
     }
 
-    /// Like [`Cluster::send`], but asks this node first, and replaces it by the one that has answered.
+    /// Like [`Cluster::send`], but asks `node` first, and sets `node` to the node that has answered.
     pub(crate) async fn send_to(&self, node: &mut Option<String>, request: Request) -> Result<Answer, Error> {
         let mut request = request.with_idempotency_key();
         if let Some(token) = &self.token {
@@ -350,7 +351,8 @@ impl RetryState {
     }
 }
 
-/// Warns of a change that other regions have not confirmed. It has happened: after an error, a program would repeat it.
+/// Logs a warning for a change that other regions have not confirmed. The change has taken effect, so it is not
+/// reported as an error, after which a program would repeat it.
 fn warn_if_unconfirmed(body: &Value) {
     if body["durable"] == "locally" {
         tracing::warn!("no other region has confirmed a write: it would be lost with its region");

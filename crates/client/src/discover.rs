@@ -16,7 +16,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The connections of a client, which are replaced when the cluster names other authorities.
 #[derive(Debug)]
 pub(crate) struct Connections {
-    /// The file of authorities, or `Some(None)` for those of the system; `None` if the user has made the connections.
+    /// The file of certificate authorities. `Some(None)` means the system's authorities, and `None` that the user has
+    /// supplied the HTTP client.
     ca: Option<Option<PathBuf>>,
     current: Mutex<(reqwest::Client, Vec<String>)>,
 }
@@ -45,8 +46,8 @@ impl Connections {
         }
     }
 
-    /// Asks a node for the list if its answer shows another topology, or may mean that the tenant is not in its region.
-    /// Returns whether it does mean that.
+    /// Fetches the list of nodes from a node whose answer shows another topology, or may mean that the tenant is not in
+    /// the node's region. Returns whether the tenant is indeed in another region.
     pub(crate) async fn refresh_nodes(
         &self,
         nodes: &NodePool,
@@ -57,7 +58,8 @@ impl Connections {
         let Some(epoch) = answer.header("holdfast-topology").and_then(|epoch| epoch.parse::<u64>().ok()) else {
             return false;
         };
-        // The known list may be that of another tenant's session, and the header may be older than the refusal.
+        // The known list may have been fetched with another tenant's session, and the header may be older than the
+        // refusal.
         let is_forbidden =
             answer.status == StatusCode::FORBIDDEN && Problem::from_answer(answer).kind == Kind::Forbidden;
         if !is_forbidden && (epoch == nodes.epoch() || answer.status == StatusCode::UNAUTHORIZED) {

@@ -42,11 +42,12 @@ pub(crate) struct NodePool(Mutex<PoolState>);
 struct PoolState {
     /// The regions, the nearest one first.
     regions: Vec<RegionNodes>,
-    /// The index of the region that is tried first, and the time since which it is.
+    /// The index of the region that is tried first, and the time at which it became the preferred region.
     preferred_region: (usize, Instant),
     /// The epoch of the last list.
     epoch: u64,
-    /// Whether it is lower than the one before: its node lags, or the cluster was restored.
+    /// Whether `epoch` is lower than the previous list's epoch. Then the node that sent the list lags, or the cluster
+    /// was restored.
     has_epoch_regressed: bool,
     /// The addresses that any list has had.
     discovered: BTreeSet<String>,
@@ -109,7 +110,7 @@ impl NodePool {
         self.state().regions.iter().position(|region| region.nodes.iter().any(|url| url == node))
     }
 
-    /// Makes the node that answered the first choice, or the leader that it has named.
+    /// Moves the leader that the answer names, or else the node that answered, to the front of its region's order.
     pub(crate) fn record_success(&self, region: usize, node: &str, leader: Option<&str>, tried: &[(usize, String)]) {
         let mut state = self.state();
         state.avoided.extend(tried.iter().map(|(_, url)| url).filter(|url| Some(url.as_str()) == leader).cloned());
@@ -164,7 +165,8 @@ impl NodePool {
         }
         for entry in regions {
             entry.has_left = entry.name.as_ref().is_some_and(|name| nodes.iter().all(|node| node.region != *name));
-            // A write whose outcome is unknown can only be repeated in its region, so that keeps its nodes.
+            // A write whose outcome is unknown can be repeated only in its own region, so a region that has left keeps
+            // its nodes.
             if !entry.has_left && !*has_epoch_regressed {
                 entry.nodes.retain(|url| !discovered.contains(url) || nodes.iter().any(|node| node.url == *url));
             }

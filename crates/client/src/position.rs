@@ -8,7 +8,8 @@ const SIGNATURE_BYTES: usize = 32;
 
 type VersionVector = BTreeMap<(u64, u64), u64>;
 
-/// Returns a position with the changes of both: one of them, or several tokens that the next node will merge.
+/// Returns a position that covers the changes of both `seen` and `token`. It is one of the two if that covers the
+/// other, and otherwise several joined tokens that the next node will merge.
 pub(crate) fn advance(seen: &str, token: &str) -> String {
     let signed = token.split_once('~').map_or(token, |(signed, _)| signed);
     let Some(new) = parse_vector(signed) else { return token.to_owned() };

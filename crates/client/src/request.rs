@@ -84,7 +84,7 @@ impl Request {
         Self { body: body.into(), ..self.header("content-type", kind) }
     }
 
-    /// Sets the time limit, instead of that of the cluster.
+    /// Sets the time limit of this request, overriding the cluster's limit.
     pub fn within(self, limit: Duration) -> Self {
         Self { timeout: Some(limit), ..self }
     }
@@ -111,7 +111,8 @@ impl Request {
         )
     }
 
-    /// Returns a check that cannot hold: it changes nothing, and succeeds only in a region that knows this write's key.
+    /// Returns a request that tests whether a region knows this write's idempotency key. It is a transaction whose only
+    /// precondition always fails, so it changes nothing, and succeeds only as a replay.
     pub(crate) fn replay_check(&self) -> Option<Self> {
         let (tenant, table) = match self.path_segments()[..] {
             ["v1", "tenants", tenant, "tables", table, "records", ..] => (tenant, Value::from(table)),

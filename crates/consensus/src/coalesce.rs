@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 /// Maximum delay of a commit notification while waiting for entries. Followers apply later by this much at most.
 const COMMIT_LINGER: Duration = Duration::from_millis(4);
 
-/// The leader's record of the commit indices that it has sent, and of those that reads on followers wait for.
+/// The leader's record of the commit indices that it has sent, and of the commit indices that follower reads wait for.
 #[derive(Default)]
 pub(crate) struct CommitNotifier {
     /// The highest commit that was sent to any follower, which may have applied it before the leader.

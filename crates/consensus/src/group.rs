@@ -209,7 +209,7 @@ impl RaftGroup {
         if self.is_leader() { self.confirmed_read_index().await } else { instance.read_index_client.read_index().await }
     }
 
-    /// Like [`Self::read_index`], but also covers the entries that change no readable data, such as those of an audit log.
+    /// Like [`Self::read_index`], but also covers the entries that change no readable data, such as audit log entries.
     pub async fn commit_index(&self) -> Option<u64> {
         if self.is_leader() {
             return self.confirmed_read_index().await.map(|index| index.max(self.applied_index().unwrap_or(0)));

@@ -91,7 +91,7 @@ impl RaftInstance {
         let leadership = sender.subscribe();
         let mut tasks = JoinSet::new();
         let inbound = Arc::new(InboundState::default());
-        // A replica that joins counts as held only once it has caught up.
+        // A joining replica counts as a member only once it has caught up, so it needs no separate check here.
         inbound.has_caught_up.store(!lifecycle.has_joined(), std::sync::atomic::Ordering::Relaxed);
         tasks.spawn({
             let vote_delay = Arc::clone(&vote_delay);

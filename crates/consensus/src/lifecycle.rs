@@ -102,7 +102,7 @@ impl ReplicaLifecycle {
         }
     }
 
-    /// Durably records the deletion, which the next [`Joining::open`] carries out.
+    /// Durably records the deletion, which the next [`ReplicaLifecycle::open`] carries out.
     pub async fn mark_for_deletion(&self) -> io::Result<()> {
         self.set_closed(true);
         self.store_stage(ReplicaStage::Deleting, Vec::new()).await
@@ -118,7 +118,7 @@ impl ReplicaLifecycle {
         self.store_stage(ReplicaStage::Joining, writes).await
     }
 
-    /// Makes some writes durable, and the stage after them.
+    /// Durably stores `writes`, followed by the stage.
     async fn store_stage(&self, stage: ReplicaStage, mut writes: Vec<LogWrite>) -> io::Result<()> {
         writes.push(LogWrite::Meta { group: self.group, key: STAGE_KEY, value: codec::encode(&stage) });
         write_durably(&*self.log, writes).await

@@ -122,7 +122,8 @@ pub(crate) async fn run_maintenance(
         tokio::time::interval_at(options.first_heartbeat, Duration::from_millis(options.timing.heartbeat_ms));
     heartbeats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let lease = Duration::from_millis(options.timing.election_max_ms);
-    // The last index of the latest requested checkpoint, and of the latest one (`snapshot`) that was purged behind.
+    // The last index of the latest requested checkpoint, and the last index of the latest checkpoint that has triggered
+    // a purge of the log.
     let mut requested_index = None;
     let mut purged_index = None;
     let mut checkpoints = JoinSet::new();
@@ -182,7 +183,8 @@ pub(crate) async fn run_maintenance(
             purged_index = Some(snapshot);
             maintenance.purge(snapshot).await;
         }
-        // `base..next` is applied, but in no finished or requested checkpoint. Bytes count only if that is not empty.
+        // The entries `first_uncovered..next` are applied, but no finished or requested checkpoint covers them. The
+        // byte threshold applies only if there are such entries.
         let next = last_applied.map_or(0, |applied| applied + 1);
         let base = snapshot.max(requested_index).map_or(0, |covered| covered + 1);
         let is_due = next.saturating_sub(base) > options.checkpoint_entries

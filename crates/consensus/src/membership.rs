@@ -14,7 +14,7 @@ use openraft::{ChangeMembers, EmptyNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The size of a state from which a snapshot costs less than the entries that have led to it.
+/// The state size from which sending a snapshot costs less than replaying the log entries that produced the state.
 const REPLAYED_BYTES_MAX: u64 = 8 << 20;
 
 /// The latest members in this node's log. A step that is decided for them fails if they have changed since.

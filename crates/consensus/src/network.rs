@@ -50,7 +50,7 @@ pub(crate) struct SnapshotSends {
     pub awaited_sender: watch::Sender<Option<(u64, u64)>>,
 }
 
-/// Creates a [`Network`] for each other member.
+/// Creates a [`PeerClient`] for each other member.
 pub(crate) struct NetworkFactory {
     machine: Arc<dyn StateMachine>,
     link: Arc<dyn Link>,

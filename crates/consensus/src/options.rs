@@ -19,7 +19,7 @@ pub(crate) const APPEND_ENTRIES_MAX: u64 = 1024;
 /// Maximum number of concurrent appends to one follower.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 4;
 /// Size in bytes from which an append must get its response before the next one is sent. Appends share the link, so on
-/// a slow one the next would arrive long before it, and be refused.
+/// a slow link the next append would arrive long before the large one, and be refused.
 pub(crate) const LARGE_APPEND_BYTES: usize = 256 * 1024;
 /// Maximum size in bytes of recent entries in memory; older ones are read from the log.
 pub(crate) const CACHE_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -128,7 +128,7 @@ impl GroupOptions {
             replication_lag_threshold: self.checkpoint_entries.saturating_mul(2),
             // A restarted leader may have lost unsynced entries, so it must win a new election.
             enable_leader_restore: Some(self.defect.has(defects::LEADER_RESTORED)),
-            // Switched on by `Voting::enable_elections`.
+            // Switched on by `VoteDelay::enable_elections`.
             enable_elect: false,
             enable_pre_vote: Some(true),
             // A member whose disk was rolled back gets the lost entries again. Until then it is a danger to the group.

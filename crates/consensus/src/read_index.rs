@@ -1,9 +1,10 @@
 //! Read indices, with which a node serves linearizable reads without a log entry.
 //!
 //! The leader knows the index while its lease lasts. In its response to an append, a follower grants a lease: a time in
-//! which it votes for no other node, even after a restart ([`crate::vote_delay`]). The leader's lease lasts while those of
-//! a quorum do, so the settings of the nodes need not be equal. A leader that transfers its leadership gives its lease
-//! up first ([`LeaderLease::release`]). If the leases are too short or missing, a round of heartbeats confirms the leader.
+//! which it votes for no other node, even after a restart ([`crate::vote_delay`]). The leader's lease lasts while a
+//! quorum's grants are valid, so the settings of the nodes need not be equal. A leader that transfers its leadership
+//! gives its lease up first ([`LeaderLease::release`]). If the leases are too short or missing, a round of heartbeats
+//! confirms the leader.
 //!
 //! Invariant: a node that has applied the log up to a read index sees every command that was acknowledged before the
 //! index was requested.

@@ -21,8 +21,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use transport::{Link, Service};
 
-/// The time after a start in which a replica votes only for logs as long as the longest that it has polled. It is
-/// limited, because that log's node may die.
+/// The time after a start in which a replica votes only for candidates whose log is at least as recent as every log
+/// that it has polled. The time is limited, because the node with the most recent log may die.
 const STARTUP_WINDOW: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -82,7 +82,8 @@ impl LostEntries {
 
 pub(crate) struct RollbackGuard {
     store: LogStore,
-    /// The stored commit position may be older.
+    /// The last applied entry at the start. It is also known to be committed, and the stored commit position may be
+    /// older.
     applied_at_start: Option<LogId>,
     /// Whether the replica has started as a member with its log, so that it should have all that it has acknowledged.
     has_full_log: bool,

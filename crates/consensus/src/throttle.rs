@@ -1,5 +1,6 @@
-//! Throttles copies by the number of requests that they may delay: from full speed on a quiet group to a quarter of the
-//! time on a busy one. Only processor time counts, and not the time in which a step waits for a disk or the network.
+//! Throttles data copies by the number of client requests that they may delay. A copy runs at full speed on a quiet
+//! group, and for a quarter of the time on a busy group. Only processor time counts, not the time in which a step waits
+//! for a disk or the network.
 //!
 //! That share is small because most of a step's cost comes later: followers apply it, and rows are compacted.
 //!
@@ -13,8 +14,9 @@ use tokio::time::Instant;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE_PER_REQUEST: Duration = Duration::from_millis(5);
 
-/// Runs a step, and then pauses for each request since its start, at most three times as long as this process has
-/// worked during it. As `request_count`, callers pass the size of the group's audit log, to which copies add nothing.
+/// Runs a step, and then pauses in proportion to the requests that arrived since the step began. The pause is at most
+/// three times the processor time used during the step. As `request_count`, callers pass the size of the group's audit
+/// log, to which copies add nothing.
 pub async fn run_throttled<T>(request_count: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
     let started = Instant::now();
     let count_before = request_count();

@@ -129,7 +129,7 @@ pub struct Detector {
     reaches_ms: Vec<u64>,
     /// Spans of stored events that must be reprocessed.
     reprocess_spans: BTreeMap<SpanKey, ReprocessSpan>,
-    /// Match records for correlations across regions. `None` in a detector from [`Self::beside`], which sends none.
+    /// Match records for correlations across regions. `None` in a detector from [`Self::fork`], which sends none.
     match_records: Option<Vec<MatchRecord>>,
     /// The metadata row as it was last stored, so that an unchanged one is not written again.
     stored_meta_row: Vec<u8>,

@@ -1,7 +1,7 @@
 //! Detection from events to alerts: Sigma rules, and correlation on event time.
 //!
 //! Read [`rules::RuleSet`] first (loaded and compiled rules), then [`engine::Detector`], which takes events and returns
-//! [`Alert`]s. [`sigma`] parses rules and has their reference evaluator; [`tree`] evaluates all of them at once.
+//! [`Alert`]s. [`sigma`] parses rules and has their reference evaluator; [`matcher`] evaluates all of them at once.
 //!
 //! The crate reads no clock, uses no randomness and opens no connections; time is an argument. Only the loaders of
 //! rules and packs read files.

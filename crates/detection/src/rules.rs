@@ -91,7 +91,7 @@ impl CorrelationPlan {
     pub fn raises_alerts(&self) -> bool {
         self.raises_alerts
     }
-    /// Returns whether it has no value fields, so that a distinct count is one of rules.
+    /// Returns whether the correlation has no value fields, so that a distinct count counts rules instead of values.
     pub(crate) fn counts_rules(&self) -> bool {
         self.feeds.iter().all(|feed| feed.value_fields.is_empty())
     }
@@ -340,7 +340,8 @@ fn find_alias_warnings(set: &RuleSet, correlation: &Correlation, inputs: &[RuleI
     warnings
 }
 
-/// Links one correlation. Its rules stop raising alerts of their own, unless `generate` or their `raises_alerts` is set.
+/// Links one correlation. Its rules stop raising alerts of their own, unless it has `generate: true` or they have
+/// `alerts: true`.
 fn link_correlation(
     set: &mut RuleSet,
     correlation: Correlation,

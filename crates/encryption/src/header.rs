@@ -33,7 +33,7 @@ pub enum FileLayout {
 #[derive(Clone)]
 pub struct StoreKey {
     pub(crate) inner: Arc<StoreKeyInner>,
-    /// The tenant's key, in a handle from `Files::for_tenant`.
+    /// The tenant's key, in a handle from `FileCipher::for_tenant`.
     pub(crate) tenant: Option<Arc<WrappingKey>>,
 }
 
@@ -119,7 +119,7 @@ impl StoreKey {
 
     /// Returns the key of a file that begins with these bytes, or `None` if it is not encrypted.
     ///
-    /// The header is damaged, or belongs to another key or to another layout.
+    /// Fails if the header is damaged, or belongs to another key or to another layout.
     pub fn unwrap_file_key(&self, layout: FileLayout, prefix: &[u8]) -> io::Result<Option<Secret>> {
         if !is_encrypted(prefix) {
             return Ok(None);

@@ -150,7 +150,7 @@ impl KeyFile {
         self.stored.wrapped.iter().map(|wrapped| wrapped.root.clone()).collect()
     }
 
-    /// Returns the file with the root key, if it was in one when this file was written.
+    /// Returns the path of the root key's file, if the root key came from a file when this key file was written.
     pub fn root_key_file(&self) -> Option<&Path> {
         self.stored.root_key.as_deref()
     }
@@ -175,9 +175,8 @@ impl KeyFile {
         self.write()
     }
 
-    /// Removes the copies of the store key that are wrapped under other root keys.
-    ///
-    /// `root` does not open the store key, or the file cannot be written.
+    /// Removes the copies of the store key that are wrapped under other root keys. Fails if `root` does not open the
+    /// store key, or if the file cannot be written.
     pub fn retain_root(&mut self, root: &RootKey) -> Result<(), KeyFileError> {
         self.unwrap(root)?;
         self.stored.wrapped.retain(|wrapped| wrapped.root == root.id());

@@ -79,7 +79,7 @@ pub enum RootKeyError {
 impl RootKeySource {
     /// Reads the key.
     ///
-    /// The key is missing or malformed, or other users of this machine may read it.
+    /// Fails if the key is missing or malformed, or if other users of this machine may read it.
     pub fn read(&self) -> Result<RootKey, RootKeyError> {
         let secret = Secret::from_base64(&self.read_text()?)
             .map_err(|_| RootKeyError::Malformed { location: self.to_string() })?;

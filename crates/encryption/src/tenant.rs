@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::{fs, io};
 
 impl FileCipher {
-    /// Returns [`FileCipher`] that encrypt under the tenant's key at `key_path`. If that file does not exist, the result
-    /// uses the store key, and cannot open files that were encrypted under a tenant's key.
+    /// Returns a [`FileCipher`] that encrypts under the tenant's key at `key_path`. If that file does not exist, the
+    /// result uses the store key, and cannot open files that were encrypted under a tenant's key.
     ///
     /// # Errors
     /// The key cannot be read, or is damaged.
@@ -42,7 +42,7 @@ impl FileCipher {
         }
     }
 
-    /// Returns the fingerprint of the tenant's key, if these are the files of a tenant that has one.
+    /// Returns the fingerprint of the tenant's key, if this cipher uses one.
     pub fn tenant_key_id(&self) -> Option<&str> {
         Some(&self.key()?.tenant.as_ref()?.id)
     }

@@ -26,7 +26,7 @@ pub fn store_key(seed: u8) -> StoreKey {
     )
 }
 
-/// Returns [`FileCipher`] that encrypt under a known store key.
+/// Returns a [`FileCipher`] that encrypts under a known store key.
 pub fn file_cipher(seed: u8) -> FileCipher {
     FileCipher::encrypted(store_key(seed))
 }

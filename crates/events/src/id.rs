@@ -1,4 +1,4 @@
-//! Identifiers computed by hashing, such as that of an event.
+//! Identifiers computed by hashing, such as event ids.
 //!
 //! They depend on content alone, so a replay computes the same ones.
 

@@ -1,11 +1,12 @@
 //! Access keys, for protocols in which clients sign requests instead of sending a token. None is stored.
 //!
-//! The id of a person's key has the claims of a session, and its secret is derived from the key that signed the session.
-//! The id of a service account's key names one of its secrets, and its secret is derived from the hash of that. So an
-//! access key is valid exactly as long as, and wherever, the token that it was made from.
+//! The id of a person's key contains the claims of a session, and its secret is derived from the key that signed the
+//! session. The id of a service account's key names one of the account's secrets, and the key's secret is derived from
+//! the hash of that secret. So an access key is valid at the same times and in the same places as the token that it was
+//! made from.
 //!
-//! An id is public and proves nothing: anybody can write one for any claims. Only a signature with its secret does.
-//! It is in every presigned link, so the session's address in it is encrypted.
+//! An id is public and proves nothing: anybody can write one for any claims. Only a signature made with the key's
+//! secret is proof. The id appears in every presigned link, so the session's address in it is encrypted.
 
 use crate::session::{self, Claims};
 use crate::token::TokenKind;
@@ -107,7 +108,7 @@ impl AccessKeyId {
 
     /// Returns the session of a request from `peer`, after the same checks as for the token.
     ///
-    /// **The caller must have verified that the request is signed with [`Self::secret`].**
+    /// **The caller must have verified that the request is signed with the secret from [`Self::derive_secret`].**
     pub fn signed_session(
         &self,
         keys: &SessionKeys,

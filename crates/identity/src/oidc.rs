@@ -10,10 +10,10 @@ use serde_json::Value;
 
 /// The tolerated difference between the provider's clock and ours.
 const SKEW_SECONDS: f64 = 60.0;
-/// The values of `amr` that mean several factors: that of RFC 8176, and Entra ID's equivalent.
+/// The values of `amr` that mean several factors: `mfa` from RFC 8176, and Entra ID's equivalent.
 const MULTI_FACTOR_METHODS: [&str; 2] = ["mfa", "ngcmfa"];
 
-/// The values of one login. Every node derives the same ones from its ticket.
+/// The values of one login. Every node derives the same values from the login's ticket.
 pub struct LoginFlow {
     /// The value that comes back with the browser.
     pub state: String,
@@ -166,7 +166,7 @@ fn verify_signature(token: &str, keys: &Value) -> Result<Value, &'static str> {
     json(claims)
 }
 
-/// Reads a JSON Web Key, if it is one for the algorithm.
+/// Parses a JSON Web Key. Returns `None` if the key does not suit the algorithm.
 fn parse_public_key(algorithm: &str, key: &Value) -> Option<PublicKey> {
     const UNCOMPRESSED: u8 = 4;
     let bytes = |name: &str| decode(key[name].as_str()?);

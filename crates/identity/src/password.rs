@@ -95,7 +95,7 @@ pub enum PasswordViolation {
     /// The password consists mostly of common words or of a repeated character.
     #[error("it consists of words that are guessed first")]
     Common,
-    /// The password is, but for a few characters, one that others chose and that was leaked.
+    /// Apart from a few characters, the password equals a known leaked password.
     #[error("it is known from leaks")]
     Leaked,
     #[error("it must not be the current one or an earlier one")]
@@ -125,7 +125,7 @@ pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<PasswordViola
     if violations.is_empty() { Ok(()) } else { Err(violations) }
 }
 
-/// Returns whether a new password is so similar to the one before that whoever knows that one can guess it.
+/// Returns whether a new password is so similar to the current one that anybody who knows the current one can guess it.
 ///
 /// This is not a [`PasswordViolation`], for compatibility: the first release accepts such passwords, and scripts set
 /// them.
@@ -180,7 +180,8 @@ fn is_leaked(password: &str) -> bool {
         .any(|leaked| letter_count < count_letters(leaked) + UNLEAKED_LETTERS_MIN)
 }
 
-/// Returns whether too few characters are distinct, or remain without the common words, as typed or folded.
+/// Returns whether the password has too few distinct characters, or too few remain after common words are removed from
+/// it, either as typed or normalised.
 fn is_common(password: &str) -> bool {
     let alphanumeric: String = password.chars().flat_map(char::to_lowercase).filter(|c| c.is_alphanumeric()).collect();
     let remaining = |mut text: String| {

@@ -38,7 +38,7 @@ pub struct Profile {
     pub service_account: Option<ServiceAccount>,
     /// The person's superior, who signs requests for access.
     pub superior: Option<UserId>,
-    /// The facts about the person that are on record, such as `name_words` and `nda`.
+    /// The facts about the person that are on record, such as `identity` and `nda`.
     pub attestations: BTreeMap<String, Attestation>,
     /// The time of the last review of the service account, or of the roles that a person has directly, in Unix milliseconds.
     pub reviewed_ms: Option<u64>,

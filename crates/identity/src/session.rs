@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The longest duration of a session. The second factor is checked when a session begins, so that it is never older
-/// either.
+/// The longest duration of a session. The second factor is checked when a session begins, so this also limits the age
+/// of that check.
 pub const LIFETIME_MS_MAX: u64 = 12 * 60 * 60 * 1000;
 
 /// The signed content of a session token.

@@ -151,7 +151,8 @@ impl IncidentEngine {
                     summary.map_or_else(EntityCounts::default, |summary| entities.newer_than(&summary.entity_counts()));
                 entities.iter().for_each(|(entity, _)| self.frequencies.record(entity, last_ms));
                 // Password guessing brings new logins and addresses all the time, so only a new host pages again. A
-                // critical burst grows only if the attacker gets in again, so there every new entity does.
+                // critical burst grows only if the attacker gets in again, so in a critical burst every new entity
+                // pages again.
                 let is_unseen = incident.zip(summary).is_some_and(|(incident, summary)| {
                     let is_significant =
                         |entity: &&Entity| summary.severity == Severity::Critical || entity.kind == EntityKind::Host;

@@ -17,8 +17,8 @@ pub(super) struct FoldState {
     pub(super) incidents: BTreeMap<IncidentId, Incident>,
     /// The incident of each alert.
     pub(super) incident_by_alert: BTreeMap<AlertId, IncidentId>,
-    /// Maps the incident that a void split would have created to the one that kept the alerts. Another region may have
-    /// changed the former before it learned that the split is void.
+    /// Maps the incident that a void split would have created to the incident that kept the alerts. Another region may
+    /// have changed the split-off incident before it learned that the split is void.
     pub(super) void_splits: BTreeMap<IncidentId, IncidentId>,
 }
 
@@ -103,7 +103,8 @@ impl FoldState {
         }
     }
 
-    /// Appends a change to the history of its incident, and to that of an incident created by a split.
+    /// Appends a change to the history of its incident. A split is also appended to the history of the incident that it
+    /// creates.
     fn append_history(&mut self, order: &ChangeOrder, change: &Arc<Change>, void: Option<IncidentRefusal>) {
         let created = match &change.kind {
             ChangeKind::Split { into, .. } if void.is_none() => Some(*into),

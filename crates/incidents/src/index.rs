@@ -39,7 +39,7 @@ impl IncidentIndex {
         Self::default()
     }
 
-    /// Adds changes; recorded ones change nothing. Returns the incidents that changed.
+    /// Adds changes, and ignores those that are already recorded. Returns the incidents that changed.
     pub fn extend(&mut self, changes: impl IntoIterator<Item = Change>) -> BTreeSet<IncidentId> {
         let mut touched = BTreeSet::new();
         for change in changes {
@@ -191,7 +191,8 @@ impl IncidentGroups {
         self.root.get(&id).copied().unwrap_or(id)
     }
 
-    /// Puts an incident into one group with those that its change names, directly or by an alert.
+    /// Puts the incident of a change into one group with the incidents that the change names, directly or through an
+    /// alert.
     fn add(&mut self, change: &Change) {
         let id = change.incident;
         self.root.entry(id).or_insert(id);

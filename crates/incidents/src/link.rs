@@ -33,7 +33,8 @@ impl EntityFrequencies {
     pub fn record(&mut self, entity: &Entity, time_ms: u64) {
         let hour = time_ms / HOUR_MS;
         if let Some(hours) = self.seen.get_mut(entity) {
-            // A later hour shifts the bits, and old ones fall out. An earlier one only sets its bit, if it has one.
+            // A later hour shifts the bits, and the oldest fall out. An earlier hour only sets its bit, if it is within
+            // the window.
             if hour > hours.newest {
                 hours.bits = u32::try_from(hour - hours.newest)
                     .ok()
@@ -85,8 +86,9 @@ const fn weight_percent(kind: EntityKind) -> u32 {
     }
 }
 
-/// Returns the entities of an alert that may join it to others. Broad ones (host, node, tenant, region), which are in
-/// nearly every event, are used only if there are no others; those that every host has, such as `localhost`, never.
+/// Returns the entities by which an alert may be grouped with others. Broad entities (host, node, tenant, region) are
+/// in nearly every event, so they are used only if the alert has no others. Entities that every host has, such as
+/// `localhost`, are never used.
 pub fn joinable_entities<'a>(
     entities: &'a BTreeSet<Entity>,
     stop_list: &'a BTreeSet<Entity>,

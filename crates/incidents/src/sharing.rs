@@ -12,9 +12,11 @@ const PLATFORM: &str = "platform";
 /// OCSF's class of events that grant and revoke roles.
 const USER_ACCESS_CLASS_UID: u32 = 3005;
 
-/// Returns whether an entity of a new alert means the same in one of the incident's alerts, and connects the two.
+/// Returns whether an entity of a new alert refers to the same thing in one of the incident's alerts, and so connects
+/// the two alerts.
 pub(super) fn is_shared_entity(entity: &Entity, new: &AlertSummary, incident: &Incident) -> bool {
-    // An administrator's grants to several accounts are one incident. The later acts of each account are not.
+    // An administrator's grants to several accounts form one incident, but the later actions of each account do not
+    // join it.
     let grants_to_others = entity.kind == EntityKind::User
         && incident.alerts.values().any(|old| is_grant(old) && !old.entities.contains(entity));
     let mut with_entity = incident.alerts.values().filter(|old| old.entities.contains(entity));
@@ -72,8 +74,8 @@ fn entity_connects(entity: &Entity, new: &AlertSummary, old: &AlertSummary) -> b
     }
 }
 
-/// Returns whether names mean the same in two alerts: both are about one tenant, or about the platform. Its audit log,
-/// whose events name a node, has one set of logins for all tenants.
+/// Returns whether names mean the same in two alerts: both alerts are about the same tenant, or both are about the
+/// platform. The platform's audit log, whose events name a node, has one set of logins for all tenants.
 fn share_namespace(new: &AlertSummary, old: &AlertSummary) -> bool {
     let is_platform_alert = |summary: &AlertSummary| {
         has_entity_kind(summary, EntityKind::Node)

@@ -90,7 +90,7 @@ pub fn build_timeline<'a>(
             events.entry(key).or_insert_with(|| (event.clone(), BTreeSet::new())).1.insert(*id);
         }
     }
-    // Alerts share events, so only those of the largest are certain to differ.
+    // Alerts can share events, so only the events of the largest alert are certain to be distinct.
     let largest = incident.alerts.values().map(|summary| summary.count).max().unwrap_or(0);
     let left_out = largest.saturating_sub(events.len() as u64).max(left_out.len() as u64);
     let events = events.into_values();

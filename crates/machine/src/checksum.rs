@@ -34,7 +34,7 @@ const SCAN_BYTES: usize = 1 << 20;
 /// The number of marks whose snapshots are kept. A further one replaces the oldest.
 const MARKS_MAX: usize = 4;
 
-/// The beginning of a slice. The default is that of the first one.
+/// The position at which a slice begins. The default is the start of the first slice.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SliceCursor {
     /// The number of keyspaces before it.
@@ -79,7 +79,7 @@ impl ControlMachine {
     pub fn checksum(&self) -> io::Result<(Option<Vec<u8>>, [u8; 32])> {
         let state_store = self.read_store().snapshot()?;
         let mut hasher = blake3::Hasher::new();
-        // They are all in memory anyway.
+        // One unbounded scan is fine, because all objects are in memory anyway.
         for (key, value) in state_store.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
             hash_row(&mut hasher, &key, &value);
         }

@@ -33,7 +33,8 @@ pub mod since {
 
     /// A region sends another one the hashes of the last changes that it has received from it.
     pub const COMPARED_HISTORIES: FeatureVersion = Fifth;
-    /// A put removes a field again whose removal a snapshot has brought before its change.
+    /// A put removes a field again if a snapshot delivered the field's earlier removal ahead of the change that made
+    /// it.
     pub const REPEATED_REMOVALS: FeatureVersion = Fifth;
     /// The position in a stream of events has a time, and is purged once the stream has been silent for long.
     pub const PURGED_POSITIONS: FeatureVersion = Fifth;

@@ -100,7 +100,7 @@ pub struct DataMachine {
     pub(super) partitions: u16,
     pub(super) groups: u16,
     pub(super) state_store: Arc<dyn StateStore>,
-    /// Locked before `applied`, if both are.
+    /// Lock order: `state` before `applied`.
     pub(super) state: Mutex<WorkingState>,
     pub(super) applied: Mutex<AppliedState>,
     /// The version vectors of `applied`, for readers, who must not wait while a batch is written. Changed after the
@@ -284,7 +284,7 @@ impl DataMachine {
 
     /// Writes a batch to the state store.
     pub(super) fn write(&self, batch: Batch) -> io::Result<()> {
-        // Held while both change, so that readers of the store and of the values can see them agree.
+        // The lock is held while the store and the applied values change, so that readers can see the two in agreement.
         let mut applied = self.applied.lock();
         let dirty = applied.apply_batch(&batch)?;
         applied.tap.take_if(|tap| !tap.record(&batch));

@@ -48,7 +48,8 @@ pub const LEAVER_SUPPLIED: Defect = Defect::named("leaver-supplied");
 pub const MERGED_TWICE: Defect = Defect::named("merged-twice");
 /// A region that has lost its disks serves the tenants that only it had as empty.
 pub const LOSS_UNNOTED: Defect = Defect::named("loss-unnoted");
-/// A region takes its past for the cluster's if it has made as many changes as the others know, whatever their hashes.
+/// A region assumes that its history matches the cluster's if it has made as many changes as the other regions know of,
+/// without comparing their hashes.
 pub const CHAINS_UNCOMPARED: Defect = Defect::named("chains-uncompared");
 /// The comparison of replicas looks at the keys of rows only.
 pub const VALUES_UNHASHED: Defect = Defect::named("values-unhashed");

@@ -34,7 +34,8 @@ pub struct Obligations {
     pub retention: Enforcement,
     pub hold: Enforcement,
     pub restriction: Enforcement,
-    /// The erasure of a person. That of a tenant reaches every place but the audit entries, alerts and backups.
+    /// The erasure of a person. The erasure of a whole tenant reaches every place except audit entries, alerts and
+    /// backups.
     pub erasure: Enforcement,
     pub search: Enforcement,
 }

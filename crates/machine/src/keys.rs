@@ -243,7 +243,7 @@ pub fn next_sequence(stream: &str) -> Vec<u8> {
     [b"d", stream.as_bytes()].concat()
 }
 
-/// The bounds of those keys, both excluded.
+/// The bounds of the [`next_sequence`] keys, both excluded.
 pub const NEXT_SEQUENCE_BOUNDS: (&[u8], &[u8]) = (b"d", &[b'd' + 1]);
 /// `d` alone: the key of the sequence number that was last examined for its age.
 pub const SEQUENCE_PURGE_CURSOR: &[u8] = b"d";
@@ -307,7 +307,7 @@ pub fn versions(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
     [b"v".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes(), &length, key.as_bytes()].concat()
 }
 
-/// The key of the version that began at a time, given the [`versions`] prefix. Newer ones come first.
+/// The key of the version that began at a time, given the prefix of the record's versions. Newer versions sort first.
 pub fn version(prefix: &[u8], start_hlc: Hlc) -> Vec<u8> {
     [prefix, &(u64::MAX - start_hlc.bits()).to_be_bytes()].concat()
 }

@@ -24,8 +24,8 @@ pub fn version_prefix(id: &str) -> Vec<u8> {
     [b"kv", id.as_bytes()].concat()
 }
 
-/// Returns the key prefix of the listens to a name, and to many others: no erasure removes these rows, so their hash is
-/// too short to identify a name.
+/// Returns the key prefix of the listens to a recording's name. Many names share a prefix: no erasure removes these
+/// rows, so the hash is deliberately too short to identify a name.
 pub fn name_prefix(name: &str) -> Vec<u8> {
     [b"kn", &blake3::hash(name.as_bytes()).as_bytes()[..2]].concat()
 }

@@ -1,8 +1,8 @@
 //! The ownership of partitions: which of them a group has, and how one moves to another group of its region.
 //!
-//! A [`MoveAttempt`] takes these [commands](MoveCommand): the target `Start`s and `ImportProgress`s a copy while the source
-//! serves; the source `Seal`s; the target imports the rest and `Open`s; the home group records the `PartitionRoute`; the source
-//! `Release`s its rows.
+//! A [`MoveAttempt`] takes these [commands](MoveCommand) in order: the target gets `Start` and imports a copy
+//! (`Import`) while the source still serves; the source gets `Seal`; the target imports the rest and gets `Open`; the
+//! home group records the new `Route`; and the source deletes its rows on `Release`.
 //!
 //! Invariant: at most one group serves a partition, whichever commands are repeated or late. The target's log decides
 //! the outcome: it either opens an attempt or `Abort`s it, never both, and the source may `Unseal` only after an abort.

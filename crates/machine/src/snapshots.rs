@@ -111,7 +111,7 @@ pub fn final_sequence(
 ///
 /// A snapshot has only the tenants that both regions may store. For a region's own changes its snapshot is enough,
 /// since they concern only tenants that it may store. For other origins, each tenant must be in the snapshot of some
-/// region, or be here up to its [end](end_for); the tenant that is furthest behind decides.
+/// region, or be here up to its [final sequence](final_sequence); the tenant that is furthest behind decides.
 ///
 /// For example, tenant A is in eu and us, and tenant B in eu and ap. If eu has merged a snapshot of us with ap's
 /// changes up to 90, it adopts nothing of ap, because B is not in it. After a snapshot of ap up to 70 it adopts 70.

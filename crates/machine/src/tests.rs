@@ -156,7 +156,7 @@ impl Fixture {
         let wall_ms = self.wall_ms;
         let nonce = [self.index as u8 + 1; 16];
         let entry = CommandEntry { wall_ms, nonce, commands, feature_version: self.feature_version };
-        // An feature version that this version no longer proposes is replayed from a log.
+        // A feature version that this release no longer proposes is replayed from a log.
         if self.evaluates && self.feature_version >= FeatureVersion::OLDEST_PEER {
             self.machine.prepare(self.index, entry)
         } else {

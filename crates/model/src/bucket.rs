@@ -117,7 +117,8 @@ impl BucketLimits {
         let rules = || self.lifecycle.iter();
         let periods = |rule: &LifecycleRule| [rule.expire_days, rule.noncurrent_days, rule.abort_days];
         let ids: std::collections::BTreeSet<&str> = rules().map(|rule| rule.id.as_str()).collect();
-        // S3 would only hide these versions, and a client must not lose them by surprise.
+        // S3 would only hide such expired versions, while Holdfast purges them. These rules are refused, so that no
+        // client loses versions by surprise.
         let only_hides = |rule: &LifecycleRule| {
             rule.is_enabled
                 && rule.expire_days.is_some()

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn variants_keep_their_numbers() {
+    fn source_kind_encoding_is_stable() {
         use crate::{FieldKind as Kind, FieldState, MergeRule, Stamp, Value};
         let values = (
             (Value::Null, Value::Bool(true), Value::Int(1), Value::Float(0.0)),

@@ -39,7 +39,7 @@ impl FieldHistory {
 
     /// Converts a value to `kind` through each type in between. A value of `kind` or a later type is returned as it is.
     pub fn convert(&self, value: Value, kind: FieldKind) -> Value {
-        // A field can return to a type that it had, so the last occurrence of each counts.
+        // A field can return to an earlier type, so the last occurrence of each type counts.
         let Some(to) = self.kinds.iter().rposition(|past_kind| *past_kind == kind) else { return value };
         match self.kinds[..=to].iter().rposition(|past_kind| Some(*past_kind) == value.kind()) {
             Some(from) => self.kinds[from + 1..=to].iter().fold(value, Value::convert_to),
@@ -77,7 +77,7 @@ impl FieldKind {
         }
     }
 
-    /// Returns whether values of this type can be parsed as another one. Those that cannot become null.
+    /// Returns whether values of this type can be parsed as the type `other`. Values that fail to parse become null.
     pub const fn parses_as(self, other: Self) -> bool {
         matches!((self, other), (Self::Text, Self::Int | Self::Decimal | Self::Time | Self::Date))
     }

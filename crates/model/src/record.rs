@@ -106,7 +106,8 @@ impl Record {
         let fields = self.fields.values().map(FieldState::stamp).max();
         fields.max(self.tombstone).unwrap_or_default()
     }
-    /// Returns the time from which retention counts: that of the latest change, unless it has only copied the record.
+    /// Returns the time from which retention counts. It is the time of the latest change, unless that change only
+    /// copied the record; then it is the time of the last write in the source.
     pub fn written_at(&self) -> Hlc {
         let version = self.version();
         match self.fields.get(&Self::WRITTEN_AT) {

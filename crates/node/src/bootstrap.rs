@@ -45,7 +45,7 @@ pub struct BootstrapFile {
     pub authority: Option<InitialAuthority>,
 }
 
-/// An online authority that the offline one has signed. All fields are PEM.
+/// An online certificate authority that the offline authority has signed. All fields are PEM.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InitialAuthority {

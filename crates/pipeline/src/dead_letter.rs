@@ -179,7 +179,8 @@ pub struct DeadLetterStore {
 
 #[derive(Debug, Default)]
 struct LetterFile {
-    /// The tenant of its first letter. Only files of earlier releases have others too.
+    /// The tenant of the file's first letter. Only files written by earlier releases mix the letters of several
+    /// tenants.
     tenant: Option<Arc<str>>,
     size_bytes: u64,
     /// The time of each tenant's oldest letter; `None` until the file is read.
@@ -323,7 +324,7 @@ impl DeadLetterStore {
         self.files.values().map(|file| file.size_bytes).sum()
     }
 
-    /// Removes the ids of letters in deleted files from `removed`.
+    /// Rewrites the file `gone` without the ids of letters whose files were deleted.
     fn compact_removed_ids(&self) -> io::Result<()> {
         let removed = read_removed_ids(&self.folder)?;
         let retained: String =

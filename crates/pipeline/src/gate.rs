@@ -20,7 +20,7 @@ pub enum ExposureGateState {
     Closed,
 }
 
-/// A [`ExposureGateState`] that all clones share.
+/// An [`ExposureGateState`] that all clones share.
 #[derive(Clone, Debug)]
 pub struct Gate(watch::Sender<ExposureGateState>);
 
@@ -54,7 +54,7 @@ impl Gate {
     }
 }
 
-/// A sink behind a gate. It offers no [`Sink::as_bulk`], because no sink that has it can be exposed.
+/// A sink behind a gate. It does not implement [`Sink::as_bulk`], because bulk sinks are never exposed.
 struct GatedSink {
     sink: Arc<dyn Sink>,
     gate: Gate,

@@ -36,7 +36,7 @@ pub struct Record {
     pub received_ms: u64,
     /// The stream (one sender's or file's events, in order) and the number in it, if the source has positions.
     pub position: Option<Position>,
-    /// The tenant that owns the event: that of the source in the topology, or the one that an audit entry named.
+    /// The tenant that owns the event: the source's tenant in the topology, or the tenant that an audit entry names.
     pub tenant: Option<Arc<str>>,
     /// The received bytes; empty if a transform has removed them.
     pub raw: Bytes,
@@ -52,7 +52,7 @@ impl From<RawEvent> for Record {
 }
 
 impl Record {
-    /// Returns the fields that transforms have set. [`Self::view`] has those that rules see.
+    /// Returns the fields that transforms have set. For the fields that rules see, use [`Self::view`].
     pub fn fields(&self) -> &Fields {
         static NONE: Fields = Fields::new();
         self.fields.as_ref().unwrap_or(&NONE)

@@ -19,7 +19,8 @@ use std::time::{Duration, SystemTime};
 /// The minimum interval between a listener's checks for changed certificates.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns the certificate that has replaced one from a file, if the node renews that one by itself.
+/// Takes a certificate that was read from a file. If the node renews that certificate by itself, returns the renewed
+/// one.
 pub type RenewalLookup = Box<dyn Fn(&CertificateDer<'_>) -> Option<Arc<CertifiedKey>> + Send + Sync>;
 
 /// Set by the node of this process. It renews certificates without writing the configured files.

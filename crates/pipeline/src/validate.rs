@@ -27,8 +27,8 @@ pub(crate) fn validate_and_observe(
     Ok((raw, unread))
 }
 
-/// Returns the name of the source that received a record, from that of its stream: `NODE.SOURCE@…` or
-/// `request:SOURCE@…`. Audit log entries and replayed dead letters have none.
+/// Returns the name of the source that received a record. It is part of the stream's name: `NODE.SOURCE@…` or
+/// `request:SOURCE@…`. Audit log entries and replayed dead letters have no source name.
 pub(crate) fn source_name(record: &Record) -> Option<&str> {
     let position = record.position.as_ref().filter(|_| record.source != SourceKind::Audit)?;
     let (name, _) = position.stream.split_once('@')?;

@@ -15,7 +15,7 @@ use tower::Service as _;
 /// The start of the API's error for a query that has timed out waiting for other queries. Such a query is retried.
 const BUSY_MESSAGE_PREFIX: &str = "other queries are running";
 
-/// Changes with the rights, erasures and restrictions under which a result was made.
+/// A tag that identifies the rights, erasures and restrictions under which a result was read. It changes when they do.
 pub(crate) type AccessTag = Option<HeaderValue>;
 
 pub(crate) struct ApiBackend {
@@ -67,7 +67,8 @@ impl ApiBackend {
             }
         }
         let body = Body::from(serde_json::to_vec(statement).expect("a statement has only strings and numbers"));
-        let invalid = |_| PgError::new(INVALID_VALUE, format!("control character in {RECIPIENT} or {SESSION}"));
+        let invalid =
+            |_| PgError::new(INVALID_VALUE, format!("control character in {RECIPIENT_SETTING} or {SESSION_SETTING}"));
         let Ok(response) = self.router.clone().call(request.body(body).map_err(invalid)?).await;
         let is_success = response.status().is_success();
         let tag = response.headers().get(ETAG).cloned();

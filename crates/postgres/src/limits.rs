@@ -8,11 +8,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 const TENANT_CONNECTIONS_MAX: usize = 100;
 const NODE_CONNECTIONS_MAX: usize = 500;
-/// As many as a node runs for a tenant. Further ones wait here, in their order.
+/// The number of queries that a node runs at once for a tenant. Further queries wait here, in order of arrival.
 const TENANT_QUERIES_MAX: usize = 2;
 const TENANT_RESULT_BYTES_MAX: usize = 256 << 20;
 const NODE_RESULT_BYTES_MAX: usize = 512 << 20;
-/// Results count in these units, so a smaller one is never refused.
+/// Results are counted in whole units of this size, so a result smaller than one unit is never refused.
 const UNIT_BYTES: usize = 64 << 10;
 
 pub(crate) struct PortLimits {

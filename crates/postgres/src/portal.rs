@@ -1,4 +1,5 @@
-//! Prepared statements, and portals: statements with their parameters, and then with the rows that are left of them.
+//! Prepared statements and portals. A portal is a statement with bound parameters and, once it has run, its unsent
+//! rows.
 
 use crate::backend::AccessTag;
 use crate::binary;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct PreparedStatement {
     pub(crate) command: Arc<Command>,
-    /// As declared, with one for each parameter.
+    /// The type of each parameter, as the client declared it.
     pub(crate) parameter_types: Vec<u32>,
     /// The types that were described to the client, by which it writes parameters and reads rows. It has no rows.
     pub(crate) description: Option<Arc<TextResult>>,
@@ -163,7 +164,7 @@ pub(crate) fn row_description(result: &TextResult, formats: &[i16]) -> RowDescri
     RowDescription::new(result.columns.iter().zip(formats).map(field).collect())
 }
 
-/// No code means text, and one code is for all.
+/// Returns a format for each of `count` values. No code means text, and a single code applies to all values.
 fn expand_formats(codes: &[i16], count: usize) -> Result<Vec<i16>> {
     match codes {
         _ if codes.iter().any(|code| ![FORMAT_CODE_TEXT, FORMAT_CODE_BINARY].contains(code)) => None,

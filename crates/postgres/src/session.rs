@@ -11,7 +11,7 @@ const SAVEPOINTS_MAX: usize = 64;
 #[derive(Clone)]
 struct SettingsState {
     current: Settings,
-    /// The settings without those of `SET LOCAL`.
+    /// The settings without the changes made by `SET LOCAL`.
     session_level: Settings,
 }
 
@@ -46,7 +46,8 @@ impl Session {
         self.has_failed = !self.savepoints.is_empty();
     }
 
-    /// Refuses a statement in a transaction that has failed, unless it ends that.
+    /// Refuses a statement in a failed transaction, unless the statement ends the transaction or rolls back to a
+    /// savepoint.
     pub(crate) fn check_not_aborted(&self, command: &Command) -> Result<()> {
         if self.has_failed
             && !matches!(command, Command::Empty | Command::Commit | Command::Rollback | Command::RollbackTo(_))

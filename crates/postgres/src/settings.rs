@@ -15,7 +15,7 @@ const VALUE_BYTES_MAX: usize = api::limit::TOKEN_BYTES_MAX;
 enum SettingRule {
     /// Takes any value.
     Free,
-    /// Keeps its value, and accepts these for it, whatever their case.
+    /// Never changes its value. Setting it to one of these values, in any letter case, succeeds without effect.
     Fixed(&'static [&'static str]),
     /// Has its own arm in [`Settings::set`].
     Checked,
@@ -83,7 +83,8 @@ pub(crate) fn canonical_name(name: &str) -> Result<&'static str> {
 }
 
 impl Settings {
-    /// Reads the parameters of a startup message, of which `options` has further ones as `-c NAME=VALUE`.
+    /// Reads the settings from the parameters of a startup message. The parameter `options` holds further settings as
+    /// `-c NAME=VALUE`.
     pub(crate) fn from_startup(parameters: &BTreeMap<String, String>) -> Result<Self> {
         let mut settings = Self::default();
         let options = parameters.get("options").map(|options| options.replace("\\ ", "\0")).unwrap_or_default();

@@ -140,7 +140,8 @@ impl PostgresServer {
     }
 }
 
-/// The node keeps only hashes of secrets and no tokens, so it cannot take part in SCRAM.
+/// Asks the client for its password in clear text. SCRAM is not possible, because the node stores only hashes of
+/// secrets, and no tokens.
 async fn request_password(wire: &mut MessageStream<TlsStream<TcpStream>>, startup: &Startup) -> Result<String> {
     let extensions: Vec<String> = startup.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
     if startup.protocol_number_minor > 0 || !extensions.is_empty() {

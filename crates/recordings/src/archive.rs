@@ -86,8 +86,8 @@ pub struct JournalEntry {
     pub removed: Vec<Id>,
 }
 
-/// The contents of a file's id, by which the file is checked without its row: a prefix of its hash, its number of
-/// events, and the minute in which it was written.
+/// The fields that are encoded in a file's id: a prefix of its hash, its number of events, and the minute in which it
+/// was written. They allow the file to be checked without its row.
 pub struct FileLabel(pub Id);
 
 impl FileLabel {
@@ -167,7 +167,7 @@ impl FileRow {
         Ok(rows.into_iter().map(|(_, row)| row).collect())
     }
 
-    /// Decodes a row of the keyspace of leased tasks, if it is that of a file.
+    /// Decodes a row from the keyspace of leased tasks. Returns `None` unless it is the row of an archive file.
     pub fn from_stored(stored_key: &[u8], value: &[u8]) -> io::Result<Option<Self>> {
         let is_file = stored_key.starts_with(&keys::task_row(TASK, &[FILE_TAG]));
         is_file.then(|| decode(value).map_err(io::Error::other)).transpose()

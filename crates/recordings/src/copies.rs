@@ -59,7 +59,7 @@ pub(crate) enum VerifyOutcome {
     Unknown,
 }
 
-/// The copies of blobs on this node, and its access to those on others.
+/// Manages this node's copies of blobs, and reads and writes the copies on other nodes.
 pub struct Copies {
     shared: Arc<SharedCopyState>,
     /// Transfers and reports that outlive their requests. They end with this object.

@@ -18,5 +18,5 @@ pub const TAGS_DROPPED: Defect = Defect::named("tags-dropped");
 pub const OBJECT_UNREAD: Defect = Defect::named("object-unread");
 /// A purge leaves the object of its blob.
 pub const OBJECT_KEPT: Defect = Defect::named("object-kept");
-/// The feed of a bucket takes a new lock or new tags for an upload.
+/// The feed of a bucket reports a change of a lock or of tags as an upload.
 pub const REWRITE_ANNOUNCED: Defect = Defect::named("rewrite-announced");

@@ -1,8 +1,9 @@
 //! The keys of recordings: each blob has its own, wrapped by a key of its tenant and bound to the blob's name.
 //!
-//! A tenant's keys are records of a hidden table. So they are only in the tenant's regions, under each node's store key
-//! and root key, and go with the tenant. Regions that make the first one at once keep both.
-//! The key with the lowest id is the current one. Earlier ones stay, for uploads that were under way.
+//! A tenant's keys are records of a hidden table. So they exist only in the tenant's regions, encrypted under each
+//! node's store key and root key, and are deleted with the tenant. If two regions create the first key concurrently,
+//! both keys are kept. The key with the lowest id is the current key. Earlier keys are kept for uploads that were in
+//! progress.
 
 use crate::error::{Error, Result};
 use crate::row::Blob;
@@ -31,7 +32,8 @@ impl TenantKey {
         Some(Self { id: Id::parse(key)?, key: SealKey::new(&Secret::from_bytes(secret.try_into().ok()?)) })
     }
 
-    /// Returns the key for new blobs. A tenant's first one comes with the operation that stores it.
+    /// Returns the key for new blobs. If the tenant has none yet, generates one and also returns the operation that
+    /// stores it.
     pub(crate) async fn current(rows: &BucketRows<'_>) -> Result<(Self, Option<Op>)> {
         // A range counts deleted records too, but none is deleted before its tenant.
         let first = RecordSelection::Range { from: String::new(), to: None, after: None, limit: 1 };

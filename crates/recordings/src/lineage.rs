@@ -46,7 +46,8 @@ impl Metadata {
 }
 
 impl Version {
-    /// Returns the time from which the bucket's retention period counts: that at which its bytes first came.
+    /// Returns the time at which this version's bytes were first uploaded. The bucket's retention period counts from
+    /// then.
     pub fn uploaded_ms(&self) -> u64 {
         self.content().and_then(|content| content.metadata.uploaded_ms()).unwrap_or(self.created_ms)
     }
@@ -59,7 +60,7 @@ impl Version {
         }
     }
 
-    /// Returns the buckets and ids of this version, and of those that it was copied from.
+    /// Returns the bucket and id of this version, and of each version that it was copied from.
     pub fn lineage(&self, bucket: TableId) -> impl Iterator<Item = (TableId, String)> {
         let sources = self.content().into_iter().flat_map(|content| content.metadata.sources()).filter_map(parse_id);
         std::iter::once((bucket, self.id.to_string())).chain(sources.map(|(bucket, id)| (bucket, id.to_owned())))

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::Peer;
 
-/// The delays after which an upload that exceeds the quota counts again.
+/// The delays before the stored bytes are counted again for an upload that exceeds the quota.
 const RETRY_DELAYS_MS: [u64; 4] = [200, 400, 800, 1_600];
 
 /// The bytes of this node's running uploads.

@@ -135,7 +135,8 @@ impl BlobRepair {
         );
     }
 
-    /// Returns whether this node has a file. It may, although the last bucket was erased while the node was down.
+    /// Returns whether this node has any file. It may have files even without buckets, if the last bucket was erased
+    /// while the node was down.
     pub async fn has_files(&self) -> bool {
         let Some(files) = self.holder.copies.files().cloned() else { return false };
         let has_any = move || (0..=u8::MAX).any(|slot| files.list(slot).is_ok_and(|entries| !entries.is_empty()));

@@ -45,12 +45,13 @@ pub enum Row {
 pub struct Version {
     pub id: Id,
     pub name: String,
-    /// Greater than that of every version of the name that its region had.
+    /// The version's rank within its name. It exceeds the `order` of every version of the name that its region had.
     pub order: u64,
     pub created_ms: u64,
     /// The region that acknowledged it.
     pub region: RegionId,
-    /// Whether it was written without versioning, and so replaces the earlier versions that were.
+    /// Whether the version was written without versioning. If so, it replaces the earlier versions that were also
+    /// written without versioning.
     pub is_null: bool,
     pub body: VersionBody,
     pub lock: Lock,
@@ -107,7 +108,7 @@ pub struct Blob {
 pub struct Metadata {
     /// The standard headers that a download repeats, such as `content-type`, by their names in lower case.
     pub headers: BTreeMap<String, String>,
-    /// The user's own, by their names in lower case and without `x-amz-meta-`.
+    /// The user-defined metadata, by name in lower case and without `x-amz-meta-`.
     pub user: BTreeMap<String, String>,
 }
 
@@ -152,7 +153,7 @@ pub struct UploadedPart {
     pub id: Id,
     pub upload: Id,
     pub number: u16,
-    /// Greater than that of earlier uploads of this number.
+    /// The rank among uploads of the same part number. A later upload has a greater value.
     pub order: u64,
     pub created_ms: u64,
     pub md5: [u8; 16],

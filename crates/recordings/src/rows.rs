@@ -147,7 +147,7 @@ pub struct BucketRows<'a> {
     pub node: &'a Node,
     pub tenant: Arc<Tenant>,
     pub table: TableId,
-    /// Whether a read has made sure that this node does not lag. A write ends that.
+    /// Whether an earlier read has confirmed that this node does not lag. A write resets the flag.
     is_current: AtomicBool,
 }
 
@@ -173,7 +173,8 @@ impl<'a> BucketRows<'a> {
         BlobName { id, tenant: self.tenant.id, bucket: self.table }
     }
 
-    /// Returns the name of a row in the audit log. It is that of a record, so that erasures find its entries.
+    /// Returns the name of a row in the audit log. It has the form of a record's name, so that erasures find the row's
+    /// entries.
     pub fn audit_resource(&self, key: &str) -> String {
         let control = self.node.control();
         let bucket = control.all_tables(self.tenant.id).find(|table| table.id == self.table);

@@ -23,7 +23,7 @@ impl Metadata {
     }
 }
 
-/// The limits are those of S3.
+/// Checks tags against the limits of S3.
 pub(crate) fn check(tags: &Tags) -> Result<()> {
     let fits = |text: &str, chars_max| text.chars().count() <= chars_max && !text.contains(char::is_control);
     let is_valid =

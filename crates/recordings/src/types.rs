@@ -42,7 +42,7 @@ pub struct BucketRetention {
     /// The strictness.
     pub mode: RetentionMode,
     /// The number of days after the upload.
-    #[serde(deserialize_with = "api_address::number::integer")]
+    #[serde(deserialize_with = "api::number::integer")]
     #[schema(minimum = 1, maximum = 36500)]
     pub days: u32,
 }
@@ -65,22 +65,14 @@ pub struct NewBucket {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_retention: Option<BucketRetention>,
     /// The number of other regions that must have an upload before it is acknowledged.
-    #[serde(default, deserialize_with = "api_address::number::integer")]
+    #[serde(default, deserialize_with = "api::number::integer")]
     pub remote_copies: u8,
     /// The number of days that a new retention may reach ahead.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub longest_lock_days: Option<u32>,
     /// The age in days at which files move to the object store of each region that has one.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub move_out_days: Option<u32>,
 }
@@ -103,22 +95,14 @@ pub struct BucketChanges {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub remove_default_retention: bool,
     /// The number of other regions that must have an upload before it is acknowledged.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api_address::number::optional_integer")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     pub remote_copies: Option<u8>,
     /// The number of days that a new retention may reach ahead; 0 removes the limit.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub longest_lock_days: Option<u32>,
     /// The age in days at which files move to the object store of each region that has one.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub move_out_days: Option<u32>,
     /// Removes that age, so that the files come back to the nodes' disks.
@@ -145,19 +129,11 @@ pub struct BucketView {
     /// The number of other regions that must have an upload before it is acknowledged.
     pub remote_copies: u8,
     /// The number of days that a new retention may reach ahead.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub longest_lock_days: Option<u32>,
     /// The age in days at which files move to the object store of each region that has one.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub move_out_days: Option<u32>,
     /// The lifecycle rules.
@@ -176,13 +152,13 @@ pub struct BucketRule {
     /// Whether it is switched off.
     pub disabled: bool,
     /// The age at which a version is purged. With versioning, `noncurrent_days` has to be 1.
-    #[serde(deserialize_with = "api_address::number::optional_integer")]
+    #[serde(deserialize_with = "api::number::optional_integer")]
     pub expire_days: Option<u32>,
     /// The time after which a version that has a successor is purged.
-    #[serde(deserialize_with = "api_address::number::optional_integer")]
+    #[serde(deserialize_with = "api::number::optional_integer")]
     pub noncurrent_days: Option<u32>,
     /// The age at which an upload in parts is aborted.
-    #[serde(deserialize_with = "api_address::number::optional_integer")]
+    #[serde(deserialize_with = "api::number::optional_integer")]
     pub abort_days: Option<u32>,
     /// Whether delete markers that hide nothing are purged.
     pub purge_markers: bool,
@@ -233,7 +209,7 @@ pub struct RecordingRetention {
     /// The strictness.
     pub mode: RetentionMode,
     /// The end, in Unix milliseconds.
-    #[serde(deserialize_with = "api_address::number::timestamp")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
 }
 

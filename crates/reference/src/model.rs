@@ -55,7 +55,7 @@ impl TenantModel {
     pub fn lose_region(&mut self, region: usize) {
         // Files replicate after their rows, so after an earlier loss or move no other region is known to have them.
         self.recordings.lose_region(region, self.has_lost_history || self.move_epoch > 1);
-        self.loss_count = self.loss_count + 1;
+        self.loss_count += 1;
         self.has_lost_history = true;
         self.applied.remove(&region);
         self.shown.remove(&region);

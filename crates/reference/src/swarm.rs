@@ -73,12 +73,13 @@ pub const ROLLBACK_SEEDS: Range<u64> = 800_001..FIRST_PROTECTIONS_SEED;
 
 /// The first seed with [`Feature::Protections`]. The range ends at the first seed with recordings.
 pub const FIRST_PROTECTIONS_SEED: u64 = 900_001;
-/// The features that those seeds may have too: the ones that reach beyond a tenant.
+/// The other features that seeds with protections may have. Their effects reach beyond a single tenant.
 const FEATURES_WITH_PROTECTIONS: [Feature; 3] = [Feature::Erasures, Feature::Snapshots, Feature::Backups];
 
 /// The first seed with recordings. The seeds before it have no bucket.
 pub const FIRST_RECORDINGS_SEED: u64 = 1_000_001;
-/// The features that those seeds may have too. The others concern records only, and would take most of their time.
+/// The other features that seeds with recordings may have. The remaining features concern only records, and would take
+/// most of the run's time.
 const FEATURES_WITH_RECORDINGS: [Feature; 6] = [
     Feature::Durability,
     Feature::TenantDeletion,
@@ -99,7 +100,7 @@ pub const fn uses_object_store(seed: u64) -> bool {
 
 /// The first seed with [`Feature::Queries`], at which those with recordings end.
 pub const FIRST_QUERIES_SEED: u64 = 2_000_001;
-/// The features that only those seeds may have.
+/// The features that only seeds with queries may have.
 const FEATURES_WITH_QUERIES: [Feature; 3] = [Feature::Conditions, Feature::ExpiryFields, Feature::Images];
 
 /// The first seed that draws from all features. Each such seed has recordings, backups, and hazards during topology

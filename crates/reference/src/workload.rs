@@ -2,8 +2,8 @@
 //!
 //! Read `client` first; most other files add methods to its `Client`. `write` enters writes in the model, `check`
 //! compares reads with it, and `verify` checks the cluster at the end. `operator` changes the topology meanwhile.
-//! `recordings` has the clients of buckets; `queries`, `conditions` and `wallboard` those of the seeds with queries.
-//! `protections` has a tenant of its own, with an agreement, restrictions and strict mode.
+//! `recordings` has the clients of buckets. `queries`, `conditions` and `wallboard` have the clients of the seeds with
+//! queries. `protections` has a tenant of its own, with an agreement, restrictions and strict mode.
 
 mod admin;
 mod availability;

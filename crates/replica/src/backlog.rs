@@ -16,7 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The age from which a file without a row is removed. No row is committed that late. A bucket keeps its tombstones for
-/// as long, so that a node that has missed a purge can tell a younger file from one whose row is yet to come.
+/// the same time, so that a node that has missed a purge can distinguish a younger file of a purged row from a file
+/// whose row has not been committed yet.
 pub const ORPHAN_AGE_MS: u64 = model::duration::DAY_MS;
 
 /// The bucket of a region's archive of events.
@@ -27,8 +28,8 @@ pub fn has_blobs(control: &ControlState) -> bool {
     control.has_shared_archive || control.table_details.values().any(|details| details.bucket.is_some())
 }
 
-/// Returns the buckets whose bytes a region keeps: also dropped ones, those of deleted or arriving tenants, and that of
-/// its archive.
+/// Returns the buckets whose bytes a region keeps. They include dropped buckets, the buckets of deleted or arriving
+/// tenants, and the bucket of the region's archive.
 pub fn stored_buckets(control: &ControlState, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
     let is_stored = |(tenant, table): &(TenantId, TableId)| {
         control.tenants.get(tenant).is_some_and(|owner| control.topology.replicates_to(owner, region))
@@ -83,7 +84,7 @@ pub struct RepairBacklog {
     pub checked_rows: u64,
     /// The blobs that fewer than a majority of their holders have, unless it is certain that no copy is left.
     pub below_majority: FileTotals,
-    /// Those of them that repair can help now: a copy and a holder without one both respond.
+    /// The blobs below a majority that can be repaired now: a node with a copy and a holder without one both respond.
     pub repairable: FileTotals,
     /// The time of the oldest blob below a majority that is not absent, by the region that took the upload.
     pub below_majority_since_ms: BTreeMap<RegionId, u64>,
@@ -129,9 +130,9 @@ pub struct BacklogRequest {
 #[derive(Clone, Serialize, Deserialize)]
 pub enum BacklogScope {
     All,
-    /// Those that a scan of all rows has found.
+    /// The blobs that a scan of all rows has found.
     FullScan,
-    /// Those of one tenant up to these changes. The node waits briefly for them.
+    /// The blobs of one tenant, up to this version. The node waits briefly for the changes of that version.
     Tenant(TenantId, VersionVector),
 }
 

@@ -76,8 +76,8 @@ impl Node {
         })
     }
 
-    /// Returns the regions whose unfinished work this one does: itself, and those that are gone if it is the first that
-    /// serves.
+    /// Returns the regions whose unfinished work this region does: its own and, if it is the first serving region, the
+    /// regions that were removed.
     pub fn represented_regions(&self) -> Vec<RegionId> {
         let mut regions = vec![self.region.id];
         if self.serving_regions().first() == Some(&self.region.id) {

@@ -36,12 +36,12 @@ pub struct NodeHoldings {
 pub struct PipelineEvents {
     /// Whether sources or replays may add to them.
     pub is_open: bool,
-    /// The number of those that wait for each component.
+    /// The number of events that wait for each component.
     pub undelivered: BTreeMap<String, u64>,
     pub dead_letters: u64,
 }
 
-/// Asks for a backup that begins after the first equal request. Only the node that makes backups responds.
+/// Asks for a backup that begins after this request was first received. Only the node that makes backups responds.
 #[derive(Serialize, Deserialize)]
 pub struct FinalBackupRequest {
     pub epoch: u64,
@@ -104,8 +104,8 @@ impl Call for RecordingUsageRequest {
     type Response = RecordingUsage;
 }
 
-/// Asks the leader of a tenant's group to compare its copy with that of a region that the tenant leaves. The comparison
-/// runs only while requests keep arriving.
+/// Asks the leader of a tenant's group to compare its copy with the copy in a region that the tenant leaves. The
+/// comparison runs only while requests keep arriving.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompareCopyRequest {
     pub tenant: TenantId,

@@ -259,7 +259,8 @@ impl Node {
         self.clocks.ahead_ms().unwrap_or_else(|| self.log_clock.ahead_ms(&*self.world.clock))
     }
 
-    /// Returns the key that signs this region's checkpoints now. Backups stay with `audit_key`: a restore has only that.
+    /// Returns the key that signs this region's checkpoints now. Backups keep using `audit_key`, because a restore has
+    /// only that key.
     pub fn audit_signer(&self) -> SigningKey {
         match self.control().secrets.audit_keys.get(&self.region.id) {
             Some(rotated) => self.derived_audit_key(&rotated.salt.0),

@@ -12,7 +12,7 @@ use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use std::sync::Arc;
 
 impl Node {
-    /// Returns the newest topology that this node knows. That in [`Node::control`] may be older.
+    /// Returns the newest topology that this node knows. The topology in [`Node::control`] may be older.
     pub fn topology(&self) -> Arc<Topology> {
         self.known_topology.get()
     }

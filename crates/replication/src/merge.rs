@@ -6,8 +6,8 @@
 //! - `lww`: the greatest stamp (HLC, origin, sequence) wins.
 //! - `max`, `min`: the most extreme value that no deletion removed. Later, less extreme values are kept in case a
 //!   deletion removes it.
-//! - `counter_mut`: a running total per account. A deletion or a new value subtracts the totals that its writer had seen, and
-//!   no others; of concurrent values the later one counts.
+//! - `counter`: a running total per account. A deletion or a new value subtracts the totals that its writer had seen,
+//!   and no others; of concurrent values the later one counts.
 //! - deletion: the greatest stamp is kept as the tombstone. A field is visible if its stamp is later.
 //!   Other values are dropped at once, except for counters, whose totals continue.
 //!

@@ -25,7 +25,8 @@ pub enum OpKind {
     },
     /// Deletes the record.
     Delete {
-        /// The counter values that the delete observed and therefore subtracts. Filled in by [`crate::observe`].
+        /// The counter values that the delete observed and therefore subtracts. Filled in by
+        /// [`crate::with_observed_state`].
         observed: BTreeMap<FieldId, Totals>,
     },
     /// Deletes the values stamped up to `until`, for expiry and erasure. Unlike a deletion it spares later writes that
@@ -55,7 +56,7 @@ pub enum FieldWrite {
     /// Sets a counter. Increments that the writer had not seen are added to the value. Since feature version 3.
     Reset {
         to: i64,
-        /// The totals that the value replaces. Filled in by [`crate::observe`].
+        /// The totals that the value replaces. Filled in by [`crate::with_observed_state`].
         observed: Totals,
         /// Whether the counter was invisible before. The value then counts as an increment, and adds to others.
         is_new: bool,
@@ -64,7 +65,7 @@ pub enum FieldWrite {
     Handover { to: RegionId, amount: i64 },
 }
 
-/// An error that rejects the operations of a transaction. `index` is that of the operation, from 0.
+/// An error that rejects the operations of a transaction. `index` is the position of the invalid operation, from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpError {
     /// There are more than [`limit::TRANSACTION_OPERATIONS_MAX`] operations.
@@ -106,7 +107,7 @@ impl Op {
     pub fn upsert(table: TableId, key: impl Into<String>, fields: Vec<(FieldId, FieldWrite)>) -> Self {
         Self { table, key: key.into(), kind: OpKind::Upsert { fields } }
     }
-    /// Creates an operation that deletes a record. [`crate::observe`] adds the observed counter values.
+    /// Creates an operation that deletes a record. [`crate::with_observed_state`] adds the observed counter values.
     pub fn delete(table: TableId, key: impl Into<String>) -> Self {
         Self { table, key: key.into(), kind: OpKind::Delete { observed: BTreeMap::new() } }
     }

@@ -27,9 +27,9 @@ const CREDIT_MAX: i64 = 1 << 30;
 pub enum SendStep {
     /// Send [`crate::wire::SourceMessage::Changes`], then call [`PullSender::next_step`] again.
     Changes(Vec<Change>),
-    /// All requested changes have been sent. Wait for new changes or for an [`ReceiverMessage`].
+    /// All requested changes have been sent. Wait for new changes or for a [`ReceiverMessage`].
     Idle,
-    /// The credit is used up. Wait for an [`ReceiverMessage`].
+    /// The credit is used up. Wait for a [`ReceiverMessage`].
     NoCredit,
     /// Send [`crate::wire::SourceMessage::Truncated`].
     Truncated { partition: PartitionId, origin: Origin },
@@ -198,8 +198,8 @@ impl PullSender {
                 self.credit -= i64::try_from(change_weight).unwrap_or(CREDIT_MAX);
                 self.sent.entry(partition).or_default().raise(origin, change.header.sequence);
                 self.last_partition = Some(partition);
-                partition_weight = partition_weight + change_weight;
-                weight = weight + change_weight;
+                partition_weight += change_weight;
+                weight += change_weight;
                 frame.push(change);
                 if partition_weight >= QUANTUM_WEIGHT || weight >= FRAME_WEIGHT_MAX || frame.len() >= FRAME_CHANGES_MAX
                 {

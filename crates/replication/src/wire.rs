@@ -35,8 +35,9 @@ pub enum ReceiverMessage {
         /// The versions over all origins, including the receiver's own region.
         durable: PartitionVersions,
     },
-    /// Names the partitions that the receiver wants, before the first pull. The source serves those that its group
-    /// has, and lists each of them in its heads. The fourth release omits it until the adoption, and gets all.
+    /// Names the partitions that the receiver wants, before the first pull. The source serves the named partitions that
+    /// its group has, and lists each of them in its heads. Nodes of the fourth release omit this message until the
+    /// cluster is adopted, and then get all partitions.
     Partitions(BTreeSet<PartitionId>),
 }
 

@@ -1,4 +1,4 @@
-//! The checksums of S3: of bytes, and of an object from those of its parts. Values are in base64.
+//! Computes S3 checksums of bytes, and combines the checksums of parts into one for the object. Values are in base64.
 
 use crate::error::{EndpointError, Result};
 use crate::headers;
@@ -32,14 +32,14 @@ enum HasherState {
     Sha256(Sha256),
 }
 
-/// Sets the one of a document's five checksum fields that belongs to an `Option<&Checksum>`, and returns the document.
+/// Stores an `Option<&Checksum>` in the matching one of a document's five checksum fields, and returns the document.
 macro_rules! with_checksum {
     ($document:expr, $checksum:expr) => {{
         use $crate::checksum::Algorithm;
         let mut document = $document;
         if let Some(checksum) = $checksum {
             let value = Some(checksum.value.clone());
-            match Algorithm::of(checksum) {
+            match Algorithm::from_checksum(checksum) {
                 Some(Algorithm::Crc32) => document.checksum_crc32 = value,
                 Some(Algorithm::Crc32c) => document.checksum_crc32c = value,
                 Some(Algorithm::Crc64Nvme) => document.checksum_crc64nvme = value,
@@ -127,8 +127,8 @@ impl Algorithm {
         ChecksumHasher { algorithm: self, state }
     }
 
-    /// Returns the checksum of an object from the checksums and sizes of its parts. It is that of all bytes if the
-    /// algorithm allows it and `is_composite` is false.
+    /// Returns the checksum of an object from the checksums and sizes of its parts. The result is the checksum of all
+    /// the object's bytes if the algorithm is a CRC and `is_composite` is false; otherwise it is a composite checksum.
     pub fn combine(self, is_composite: bool, parts: &[(String, u64)]) -> Checksum {
         let decoded = parts.iter().map(|(value, size)| (BASE64_STANDARD.decode(value).unwrap_or_default(), *size));
         if let Some((crc, size_bytes)) = self.crc().filter(|_| !is_composite) {

@@ -12,7 +12,7 @@ pub struct S3Options {
     pub drain_timeout: Duration,
     /// The names of the endpoint, in lower case. `BUCKET.NAME` is a bucket.
     pub domains: Vec<String>,
-    /// Whether other names are refused.
+    /// Whether `domains` is complete, so that requests to other host names are refused.
     pub has_all_domains: bool,
     pub origins: api::AllowedOrigins,
     /// The name of this region as S3 credentials have it.

@@ -2,7 +2,7 @@
 //! query from standard input, replies `Ready` if it is valid, then reads the files to search (`SearchRequest`) and the
 //! events not yet in files. It writes progress and one result to standard output, each message as a line.
 //!
-//! With the argument `schemas`, it runs a query over a tenant's tables instead; see `model::sql`.
+//! With the argument `tables`, it runs a query over a tenant's tables instead; see `model::sql`.
 
 use archive::ArchiveError;
 use archive::query::{QueryText, SearchLimits, SearchProgress};
@@ -72,7 +72,7 @@ fn check_with_timeout(query_text: &QueryText) -> Result<(), ArchiveError> {
             std::process::exit(0);
         }
     });
-    search::check_with_timeout(query_text)
+    search::check(query_text)
 }
 
 fn run_search(
@@ -83,7 +83,7 @@ fn run_search(
     let to_disk_error =
         |error| ArchiveError::Disk { path: "the events of the last minute".into(), error: io::Error::other(error) };
     let snapshot = request.snapshot(input).map_err(to_disk_error)?;
-    search::run_search(snapshot, &request.query, request.limits, progress)
+    search::run(snapshot, &request.query, request.limits, progress)
 }
 
 fn serve_tables() -> io::Result<()> {

@@ -7,7 +7,7 @@ mod common;
 
 use archive::query::{QueryText, SearchLimits, SearchProgress, SearchQuery, SearchResult};
 use archive::{Archive, ArchiveError, AuditScope, LocalArchive, Span, Tenants};
-use common::{NOW_MS, event, filled, leaf, leaf_of};
+use common::{NOW_MS, archive_with_events, audit_entry, audit_entry_for, event};
 use events::{Position, RawEvent, SourceKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn run_search(
     progress: &Arc<SearchProgress>,
 ) -> Result<SearchResult, ArchiveError> {
     let result =
-        search::run_search(archive.snapshot(&search_query.tenants, search_query.span), search_query, limits, progress);
+        search::run(archive.snapshot(&search_query.tenants, search_query.span), search_query, limits, progress);
     progress.report_broken(archive);
     result
 }
@@ -47,7 +47,7 @@ fn run_sql(archive: &Archive, tenant: &str, query: &str) -> Result<archive::quer
 #[test]
 fn terms_match_decoded_arguments_and_both_users() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 0);
+    let archive = archive_with_events(folder.path(), 0);
     let lines = [
         // The argument is `nc 192.0.2.66`.
         r#"type=EXECVE msg=audit(1795467600.000:7): a0="sh" a1=6E63203139322E302E322E3636"#,
@@ -75,7 +75,7 @@ fn terms_match_decoded_arguments_and_both_users() {
 #[test]
 fn terms_find_archived_and_buffered_events_newest_first() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 300);
+    let archive = archive_with_events(folder.path(), 300);
     // The last fifty events are not in a file yet.
     for sequence in 300..350 {
         archive.append("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
@@ -105,7 +105,7 @@ fn terms_find_archived_and_buffered_events_newest_first() {
 fn histogram_counts_matching_events() {
     const INTERVAL_MS: u64 = 60_000;
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 300);
+    let archive = archive_with_events(folder.path(), 300);
     for query in ["", "user:u7 severity_id>=2", "user:nobody"] {
         let mut counts = std::collections::BTreeMap::<u64, u64>::new();
         for sequence in matching_sequences(&archive, query) {
@@ -122,7 +122,7 @@ fn histogram_counts_matching_events() {
 #[test]
 fn sql_counts_groups_and_compares() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 300);
+    let archive = archive_with_events(folder.path(), 300);
     let result = run_sql(
         &archive,
         "acme",
@@ -159,7 +159,7 @@ fn sql_counts_groups_and_compares() {
 #[test]
 fn sql_cannot_reach_other_tenants() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 50);
+    let archive = archive_with_events(folder.path(), 50);
     for sequence in 50..60 {
         archive.append("events/eu", sequence, Some(event("globex", sequence)), NOW_MS);
     }
@@ -236,9 +236,9 @@ fn sql_cannot_reach_other_tenants() {
 #[test]
 fn audit_entries_require_audit_scope() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 10);
-    archive.append("audit/eu-0", 0, Some(leaf("acme", 0)), NOW_MS);
-    archive.append("audit/eu-0", 1, Some(leaf("globex", 1)), NOW_MS);
+    let archive = archive_with_events(folder.path(), 10);
+    archive.append("audit/eu-0", 0, Some(audit_entry("acme", 0)), NOW_MS);
+    archive.append("audit/eu-0", 1, Some(audit_entry("globex", 1)), NOW_MS);
     let search_with_scope = |audit: &Tenants, query_text: QueryText| {
         let search_query = SearchQuery {
             tenants: Tenants::All,
@@ -270,7 +270,7 @@ fn audit_entries_require_audit_scope() {
 #[test]
 fn limited_audit_scope_hides_record_entries() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 10);
+    let archive = archive_with_events(folder.path(), 10);
     archive.append("audit/eu-0", 0, Some(audit_entry_for("acme", 0, "login.failed", "credentials")), NOW_MS);
     archive.append("audit/eu-0", 1, Some(audit_entry_for("acme", 1, "record.view", "tenants/acme/records/7")), NOW_MS);
     archive.append("audit/eu-0", 2, Some(audit_entry_for("acme", 2, "session.refused", "tables/t/records/7")), NOW_MS);
@@ -295,7 +295,7 @@ fn limited_audit_scope_hides_record_entries() {
 #[test]
 fn result_hints_at_query_mistakes() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 10);
+    let archive = archive_with_events(folder.path(), 10);
     let hints = |query: &str| {
         search_tenants(&archive, Tenants::one("acme"), QueryText::Text(query.into())).unwrap().notes.join(" ")
     };
@@ -314,7 +314,7 @@ fn result_hints_at_query_mistakes() {
 #[test]
 fn unopenable_file_is_skipped_not_marked_broken() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 20);
+    let archive = archive_with_events(folder.path(), 20);
     // The file cannot be opened for a reason that is not in the file, as when the system is out of descriptors.
     let path = archive.files().remove(0).path.clone();
     let moved_path = folder.path().join("aside");
@@ -365,7 +365,7 @@ fn result_size_limit_spans_all_hours() {
 #[test]
 fn file_in_wrong_tenant_folder_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 20);
+    let archive = archive_with_events(folder.path(), 20);
     let file = archive.files().remove(0);
     let moved =
         folder.path().join("tenant=globex").join(file.path.strip_prefix(folder.path().join("tenant=acme")).unwrap());
@@ -380,7 +380,7 @@ fn file_in_wrong_tenant_folder_is_rejected() {
 #[test]
 fn memory_time_and_rows_are_bounded() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 3000);
+    let archive = archive_with_events(folder.path(), 3000);
     let search = |query: &str, limits: SearchLimits, rows_max: usize| {
         let search = QueryText::Sql(query.into(), Default::default());
         let search_query = SearchQuery {
@@ -410,7 +410,7 @@ fn memory_time_and_rows_are_bounded() {
 #[test]
 fn cancelled_search_stops() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 300);
+    let archive = archive_with_events(folder.path(), 300);
     let progress = Arc::new(SearchProgress::default());
     progress.cancel();
     let query_text = QueryText::Sql("SELECT count(*) FROM events".into(), Default::default());
@@ -430,7 +430,7 @@ fn cancelled_search_stops() {
 #[test]
 fn pruning_reads_no_rows_for_absent_values() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = filled(folder.path(), 3000);
+    let archive = archive_with_events(folder.path(), 3000);
     let progress = Arc::new(SearchProgress::default());
     let conditions =
         ["src_address IN ('10.0.0.77', '10.0.0.78')", "time < '2001-01-01' AND lower(host) = 'a'", "class_uid = 1"];
@@ -460,7 +460,7 @@ mod damaged_files {
             cut in 0..4000_usize, offset in 0..4000_usize, noise in proptest::collection::vec(any::<u8>(), 0..64)
         ) {
             let folder = tempfile::tempdir().unwrap();
-            let archive = filled(folder.path(), 20);
+            let archive = archive_with_events(folder.path(), 20);
             let file = archive.files().remove(0);
             let mut bytes = std::fs::read(&file.path).unwrap();
             bytes.truncate(bytes.len().saturating_sub(cut / 4));

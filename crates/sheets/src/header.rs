@@ -71,7 +71,7 @@ fn parse_row(parser: &mut csv_core::Reader, text: &str, delimiter: u8) -> csv::S
         // The row has no line end, or could go on after it.
         let (final_result, _, _, final_count) = parser.read_record(&[], &mut output[length..], &mut ends[count..]);
         result = final_result;
-        count = count + final_count;
+        count += final_count;
     }
     let mut start = 0;
     for end in ends[..count].iter().filter(|_| result == ReadRecordResult::Record) {

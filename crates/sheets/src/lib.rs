@@ -25,7 +25,7 @@ pub use events::source::text::decode_document;
 /// An iterator over the rows of a CSV file.
 pub struct CsvReader {
     column_names: Vec<String>,
-    /// For each column, whether its name has quotes although that of the key column has none.
+    /// For each column, whether its name is quoted although the key column's name is not.
     quoted: Vec<bool>,
     /// The index of the key column, which [`ImportFile::open`] looked for. `None` if its name has quotes: in a file that
     /// quotes everything, quotes carry no information.
@@ -170,7 +170,7 @@ impl CsvReader {
             if !column_names.iter().any(|name| name.eq_ignore_ascii_case(column)) {
                 return Err(column_names);
             }
-            // An export begins with `_key` if a field is named `key_column`.
+            // An export begins with `_key` if a field is named `key`.
             let key_column =
                 column_names.iter().position(|name| name.trim_start_matches('_').eq_ignore_ascii_case(column));
             let header = split_row(row, delimiter, is_spaced).cells;
@@ -200,7 +200,7 @@ impl CsvReader {
         &self.column_names
     }
 
-    /// Whether the name of a column has quotes although that of the key column has none.
+    /// Whether the name of a column is quoted although the key column's name is not.
     pub fn is_quoted(&self, column: usize) -> bool {
         self.quoted.get(column) == Some(&true)
     }
@@ -256,8 +256,8 @@ impl Iterator for CsvReader {
     }
 }
 
-/// An iterator over the objects of a JSON file, each with its line number. Objects may span lines and be in a list.
-/// Those of a list may share a line; they are then counted on, so that no two have the same number.
+/// An iterator over the objects of a JSON file, each with its line number. Objects may span lines and be in a list. If
+/// several objects share a line, the later ones get the following numbers, so that each number is unique.
 pub struct JsonReader {
     stream: TextStream,
     is_list: bool,

@@ -94,7 +94,8 @@ impl TextStream {
         Ok(Some(RawRecord { line, text }))
     }
 
-    /// Returns the next object of a JSON list, wherever it is on its line. Anything else is a piece as above.
+    /// Returns the next object of a JSON list, wherever it is on its line. Anything else is returned as by
+    /// [`Self::next_object`].
     pub(super) fn next_list_item(&mut self) -> io::Result<Option<RawRecord>> {
         loop {
             let gap = self.buffer.iter().take_while(|byte| b"[], \t\r\n".contains(*byte)).count();
@@ -145,7 +146,7 @@ impl TextStream {
     fn decode(&mut self, bytes: Vec<u8>) {
         let bytes = Bytes::from(bytes);
         let decoded = self.encoding.decode(bytes.clone());
-        // `decode` stops after the last whole character; `width` is the number of input bytes that it used.
+        // `decode` stops after the last whole character; `encoded_len` gives the number of input bytes that it used.
         if !self.is_eof {
             self.undecoded = bytes[self.encoding.encoded_len(&decoded)..].to_vec();
         }

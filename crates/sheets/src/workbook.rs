@@ -20,7 +20,7 @@ const SHARED_TEXT_FACTOR_MAX: u64 = 4;
 const COLUMNS_MAX: u32 = 16_384;
 /// The number of formulas without a value above which the whole sheet is refused.
 const UNCOMPUTED_FORMULAS_MAX: usize = 100_000;
-/// The same for cells that are merged with others.
+/// The number of merged cells above which the whole sheet is refused.
 const MERGED_CELLS_MAX: usize = 1_000_000;
 /// The number of rows among which the header must be.
 const HEADER_ROWS_MAX: usize = 20;

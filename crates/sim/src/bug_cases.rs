@@ -20,7 +20,7 @@ pub struct BugCase {
     pub workload: Option<WorkloadKind>,
     /// The features that a seed needs for the bug to show. Other seeds are not tried, to save time.
     features: &'static [Feature],
-    /// The faults that it needs.
+    /// The faults that a seed needs for the bug to show.
     faults: &'static [Fault],
     /// The round with which a mixed seed must begin.
     round_filter: fn(MixedRound) -> bool,

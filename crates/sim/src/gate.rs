@@ -15,7 +15,8 @@ pub const SEEDS_PER_BUG: usize = 100;
 const REPEATED_SEEDS: usize = 3;
 /// The number of seeds among which a request must succeed on every route of the workload.
 const ROUTE_COVERAGE_SEEDS: usize = 30;
-/// The same for the routes of recordings and of queries, which nearly each of their seeds uses.
+/// Like [`ROUTE_COVERAGE_SEEDS`], for the routes of recordings and of queries. Nearly every seed with those features
+/// uses all their routes.
 const FEATURE_ROUTE_COVERAGE_SEEDS: usize = 3;
 /// The number of nodes that crash in one run that kills leaseholders.
 const KILLS_PER_RUN: u64 = 50;
@@ -49,7 +50,8 @@ pub fn run_seeds(
     let routes = routes.filter(|route| *route < Route::CheckFiles || first_seed >= FIRST_MIXED_SEED);
     let routes = routes.filter(|route| family(*route) == (tests_topology, tests_recordings, tests_queries));
     let routes = routes.filter(|route| route.needs_protections() == tests_protections);
-    // These seeds have the clients of the first ones with recordings, which must reach every route.
+    // Seeds with an object store run the same clients as the first seeds with recordings, whose route coverage is
+    // already checked.
     let routes = routes.filter(|_| !(tests_recordings && reference::uses_object_store(first_seed)));
     let mut unused: BTreeSet<String> = routes.map(|route| format!("{route:?}")).collect();
     run_all(run_specs(workload, first_seed, count), |spec, output| {
@@ -108,7 +110,7 @@ pub fn run_takeovers(first_seed: u64, kills: u64, budget: &TimeBudget) -> anyhow
     Ok(failed.is_empty() && killed >= kills.min(budget.runs_min) && (silent_rules.is_empty() || killed < kills))
 }
 
-/// Tries the planted bug of this name, or `run_gate`; `list` prints their names, as NAME:CHECK for those that
+/// Tries the planted bug of this name, or every bug for `all`. `list` prints the names, as NAME:CHECK for the bugs that
 /// `chaos model --plant` takes.
 pub fn run_planted_bugs(name: &str, seeds_max: usize) -> anyhow::Result<bool> {
     if name == "list" {

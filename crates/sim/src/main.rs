@@ -35,10 +35,10 @@ struct Arguments {
     #[arg(long, global = true)]
     logs: bool,
     /// Applies each duty to the copies of two people's data, erases one, and looks for her everywhere, also in a restore.
-    #[arg(long, global = true, conflicts_with = "audit_logs")]
+    #[arg(long, global = true, conflicts_with = "logs")]
     subjects: bool,
     /// Kills nodes that hold leases, this many times, and injects no other faults.
-    #[arg(long, conflicts_with = "audit_logs")]
+    #[arg(long, conflicts_with = "logs")]
     hunt: Option<u64>,
     /// Plants this bug in the run.
     #[arg(long, value_parser = BugCase::by_name)]
@@ -108,7 +108,7 @@ enum SimCommand {
         #[arg(long)]
         seconds: Option<u64>,
         /// Runs only this set of so many seeds, counted from 0, and neither the walk nor the planted bugs.
-        #[arg(long, conflicts_with = "per_second_stats")]
+        #[arg(long, conflicts_with = "seconds")]
         slice: Option<u64>,
     },
     /// Runs a real node as `holdfast start` does, with a planted bug: for `chaos model --plant`.
@@ -133,13 +133,13 @@ struct TopologyArguments {
     #[arg(long, value_enum)]
     script: Option<Script>,
     /// Short for `--script walk`.
-    #[arg(long, conflicts_with = "parse_script_line")]
+    #[arg(long, conflicts_with = "script")]
     walk: bool,
     /// Injects no faults. Operations still destroy the machines that they remove as dead.
     #[arg(long)]
     no_faults: bool,
     /// Draws only these operations, separated by commas.
-    #[arg(long, value_name = "OPERATIONS", value_parser = TopologyScenario::parse_operation_mask, conflicts_with = "run_and_report")]
+    #[arg(long, value_name = "OPERATIONS", value_parser = TopologyScenario::parse_operation_mask, conflicts_with = "walk")]
     only: Option<u32>,
 }
 

@@ -74,7 +74,7 @@ pub enum Fault {
 
 const ROLLBACK_FAULTS: [Fault; 3] = [Fault::RolledBackNode, Fault::RolledBackRegion, Fault::WrongClockAtStart];
 const ADDRESS_FAULTS: [Fault; 3] = [Fault::ClonedNode, Fault::ExchangedAddresses, Fault::SilentNameServer];
-/// The first seed of [`ROLLBACK_SEEDS`] with the [`ADDRESS_FAULTS`] too.
+/// The first seed in [`ROLLBACK_SEEDS`] that may also have the [`ADDRESS_FAULTS`].
 pub const ADDRESSES_FROM: u64 = 850_001;
 
 /// The faults that any seed may have, with the percentage of seeds that have it.
@@ -118,7 +118,7 @@ pub struct Nemesis {
     /// The region of the next fault.
     next_region: Option<usize>,
     focus: Option<Focus>,
-    /// The faults of [`pasts`] that are still to come.
+    /// The faults of [`rollbacks`] that are still to come.
     pending_rollbacks: Vec<Fault>,
     /// The snapshots of the machines' disks, and the number of each region's last backup at that time.
     snapshots: BTreeMap<NodeId, DiskSnapshot>,
@@ -531,7 +531,8 @@ impl Nemesis {
         }
     }
 
-    /// Cuts links for a while: `direction` 0 those from `inside`, 1 those to it, and 2 both.
+    /// Cuts links for a while. `direction` 0 cuts the links from `inside`, 1 cuts the links to `inside`, and 2 cuts
+    /// both.
     fn cut_links(&mut self, world: &SimWorld, inside: &[NodeId], outside: &[NodeId], direction: u64) {
         for (inner, outer) in inside.iter().flat_map(|inner| outside.iter().map(move |outer| (*inner, *outer))) {
             if direction != 1 {

@@ -27,9 +27,9 @@ pub enum Verbosity {
     Quiet,
     /// The log of faults and phases.
     Lines,
-    /// These, and each request with its response.
+    /// Also each request with its response.
     Requests,
-    /// These, and every event in short, to find where two runs diverge.
+    /// Also a short line for every event, to find where two runs diverge.
     Events,
 }
 

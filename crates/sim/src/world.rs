@@ -75,7 +75,7 @@ pub type NodeHandles = Arc<Mutex<BTreeMap<NodeId, NodeHandle>>>;
 
 /// A running node: everything that a crash destroys.
 struct NodeProcess {
-    /// None if the node was new at its start: one of `tasks` then has it, to wait for its admission.
+    /// `None` if the node was joining when it started: one of `tasks` then owns it, and waits for its admission.
     running: Option<RunningNode>,
     node: Arc<Node>,
     /// Whether the node must leave the cluster, and is ready to.
@@ -187,7 +187,7 @@ pub struct SimWorld {
     backup_store: MemoryBackupStore,
     /// The region and the time of each power cut, in virtual microseconds.
     pub power_cuts: Vec<(usize, u64)>,
-    /// The same for each crash of a node.
+    /// The region and the time of each node crash, in virtual microseconds.
     pub crashes: Vec<(usize, u64)>,
     processes: BTreeMap<NodeId, NodeProcess>,
     machines: BTreeMap<NodeId, SimulatedMachine>,
@@ -382,11 +382,11 @@ impl SimWorld {
         self.machine_mut(id).incarnation = node.region.incarnation;
         let has_archive = reference::uses_object_store(self.seed);
         if !has_archive {
-            // Backups wait to learn whether the node has one.
+            // Backups wait until they know whether the node has an archive.
             topics.backups.archive_exporter.get_or_init(|| None);
         }
         self.connect_object_store(&topics.recordings);
-        // Otherwise all nodes have the same tasks.
+        // Nodes need to exchange offers only if one of them lacks the backup destination.
         if self.shape.without_destination.is_some() {
             tasks.spawn(logging::in_node(id, Arc::clone(&topics.settings).exchange_offers()));
         }

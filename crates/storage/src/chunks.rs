@@ -74,7 +74,7 @@ pub fn pack(batch: Batch, logs: LogKeyspaces, rows_min: usize) -> io::Result<Bat
         {
             run.push(next);
             last = next.1;
-            rows = rows + 1;
+            rows += 1;
         }
         if rows < rows_min {
             run.writes().for_each(|write| chunked.push(write));

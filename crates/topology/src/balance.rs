@@ -254,8 +254,8 @@ fn movable_partitions(topology: &Topology, sizes: &PartitionSizes) -> Vec<Partit
     partitions
 }
 
-/// Moves the tenants out of the home group, which every node stores, if there are several other groups. A single one
-/// would leave its nodes as full as before, and give all tenants one leader.
+/// Moves the tenants out of the home group, which every node stores, if there are at least two other groups. With only
+/// one other group, that group's nodes would stay as full as before, and all tenants would share one leader.
 fn empty_home_group(next: &mut Topology, budget: &DiskBudget, sizes: &PartitionSizes) {
     if non_home_groups(next).len() < 2 {
         return;

@@ -5,8 +5,8 @@ use model::topology::NodeState;
 use model::{NodeId, Topology};
 use std::collections::BTreeMap;
 
-/// A disk with less free space is relieved, and one with less than `RESERVE_PERCENT` gets nothing more. Both hold only
-/// if another node of the region has twice as much.
+/// Data is moved off a disk with less than this share of free space, and no data is moved onto a disk with less than
+/// `RESERVE_PERCENT`. Both rules apply only if another node of the region has twice as much free space.
 const NEARLY_FULL_FREE_PERCENT: u64 = 15;
 const RESERVE_PERCENT: u64 = 25;
 

@@ -142,7 +142,7 @@ fn release_addresses(next: &mut Topology, old: NodeId, wanted: &NodeAddresses) -
     is_released
 }
 
-/// Returns addresses that no node has, for the plan of one whose own are not known yet.
+/// Returns unused addresses, to plan the admission of a node whose real addresses are not known yet.
 fn placeholder_addresses() -> ApiResult<NodeAddresses> {
     let address = |port: u16| Address::try_from(format!("new-node.invalid:{port}")).map_err(|_| Problem::Internal);
     Ok(NodeAddresses { link: address(1)?, api: address(2)?, metrics: address(3)? })

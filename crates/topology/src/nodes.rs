@@ -134,7 +134,7 @@ pub(crate) fn unresolvable_host(node: NodeId) -> Host {
     Host::Name(format!("replaced-{}.invalid", node.get()))
 }
 
-/// Returns whether other nodes reach a node's replacement where they reached that node.
+/// Returns whether a node's replacement has taken over its link address.
 fn is_displaced(topology: &Topology, node: NodeId) -> bool {
     topology.cluster.node(node).is_some_and(|(_, old)| old.link.host == unresolvable_host(node))
 }

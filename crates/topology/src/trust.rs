@@ -73,7 +73,7 @@ pub(crate) async fn add_initial_trust(service: &TopologyService, next: &mut Topo
 }
 
 /// Returns the text of a token, which names a node's API and its key. That node hands out the region's audit key, so it
-/// is one of the region, unless that is new.
+/// must belong to the region, unless the region is new.
 pub(crate) async fn token_text(service: &TopologyService, secret: &[u8; 32], region: &str) -> api::ApiResult<String> {
     let topology = service.node.topology();
     let mut server = (service.node.local.id, [0; 32]);

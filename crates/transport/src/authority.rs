@@ -243,7 +243,8 @@ impl CertificateAuthority {
         let name = online.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
         let name = name.filter(|_| authority_cluster(online_pem).as_ref() == Some(&self.cluster));
         let mut params = authority_params(&self.cluster, name.ok_or(AuthorityError::Certificate)?, 0, now_ms, entropy)?;
-        // A server that trusts this authority for client certificates must not accept those of the online one.
+        // A server that trusts this authority for client certificates must not accept client certificates from the
+        // online authority.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(&SubjectKey::from_certificate(online_pem)?.0, &self.issuer)?.pem())

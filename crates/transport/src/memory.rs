@@ -159,7 +159,7 @@ impl Link for MemoryLink {
         if request.len() > FRAME_BYTES_MAX {
             return Err(LinkError::TooLarge { size_bytes: request.len() });
         }
-        let deadline = Instant::now() + deadline;
+        let deadline = Instant::now() + idle_timeout;
         let Some((callee, handler)) = self.world.route(&self.process, to) else {
             return Err(Self::fail_unreachable(to, deadline).await);
         };

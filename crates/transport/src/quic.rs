@@ -303,13 +303,13 @@ impl Link for QuicLink {
         if request.len() > FRAME_BYTES_MAX {
             return Err(LinkError::TooLarge { size_bytes: request.len() });
         }
-        let deadline = Instant::now() + deadline;
+        let deadline = Instant::now() + idle_timeout;
         let opened = timeout_at(deadline, self.shared.open_stream(to, service)).await;
         let Ok(Ok(opened)) = opened else { return Err(LinkError::Unreachable(to)) };
         if service == Service::Call && opened.slot.is_previous_release() {
-            return compat::call(opened, request, (deadline, deadline)).await;
+            return compat::call(opened, request, (deadline, idle_timeout)).await;
         }
-        call::exchange(opened, service, request, (deadline, deadline)).await
+        call::exchange(opened, service, request, (deadline, idle_timeout)).await
     }
 
     async fn find_version_mismatches(&self) -> Vec<String> {

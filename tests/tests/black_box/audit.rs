@@ -178,7 +178,7 @@ async fn log_is_served_in_tile_format() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let logs = admin.get("/v1/audit/logs").await.assert_status(200).json();
-    // The largest log is chosen, because that of a group without tenants may be empty.
+    // Use the largest log, because the log of a group without tenants may be empty.
     let log = logs["logs"].as_array().unwrap().iter().max_by_key(|log| log["size"].as_u64()).unwrap();
     let name = log["name"].as_str().unwrap();
     let origin = log["origin"].as_str().unwrap();

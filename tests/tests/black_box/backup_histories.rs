@@ -33,7 +33,7 @@ async fn rolled_back_region_starts_new_chain_and_alerts() {
 
     fixture.cluster.kill("eu-1");
     fs::remove_dir_all(&data).and_then(|()| fs::rename(&snapshot, &data)).unwrap();
-    // All counters overtake those of the last backup before the region sees it.
+    // Hide the backups until all of the region's counters have passed the counters in the last backup.
     fs::rename(&backups, &unmounted).unwrap();
     fixture.cluster.restart("eu-1").await;
     for number in 0..8 {

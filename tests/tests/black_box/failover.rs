@@ -194,7 +194,7 @@ impl FailoverTest {
                 .await
                 .assert_status(201);
         }
-        // A region without a majority of the control group refuses the sessions of others, but no service account.
+        // A region without a majority of the control group refuses users' sessions, but still accepts service accounts.
         let tables = BTreeMap::from(CLIENTS.map(|name| (name, ["name", "visits"])));
         let account = json!({"name": "acme-app", "tenant": "acme", "grants": [{"role": "agent", "tables": tables}]});
         let account = acme.admin.post("/v1/programs", account).await.assert_status(201).json();

@@ -7,7 +7,7 @@ use serde_json::json;
 use std::fmt::Write as _;
 use std::process::{Command, Output, Stdio};
 
-/// The number of rows of a file, which is not written within a second.
+/// The number of rows in the test file: enough that the import takes more than a second.
 const ROWS: usize = 30_000;
 
 /// Returns the arguments that name the node and the session.
@@ -144,7 +144,7 @@ async fn merge_keeps_fields_and_replace_reports_removals() {
     assert!(import("key,number\na,01\nb,02\n", &[], &["2 records written\n2 new, 0 changed, 0 the same\n"]));
     assert!(import("key,state\na,blocked\nb,\n", &["--merge"], &["0 new, 1 changed, 1 the same", "--clear-empty"]));
 
-    // The last row is in another transaction than the one whose number it has.
+    // The last row repeats the number of an earlier row that is written in another transaction.
     let others: String = (0..100).map(|row| format!("n{row},+{row},,\n")).collect();
     let faulty = format!("key,number,state,contact\nc,,open,\nd,04,odd,\ne,05,,none\nf,01,,\n{others}z,+0,,\n");
     let faults = ["line 2, number: ", "line 3, state: ", "line 4, contact: ", "line 5, all: ", "line 106, all: line 6"];

@@ -19,7 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The number of attempts to start a cluster. Another process may take a port that was free a moment before; then a new
 /// cluster is created.
 pub const START_ATTEMPTS_MAX: usize = 5;
-/// The line of `[recordings]` that every node gets. By default, recordings need a tenth of the disk to be free.
+/// The line that every node gets in its `[recordings]` section. Without it, recordings would need a tenth of the disk
+/// to be free.
 pub const RESERVE_SETTING: &str = "reserve_mib = 64";
 
 /// Calls `poll` until it returns a value. Panics with `condition` after [`TIMEOUT`].

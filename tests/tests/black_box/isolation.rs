@@ -10,7 +10,7 @@ const SECRET: &str = "the-secret-of-acme";
 /// The operations on tenants that only the platform has.
 const PLATFORM_OPERATIONS: [&str; 3] =
     ["PATCH /v1/tenants/{tenant}", "DELETE /v1/tenants/{tenant}", "POST /v1/tenants/{tenant}/restore"];
-/// The operations of those who manage a tenant's accounts, which the platform does too.
+/// The operations of a tenant's administrators, which the platform's administrators may use too.
 const ADMIN_OPERATIONS: [&str; 2] = ["GET /v1/tenants/{tenant}/strict", "PATCH /v1/tenants/{tenant}/strict"];
 
 /// Returns a valid body for the operation, so that only the names can be refused.

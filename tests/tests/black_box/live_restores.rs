@@ -290,7 +290,7 @@ async fn restore_never_revives_erased_subject() {
     );
 
     back_up(&fixture.cluster, &fixture.admin);
-    // The changes after the first backup have expired, so that one stands in.
+    // The changes after the first backup have expired, so the restore uses the first backup instead.
     let output = expect_success(&run_live_restore(
         &fixture,
         &format!("recordings acme/calls --into old --at {restore_time} --accept-gap"),

@@ -7,11 +7,11 @@ use std::time::{Duration, SystemTime};
 use totp_rs::{Algorithm, Builder, Secret, Totp};
 
 const STEP_SECONDS: u64 = 30;
-/// The password that an administrator sets for others, and the one that they set themselves.
+/// The password that an administrator sets for new users, and the password that those users then choose.
 pub const INITIAL_PASSWORD: &str = "Correct-Horse-7-Battery";
 pub const CHOSEN_PASSWORD: &str = "Better-Zebra-9-Stapler";
 
-/// Generates one-time codes, each only once. The server accepts those of the previous, the current and the next
+/// Generates one-time codes, each only once. The server accepts the codes of the previous, the current and the next
 /// 30-second step.
 pub struct TotpCodes {
     totp: Totp,

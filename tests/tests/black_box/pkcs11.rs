@@ -72,7 +72,7 @@ impl HsmToken {
         ));
     }
 
-    /// Returns the value of `root_key_command` in `node.toml`.
+    /// Returns the value of `root` in `node.toml`.
     fn root_key_command(&self, id: Option<&str>) -> Vec<String> {
         let script = std::fs::canonicalize("../deploy/token-root-key").unwrap().display().to_string();
         let conf = format!("SOFTHSM2_CONF={}", self.path("conf"));

@@ -144,7 +144,7 @@ async fn certificate_of_other_cluster_is_refused() {
     for file in ["node.pem", "node.key"] {
         std::fs::copy(other.path(&format!("nodes/eu-3/{file}")), cluster.path(&format!("nodes/eu-3/{file}"))).unwrap();
     }
-    // The node trusts the others' authority, but its certificate is signed by that of another cluster.
+    // The node trusts the other nodes' authority, but its own certificate is signed by another cluster's authority.
     cluster.spawn("eu-3", &[]);
     let refusals = async || {
         let (_, metrics) = cluster.http_get("eu-1", "/metrics").await?;

@@ -229,7 +229,7 @@ async fn client_address_is_preserved_behind_every_proxy() {
     assert_eq!(logged_addresses(&auditor, "login").await, BTreeSet::from(["127.0.0.1".to_owned(), ANN.to_owned()]));
     assert_eq!(logged_addresses(&auditor, "session.refused").await, BTreeSet::new());
 
-    // Another client gets none of them, whatever it says about itself.
+    // Another client cannot use any of these sessions, whichever address it claims in its headers.
     let claims = [
         (ANN.to_owned(), format!("for={ANN}")),
         (format!("{ANN}, {}", PROXY_SOURCES[0]), format!("for={ANN}, for={}", PROXY_SOURCES[1])),
@@ -292,7 +292,7 @@ async fn lockout_affects_only_failing_client_behind_proxy() {
 #[test]
 fn proxy_setting_rejects_trusting_all_addresses() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
-    // The second one is tried with real proxies, in `tests/s3`.
+    // The page's second TOML block is tested with real proxies, in `tests/s3`.
     let [section, _] = page_code_blocks::<2>("toml");
     append_config(&cluster, &section);
     let accepted = holdfast(&["check-config", &cluster.config_path(NODE)]);

@@ -22,7 +22,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The folder of the data, from that of the package.
+/// The folder of the stored clusters, relative to the package's folder.
 const RELEASES_FOLDER: &str = "releases";
 /// A time at which the passwords, secrets, grants and certificates of all stored clusters have expired.
 const EXPIRED_TIME: &str = "2030-06-01 12:00:00 UTC";
@@ -146,7 +146,8 @@ fn unpack(release: &str) -> TestCluster {
             .output()
             .unwrap(),
     );
-    // Only the file of a node that has joined names all nodes. The others need it to learn that node's new ports.
+    // Only the `cluster.toml` of a node that has joined lists all nodes. The other nodes need that file to learn the
+    // joined node's new ports.
     if Path::new(&cluster.path("nodes/eu-2")).exists() {
         fs::copy(cluster.path("nodes/eu-2/cluster.toml"), cluster.path("cluster.toml")).unwrap();
     }
@@ -218,7 +219,8 @@ fn move_ports(cluster: &mut TestCluster) {
     cluster.description = read_description(cluster);
 }
 
-/// Returns the file of a cluster's authorities. That of an adopted cluster also has the online one.
+/// Returns the path of a cluster's CA certificates. For an adopted cluster this is the bundle that also has the online
+/// authority.
 fn ca_bundle_path(cluster: &TestCluster) -> String {
     Some(cluster.path("bundle.pem"))
         .filter(|bundle| Path::new(bundle).exists())

@@ -99,7 +99,7 @@ struct TestAccounts {
     /// The administrator of acme, until the first restore.
     tenant_admin: Client,
     acme: Vec<Client>,
-    /// The account of a tenant that only us may hold, at us.
+    /// A client of region `us` for a tenant whose data only that region may hold.
     us_only: Client,
 }
 

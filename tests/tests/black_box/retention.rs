@@ -15,7 +15,7 @@ pub async fn set_retention(admin: &Client, changes: Value) -> Value {
     admin.request(Method::PATCH, "/v1/retention").json(&changes).send().await.assert_status(200).json()
 }
 
-/// Requests the changes of `create_notes_table` since `position`.
+/// Requests the changes of the table `notes` since `position`.
 async fn poll_changes(client: &Client, position: &str) -> crate::client::TestResponse {
     client
         .request(Method::GET, &format!("{TABLES}/notes/changes?wait=0"))

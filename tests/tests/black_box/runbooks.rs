@@ -200,7 +200,7 @@ async fn runbook_restores_whole_cluster() {
         grown.run_on(&[node], &hand_over.replace("age1…", "$(age-keygen -y once.key)"));
         grown.run_on(&[node], &restore);
     }
-    // Its backup was the last one.
+    // Region us starts first, because its backup is the newest.
     grown.start_nodes(&["us-1"], &runbook.next_command()).await;
     grown.start_nodes(&EU, &runbook.next_command()).await;
     let credentials = &grown.fixture.cluster.first_admin;

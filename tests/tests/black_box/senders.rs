@@ -196,7 +196,7 @@ async fn check_nginx(cluster: &TestCluster, admin: &Client, udp: SocketAddr) {
     wait_until("the traversal", async || has_alert(admin, "path_traversal", "").await.then_some(())).await;
 }
 
-/// Returns the events that the sink `sink_events` has written.
+/// Returns the events that the sink `seen` has written.
 fn sink_events(cluster: &TestCluster) -> Vec<Value> {
     let files = std::fs::read_dir(cluster.path("seen/event")).into_iter().flatten().flatten();
     let text: String = files.filter_map(|file| std::fs::read_to_string(file.path()).ok()).collect();

@@ -30,7 +30,8 @@ fn mentioned_actions(text: &str) -> Vec<&str> {
     lists.flat_map(|list| list.trim_matches(['[', ']']).split(", ")).collect()
 }
 
-/// Checks that rules name actions of the catalogue, and their test cases too. Experimental rules may wait for others.
+/// Checks that rules and their test cases name only actions of the catalogue. Experimental rules may name actions that
+/// do not exist yet.
 fn check_rule_actions(tree: &FileTree) -> Vec<String> {
     let is_case = |path: &str| path.contains("/tests/");
     let pack = || tree.files("cluster/rules/", ".yml");

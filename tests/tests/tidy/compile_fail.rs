@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Finds the newest build of `newest_store_rlib` beside this program.
+/// Finds the newest build of the crate `store` beside this program.
 fn newest_store_rlib(folder: &Path) -> PathBuf {
     let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let is_store_rlib = |path: &PathBuf| {
@@ -18,7 +18,8 @@ fn newest_store_rlib(folder: &Path) -> PathBuf {
     newest.expect("store is not built: run the tests of the whole workspace")
 }
 
-/// Finds the build of a crate that a library was compiled with. The types of any other one are distinct from its types.
+/// Finds the build of a crate that a library was compiled with. The types of any other build would be incompatible with
+/// the library.
 fn dependency_rlib(library: &Path, name: &str) -> PathBuf {
     let listing = Command::new("rustc").env("RUSTC_BOOTSTRAP", "1").arg("-Zls=root").arg(library).output().unwrap();
     let listing = String::from_utf8(listing.stdout).unwrap();

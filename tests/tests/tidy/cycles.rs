@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 /// The longest chain of re-exports that is followed.
 const REEXPORT_HOPS_MAX: usize = 8;
 
-/// The segments of a path. That of a module begins with the `src` folder of its crate.
+/// The segments of a path. A module's path begins with the folder of its crate.
 type ModulePath = Vec<String>;
 
 /// The paths in one file.

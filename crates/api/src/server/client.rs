@@ -49,7 +49,8 @@ impl ClientResolver {
         Self { proxies, limit: ConnectionLimit::new(), warned_addresses: Mutex::default() }
     }
 
-    /// Warns once of a client that sends the header of a proxy. Returns whether it did.
+    /// Logs one warning for each client that sends a forwarding header without being a trusted proxy. Returns whether
+    /// this call logged it.
     pub(crate) fn warn_if_unlisted(&self, sender: &RequestSender, headers: &HeaderMap) -> bool {
         let RequestSender::Client(address) = sender else { return false };
         if !headers.contains_key("x-forwarded-for") && !headers.contains_key(http::header::FORWARDED) {
@@ -134,7 +135,7 @@ impl RequestSender {
     }
 }
 
-/// Returns the address of a request's client, or the reason why its proxy has reported none that is served.
+/// Returns the address of a request's client, or the problem if its proxy named no client or the client was rejected.
 pub fn client_address(extensions: &Extensions) -> Result<IpAddr, Problem> {
     match (extensions.get::<ClientAddress>(), extensions.get::<NoClientAddress>()) {
         (Some(ClientAddress(address)), _) => Ok(*address),

@@ -217,7 +217,7 @@ impl Activity {
 
     fn start_request(&self) -> InFlightGuard {
         let mut requests = self.requests();
-        requests.running = requests.running + 1;
+        requests.running += 1;
         requests.is_used = true;
         InFlightGuard(self.clone())
     }
@@ -250,7 +250,7 @@ impl Activity {
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
         let mut requests = self.0.requests();
-        requests.running = requests.running - 1;
+        requests.running -= 1;
         requests.last_active = Instant::now();
     }
 }

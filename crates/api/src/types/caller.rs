@@ -10,11 +10,12 @@ use std::sync::{Arc, OnceLock};
 /// The unverified caller of one request.
 #[derive(Clone)]
 pub struct Caller {
-    /// The client's address: that of the connection's peer, unless the peer is a trusted proxy.
+    /// The client's address: the connection's peer address, unless the peer is a trusted proxy.
     pub address: IpAddr,
     /// The id of the request.
     pub request_id: u128,
-    /// The request's own span. On a node without a collector, that of a valid `traceparent`.
+    /// The request's own span. On a node without a trace collector, it is the span in the request's `traceparent`, if
+    /// that is valid.
     pub trace: Option<TraceParent>,
     /// The bearer token as received, not verified.
     pub bearer: Option<String>,

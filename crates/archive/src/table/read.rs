@@ -69,7 +69,7 @@ impl TableReader {
             .collect()
     }
 
-    /// Whether the footer has a [flag](super::Writer::flag).
+    /// Whether the footer has a [flag](super::TableWriter::add_flag).
     pub fn has_flag(&self, name: &str) -> bool {
         let entries = self.reader.metadata().file_metadata().key_value_metadata();
         entries.into_iter().flatten().any(|entry| entry.key == name)

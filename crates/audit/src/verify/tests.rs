@@ -331,10 +331,10 @@ proptest! {
         struct ArbitrarySource(Vec<u8>, u64);
         impl AuditLogSource for ArbitrarySource {
             type Error = Infallible;
-            fn tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Infallible> {
+            fn read_tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Infallible> {
                 Ok((self.1 >> (tile.index() % 64) & 1 == 1).then(|| self.0.clone()))
             }
-            fn detail(&mut self, _index: u64) -> Result<Option<Vec<u8>>, Infallible> {
+            fn read_detail(&mut self, _index: u64) -> Result<Option<Vec<u8>>, Infallible> {
                 Ok(Some(self.0.clone()))
             }
         }

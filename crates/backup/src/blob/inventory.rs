@@ -145,7 +145,7 @@ pub fn count_missing(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<
 /// Removes the files that no backup from `first` on needs, and returns their number. `current_tag` stands for the
 /// recipients in this node's configuration.
 ///
-/// One of these backups is damaged. Nothing is removed then, because it might reference any file.
+/// Fails if one of these backups is damaged. Nothing is removed then, because that backup might reference any file.
 pub fn remove_unreferenced(catalog: &Catalog, first: u64, current_tag: RecipientsTag) -> Result<usize, ManifestError> {
     let folder = BlobFolder(catalog);
     let Some(numbers) = catalog.numbers(first)? else { return Ok(0) };

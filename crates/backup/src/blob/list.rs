@@ -58,8 +58,8 @@ impl<'a> BlobListWriter<'a> {
         ))
     }
 
-    /// Adds the blobs in a row of a data group's segment: that of a record or of a file of the archive, or those that a
-    /// change writes.
+    /// Adds the blobs that a row of a data group's segment references. The row may be a record, a file of the archive,
+    /// or a change.
     pub(crate) fn push_row(&mut self, control: &ControlState, (keyspace, key, value): Write<'_>) -> io::Result<()> {
         let Some(value) = value.value() else { return Ok(()) };
         if keyspace == keys::DATA {

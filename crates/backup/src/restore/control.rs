@@ -226,8 +226,9 @@ impl RestoreSource {
     }
 }
 
-/// Removes the undo rows of changes from before the point in time, which a wrong clock may have dated after it: those
-/// of the first entries of the audit log, and those in an earlier backup that are dated after that backup.
+/// Protects changes from before the point in time that a wrong clock may have dated after it, by removing their undo
+/// rows. This applies to the first `entries` of the audit log, and to entries that the backup `covered` contains
+/// although they are dated after it.
 fn protect_earlier_changes(state_store: &dyn StateStore, covered: &ChainLink, entries: u64) -> io::Result<()> {
     let size = covered.steps.get(CONTROL_PART).map_or(0, |step| step.audit_size);
     for (key, _) in state_store.scan(keys::CHANGE, Bound::Unbounded, Bound::Unbounded, true, usize::MAX)? {

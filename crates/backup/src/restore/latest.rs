@@ -20,7 +20,7 @@ pub(super) struct LatestControl {
     pub(super) control: ControlState,
     /// The last backup that has this control plane.
     pub(super) manifest: Manifest,
-    /// Whether later backups may have another one, and are damaged.
+    /// Whether there are later backups that are damaged and may have a newer control plane.
     pub(super) is_outdated: bool,
 }
 

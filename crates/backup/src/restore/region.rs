@@ -105,8 +105,9 @@ pub fn rebuild(
     target.entropy.fill(&mut id);
     // A summary by which `mismatch_reason` later tells whether another region's backups know more than these.
     let mut entries = restored_control.stopped_at.unwrap_or(latest.manifest.parts[CONTROL_PART].summary.audit_size);
-    // After an earlier restore all regions share a later log, whose size does not tell what each knew at the point in
-    // time. So that counts first, and the later log only among equals.
+    // After an earlier restore, all regions share a later audit log, whose size does not tell what each region knew at
+    // the point in time. So the size at the point in time goes into the high bits, and the later log's size only breaks
+    // ties.
     if latest.manifest.timeline != chain.last.timeline {
         entries = restored_control.audit_size << u32::BITS | entries.min(u32::MAX.into());
     }

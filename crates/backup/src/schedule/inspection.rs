@@ -260,8 +260,8 @@ impl ExpectedFiles {
         Ok(())
     }
 
-    /// Fails if a backup is from another history. Earlier releases continued chains after a rollback, so any backup of
-    /// a chain may be.
+    /// Fails if a backup is from another history. Earlier releases continued chains after a rollback, so every backup
+    /// of a chain must be checked.
     fn check_history(&mut self, manifest: &Manifest) -> Result<(), ManifestError> {
         for (name, state_store) in &self.group_stores {
             let Some(state) = manifest.parts.get(name).map(|part| &part.summary) else { continue };

@@ -40,7 +40,8 @@ impl LockExtension {
         }
     }
 
-    /// Locks the files of each chain until it expires, and those of chains that do not expire like the newest one.
+    /// Locks the files of each chain until that chain expires. A chain that is held, and so does not expire, is locked
+    /// for as long as the newest chain.
     pub(super) fn extend(
         &self,
         catalog: &Catalog,

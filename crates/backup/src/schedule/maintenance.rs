@@ -32,7 +32,7 @@ const TASK: &str = "backup/upkeep";
 const LOCK_ROW: &[u8] = b"l";
 /// The row with the [`LockExtension`].
 const EXTENSION_ROW: &[u8] = b"e";
-/// The row with the warning of [`lost`].
+/// The row with the warning that [`describe_lost_chains`] returns.
 const LOST_ROW: &[u8] = b"k";
 /// The interval at which the task looks for a new full backup.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -156,7 +156,8 @@ impl LeasedTask for MaintenanceTask {
 }
 
 impl MaintenanceTask {
-    /// Extends the locks of files, unless the bucket's own is absent or was chosen shorter than they are needed.
+    /// Extends the object locks of files. Does nothing if the bucket has no default lock, or one that is shorter than
+    /// the backups are needed.
     async fn extend_locks(&self, node: &Node, lost: Vec<Manifest>, now_ms: u64) -> Option<LockExtension> {
         let config = self.0.config.clone();
         let lock = load_lock(node)?.ok()?.filter(|lock| lock.days >= config.needed_days())?;
@@ -224,7 +225,8 @@ where
     lease.checkpoint(vec![(row.to_vec(), Some(encode(&value)))], Vec::new()).await.map(drop).map_err(|_| LeaseLost)
 }
 
-/// Names all lost chains, of which the newest is the first, and the time that brings back the most.
+/// Returns a warning that names the lost chains, and the restore time that recovers the most. `ends` has the last
+/// backup of each chain, newest first.
 fn describe_lost_chains(ends: &[Manifest]) -> Option<String> {
     let newest = ends.first()?;
     let full = ends.last()?.full;

@@ -44,7 +44,7 @@ const CATCH_UP_ATTEMPTS: u32 = 3;
 const RETRY_AFTER_MS: u64 = 30_000;
 /// The longest time for which new entries of audit logs wait, if nothing else is new.
 const AUDIT_INTERVAL_MS: u64 = 3_600_000;
-/// The same for a new erasure, which a restore would undo.
+/// The longest time for which a new erasure waits for a backup. Until then, a restore would undo the erasure.
 const ERASURE_INTERVAL_MS: u64 = 10_000;
 /// A backup is overdue after this many intervals, but not before [`OVERDUE_MS_MIN`].
 const OVERDUE_INTERVALS: u64 = 3;
@@ -400,8 +400,8 @@ impl BackupTask {
         Ok(())
     }
 
-    /// Raises the alert if the region's last backup is gone, or is followed by another's. After a restore, the backups
-    /// of the earlier history are neither.
+    /// Raises the alert if the region's last backup is gone, or is followed by a backup from another history. Backups
+    /// from before a restore raise no alert.
     async fn report_lost_chain(
         &self,
         node: &Node,
@@ -508,7 +508,7 @@ fn ensure_key_rotation(
     if let Some(stored) = catalog.read_key_rotation(&catalog.signer)? {
         return Ok(stored);
     }
-    // A restored region remembers none.
+    // A restored region remembers no backup, so the last one at the destination is used.
     let through = if known_number > 0 { known_number } else { catalog.numbers(0)?.map_or(0, |numbers| *numbers.end()) };
     let new = KeyRotation {
         signer: catalog.signer,

@@ -112,7 +112,7 @@ impl BackupWriter {
     /// Writes the segments, and returns the manifest that is still to be stored. If rows that an increment needs have
     /// been purged, or a partition has moved, the backup is a full one.
     ///
-    /// Contains [`ForkedError`] if a group lacks the history of the last backup.
+    /// Fails with a [`ForkedError`] if a group lacks the history of the last backup.
     pub async fn run(self) -> io::Result<Manifest> {
         let first = Arc::new(self);
         match Arc::clone(&first).attempt().await {
@@ -239,7 +239,8 @@ impl BackupWriter {
     fn take_snapshots(&self, has_archive: bool) -> io::Result<LocalSnapshots> {
         let node = &*self.node;
         let last = self.last.as_ref();
-        // The archive comes first, and then the group with its rows: the logs then have every event that those lack.
+        // The archive is exported first, followed by the group that has the archive's rows. So the logs in the later
+        // snapshots have every event that the archive lacks.
         let archive = self.archive_exporter.as_ref().filter(|_| has_archive).map_or(Ok(None), |export| export())?;
         let mut groups = Vec::from_iter(node.data_groups.keys());
         let mut snapshots = Vec::new();

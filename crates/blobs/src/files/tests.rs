@@ -1,4 +1,4 @@
-//! The tests that both stores must pass, and those of their crashes.
+//! Tests of the contract that the disk and memory stores share, and of their behaviour after a crash.
 
 use super::{CountingFiles, DiskFiles, Drift, Files, MemoryFiles};
 use crate::{BlobName, Id};

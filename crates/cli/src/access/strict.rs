@@ -59,7 +59,7 @@ pub struct TargetArgs {
     #[arg(long)]
     tenant: Option<String>,
     /// The whole cluster, with all its tenants.
-    #[arg(long, conflicts_with = "resolve_tenant")]
+    #[arg(long, conflicts_with = "tenant")]
     cluster: bool,
 }
 

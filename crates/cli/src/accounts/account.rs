@@ -60,7 +60,7 @@ impl CredentialArgs {
         self.secrets.given_or_prompt(remote.password.as_deref(), "Current password", "HOLDFAST_PASSWORD")
     }
 
-    /// Returns the code of `--second-totp`, or else that of `--totp` unless the login has already used it.
+    /// Returns the code from `--second-totp`, or else the code from `--totp` unless the login has already used it.
     fn given_code(&self, remote: &Remote) -> Option<String> {
         let is_used = remote.token.is_none() && remote.login.is_some();
         self.second_totp.clone().or_else(|| remote.totp.clone().filter(|_| !is_used))
@@ -196,7 +196,7 @@ pub(super) async fn enrol(
             result => return Ok((result?, change.code)),
         }
         change.code = new_code()?;
-        retries = retries - 1;
+        retries -= 1;
     }
 }
 

@@ -1,4 +1,4 @@
-//! `holdfast login`, `logout` and `totp_code`.
+//! `holdfast login`, `logout` and `totp`.
 
 use super::{account, sso};
 use crate::connection::stored_login::StoredLogin;
@@ -81,7 +81,8 @@ impl LoginArgs {
         let Me { user, needs_second_factor, must_change_password, .. } = client.me().await?;
         if needs_second_factor && !user.mfa && !must_change_password && self.secrets.can_prompt() {
             let code = self.enrol(&client, login, password.clone().unwrap_or_default()).await?;
-            // Unlike a login at the identity provider, one with a password is quick enough for the same code.
+            // A password login is quick enough to reuse the code that was just entered; a login at the identity
+            // provider is not.
             let password = password.context("the second factor is enrolled: log in again, and add --totp CODE")?;
             client =
                 self.log_in_with_password(&anonymous, login, &password, Some(&code)).await.context(LOG_IN_AGAIN)?;

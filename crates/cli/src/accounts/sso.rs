@@ -44,7 +44,7 @@ pub(super) async fn login(client: &Client, provider: &str, port: u16, totp: Opti
     Ok(client.with_token(&client.post("/v1/sessions/oidc", &login).await?.read::<LoginResponse>()?.token))
 }
 
-/// Responds to a request of the browser, and returns its query parameters if their `state` is that of this login.
+/// Responds to a request of the browser, and returns its query parameters if their `state` matches this login.
 async fn handle_callback(mut stream: TcpStream, state: &str) -> Option<BTreeMap<String, String>> {
     let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
     let request_line = lines.next_line().await.ok()??;

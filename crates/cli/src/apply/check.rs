@@ -71,7 +71,7 @@ pub(super) fn check_references(file: &ApplyFile, current: &CurrentState) -> Resu
     Ok(())
 }
 
-/// A section that was not read may have any name.
+/// Returns whether the desired or the current section has this name. True if the current section was not read.
 fn may_contain<T>(desired: &Section<T>, current: &Section<T>, name: &str) -> bool {
     current.is_none() || desired.iter().chain(current).any(|section| section.contains_key(name))
 }

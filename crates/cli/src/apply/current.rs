@@ -27,10 +27,11 @@ pub(super) struct CurrentState {
     pub exists: bool,
     pub is_strict: bool,
     pub login: String,
-    /// Whether the caller belongs to the tenant, and whether to the platform.
+    /// Whether the caller belongs to the tenant.
     pub is_own_tenant: bool,
+    /// Whether the caller belongs to the platform.
     pub is_operator: bool,
-    /// The sections that the caller may not read, each with somebody who may.
+    /// The sections that the caller may not read, each with a description of the role that may read it.
     pub unreadable: Vec<(&'static str, &'static str)>,
     pub users: Vec<UserView>,
     pub kinds: Vec<&'static kinds::RegisterKind>,

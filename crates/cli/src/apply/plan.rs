@@ -18,7 +18,8 @@ use serde_json::Value::Null;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The registers that come before the access policy, and those that end the plan, each after what it refers to.
+/// The early registers are applied before the access policy, and the late ones at the end of the plan. In both lists, a
+/// register follows the registers that it refers to.
 const EARLY_REGISTERS: [&str; 5] = ["nda", "recipient", "categories", "agreement", "application"];
 const LATE_REGISTERS: [&str; 2] = ["safeguard", "plan"];
 
@@ -272,7 +273,8 @@ impl Planner<'_> {
             let missing = roles
                 .iter()
                 .filter(|role| !user.grants.iter().any(|grant| grant.role == **role && grant.tables.is_none()));
-            // A grant has replaced the role with which a first administrator began.
+            // Skip roles that the user holds through a group: such a grant has replaced the first administrator's
+            // direct role.
             let missing = missing.filter(|role| !user.group_roles.contains(role));
             grants.extend(missing.map(|role| iam::types::Grant { role: role.clone(), tables: None }));
         }
@@ -329,7 +331,8 @@ impl Planner<'_> {
             removals.retain(|member, list| {
                 self.may_remove(&format!("the {} {list} of {name}", member.rsplit('_').next().unwrap_or(member)))
             });
-            // An index may come back as one of the other kind, so it goes in a request of its own.
+            // Indexes are dropped in a separate request, because a dropped index may be added again with another
+            // uniqueness.
             self.patch(&keys, &path, removals.remove_entry("drop_indexes").into_iter().collect());
             changes.extend(removals);
             let has_changed_fields = changes.contains_key("change_fields");

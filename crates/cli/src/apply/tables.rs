@@ -13,7 +13,7 @@ pub(super) fn changed_members(current: &Value, desired: &Value) -> Map<String, V
     desired.as_object().cloned().into_iter().flatten().filter(|(name, value)| current[name] != *value).collect()
 }
 
-/// Returns the members of the request that changes a table: those that remove nothing, and the others.
+/// Returns the members of the request that changes a table in two maps: additions and changes, then removals.
 pub(super) fn changes(current: &TableSpec, desired: &TableSpec, allows_delete: bool) -> [Map<String, Value>; 2] {
     let find_field = |table: &TableSpec, field: &FieldSpec| {
         table.fields.iter().find(|candidate| candidate.name == field.name).map(explicit_members)

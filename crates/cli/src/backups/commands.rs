@@ -74,7 +74,7 @@ pub enum Command {
         #[command(flatten)]
         decryption: DecryptionArgs,
         /// Keep running, and repeat it at this interval, such as 1d.
-        #[arg(long, value_name = "DURATION", value_parser = zone::parse_interval, conflicts_with = "address_hop")]
+        #[arg(long, value_name = "DURATION", value_parser = zone::parse_interval, conflicts_with = "at")]
         every: Option<u64>,
         /// The site at which this runs, for the report.
         #[arg(long)]
@@ -206,7 +206,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
     for (number, result) in catalog.numbers(0)?.into_iter().flat_map(|numbers| catalog.manifests(numbers)) {
         match result {
             Ok(manifest) => {
-                // A backup that continues its predecessor names that one's digest.
+                // A backup that continues its predecessor records the predecessor's digest.
                 let previous = manifests.last().filter(|previous| manifest.continues && previous.number + 1 == number);
                 let is_gap = previous.is_some_and(|previous| manifest.previous != Some(previous.digest()));
                 errors.extend(is_gap.then(|| ManifestError::Gap(catalog.manifest_name(number))));

@@ -28,7 +28,7 @@ pub(super) const STRICT_MODE_ERROR: &str = "strict mode keeps the private key of
 pub struct LocationArgs {
     /// The configuration of a node (node.toml), which names the backups of its region. On another machine give --location,
     /// --region and --signer instead.
-    #[arg(long, conflicts_with = "kill_region")]
+    #[arg(long, conflicts_with = "region")]
     config: Option<PathBuf>,
     /// The location of the backups: a folder, or s3://BUCKET/PREFIX.
     #[arg(long = "location", alias = "from", value_name = "LOCATION", required_unless_present = "config")]
@@ -75,7 +75,7 @@ pub struct DecryptionArgs {
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_IDENTITY")]
     pub(super) identity: Option<PathBuf>,
     /// The file from `holdfast restore handover`, which names the moment. --identity is then the key that it was made for.
-    #[arg(long, value_name = "FILE", conflicts_with = "address_hop", requires = "identity")]
+    #[arg(long, value_name = "FILE", conflicts_with = "at", requires = "identity")]
     handover: Option<PathBuf>,
     /// The folder for temporary data, with room for the data of the region. It is encrypted.
     #[arg(long, value_name = "FOLDER", default_value_os_t = std::env::temp_dir())]

@@ -35,7 +35,7 @@ pub struct RecordingSelection {
     #[arg(long)]
     name: Vec<String>,
     /// Only the recordings whose names begin with this.
-    #[arg(long, default_value = "", hide_default_value = true, conflicts_with = "display_name")]
+    #[arg(long, default_value = "", hide_default_value = true, conflicts_with = "name")]
     prefix: String,
     /// Restore into this bucket instead, such as a recording that was overwritten without versioning.
     #[arg(long, value_name = "BUCKET")]

@@ -37,7 +37,7 @@ pub enum Command {
         dry_run: bool,
         /// Restore a copy that may run beside the original: it writes no backups, notifies nobody, and connects to no
         /// other node.
-        #[arg(long, conflicts_with = "format_dry_run")]
+        #[arg(long, conflicts_with = "dry_run")]
         trial: bool,
     },
     /// In the backup zone: test a restore, and encrypt the keys of the files that it reads for a node, so that the private key
@@ -298,7 +298,8 @@ fn hand_over(backups: &LocationArgs, decryption: &DecryptionArgs, recipient: &st
     backups.check_time(&source)?;
     let chain = source.region_chain()?;
     let bar = progress_bar("testing", chain.size_bytes())?;
-    // The test restore also collects the key of each file that it opens; `identities.hand_over` exports those.
+    // The test restore also collects the key of each file that it opens; `identities.export_handover` exports these
+    // keys.
     let restored = scratch::test_restore(&source, &chain, None, decryption.scratch_folder(), &|size_bytes| {
         advance_progress(&bar, size_bytes)
     });

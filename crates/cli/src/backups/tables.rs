@@ -140,7 +140,7 @@ pub(super) struct TableRestore<'a> {
     /// The name of the new table.
     pub(super) name: String,
     erased: ErasureTimes,
-    /// Whether an earlier attempt has created it.
+    /// Whether an earlier attempt has created the new table.
     exists: bool,
     /// Whether the new table gets no `expires_at`, so that expired records stay.
     keeps_expired: bool,
@@ -263,7 +263,7 @@ impl<'a> TableRestore<'a> {
             expired += records.iter().filter(|(_, record)| is_expired(record)).count();
             let parts: Vec<_> = records.iter().map(|(key, record)| self.operations(key, record)).collect();
             let nonempty = parts.iter().filter(|parts| !parts.is_empty()).count();
-            count = count + nonempty;
+            count += nonempty;
             skipped = skipped + parts.len() - nonempty;
             // Round N writes part N of each record, so that the `put` of a large record precedes its `patch`es.
             for part in 0..parts.iter().map(Vec::len).max().unwrap_or(0) {
@@ -293,7 +293,8 @@ impl<'a> TableRestore<'a> {
         Ok(count)
     }
 
-    /// Erases those of these records that an earlier attempt has written before their erasure from the source.
+    /// Erases the records with these keys from the new table, if an earlier attempt copied them before they were erased
+    /// from the source.
     async fn erase(&self, client: &Client, keys: Vec<String>) -> Result<()> {
         let mut records = Vec::new();
         for key in keys {

@@ -117,7 +117,7 @@ impl Client {
         Ok(Self { cluster, ..self.clone() })
     }
 
-    /// Returns advice if an error shows that the address is not that of the API.
+    /// Returns advice if an error shows that the address does not belong to the API.
     fn address_hint(&self, error: &holdfast_client::Error) -> Option<String> {
         let api = &self.api;
         let text = error.to_string();
@@ -267,8 +267,8 @@ impl Client {
         self.send(Method::PATCH, path, |request| request.json(body)).await
     }
 
-    /// Sends a request with the precondition that the resource has this ETag, if there is one. Nodes of earlier
-    /// releases give some resources none, which is read as an empty one.
+    /// Sends a request with the precondition that the resource has this ETag, if one is given. Nodes of earlier
+    /// releases send no ETag for some resources; that is read as an empty ETag, and adds no precondition.
     pub async fn send_if_match(
         &self,
         method: Method,

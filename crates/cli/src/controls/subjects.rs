@@ -112,7 +112,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let (id, act) = match command {
         Command::List => {
-            return remote.print(&client.get(PATH).await?, |listing: SubjectRequestList| format_list(&listing.requests));
+            return remote
+                .print(&client.get(PATH).await?, |listing: SubjectRequestList| format_list(&listing.requests));
         }
         Command::Open { id, right, received, owner } => {
             let received_ms = received.map(|day| show::parse_time(&format!("{day}T00:00:00Z"))).transpose()?;

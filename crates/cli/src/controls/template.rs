@@ -27,7 +27,8 @@ const FILES: [(&str, &str); 12] = files![
     "qa.xml": "sample/reports/qa.xml",
     "staging.xml": "sample/reports/staging.xml"
 ];
-/// The dates in the files that stand for a number of days from now: of evidence, exceptions and the certificate.
+/// Placeholder dates in the files, each with the number of days from now that replaces it. They are the dates of the
+/// evidence, the exceptions and the certificate.
 const DATES: [(&str, u64); 3] = [("2000-01-01", 0), ("2000-01-31", 30), ("2000-12-31", 1_000)];
 
 #[derive(Args)]

@@ -30,7 +30,7 @@ pub enum Command {
         #[command(flatten)]
         settings: BucketArgs,
         /// Give new versions no retention any more.
-        #[arg(long, conflicts_with = "to_default_retention")]
+        #[arg(long, conflicts_with = "default_retention")]
         no_default_retention: bool,
         /// Bring the files back from object storage, and keep them on the nodes' disks.
         #[arg(long, conflicts_with = "move_out")]

@@ -153,7 +153,7 @@ pub struct ChangeTableArgs {
     #[arg(long)]
     dry_run: bool,
     /// Make the change although records may be in its way.
-    #[arg(long, conflicts_with = "format_dry_run")]
+    #[arg(long, conflicts_with = "dry_run")]
     no_check: bool,
     #[command(flatten)]
     confirmation: Confirmation,

@@ -1,7 +1,7 @@
 //! Imports of records from files, and exports to files. Start with [`import`] or [`export`].
 //!
 //! An import opens its [`input`] and maps the [`lines`] to the table. A [`survey`] decides the format of each column,
-//! and [`rows`] parses the cells with [`convert`]. A [`scan`] finds [`format_duplicates`]. The [`sender`] writes the rows, and
+//! and [`rows`] parses the cells with [`convert`]. A [`scan`] finds [`duplicates`]. The [`sender`] writes the rows, and
 //! the import saves its [`progress`] with the [`counts`] of new and changed records. [`legacy`] reads the exports of
 //! earlier releases.
 

@@ -18,7 +18,7 @@ pub const STATUS_PATH: &str = "/v1/cluster/status";
 pub const NODES_PATH: &str = "/v1/nodes";
 /// The interval between two checks of a condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The timeout of such a check.
+/// The timeout of one request to a node.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct DrillContext<'a> {

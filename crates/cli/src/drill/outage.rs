@@ -17,7 +17,7 @@ use topology::types::ListedNode;
 
 /// The time within which a fault must have a visible effect, unless it is held longer.
 const EFFECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time of a response from which a node counts as slow.
+/// The response time above which a node counts as slow.
 const SLOW_THRESHOLD: Duration = Duration::from_millis(500);
 /// The time after the load within which each region has to have every acknowledged write.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(60);

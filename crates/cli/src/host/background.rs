@@ -15,7 +15,7 @@ const NICENESS: i32 = 10;
 pub struct Runtimes {
     background: Runtime,
     detection: Runtime,
-    /// Clients wait for it, so it does not queue behind the archive and backups.
+    /// S3 has a runtime of its own, so that waiting clients do not queue behind the archive and backups.
     s3: Runtime,
 }
 

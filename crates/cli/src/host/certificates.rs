@@ -109,7 +109,7 @@ fn renew_node(authority: &CertificateAuthority, folder: &Path, replace_foreign: 
 fn is_issued_by(authority: &CertificateAuthority, pem: &str) -> anyhow::Result<bool> {
     let expires_ms = transport::earliest_expiry_ms(pem.as_bytes()).context("not a certificate")?;
     let der = CertificateDer::from_pem_slice(pem.as_bytes())?;
-    // A certificate that rustls cannot parse is foreign: it parses all that the CA issues.
+    // A certificate that rustls cannot parse is foreign, because rustls parses every certificate that our CA issues.
     let Ok(certificate) = ParsedCertificate::try_from(&der) else { return Ok(false) };
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.certificate_pem().as_bytes())?)?;

@@ -50,7 +50,7 @@ pub(super) async fn run(remote: &Remote, within_seconds: u64, checks_files: bool
         );
         let unequal: BTreeMap<u16, PartitionComparison> =
             compared.into_iter().filter(|(id, _)| !equal.contains(id)).collect();
-        // Files follow their rows, so they count only once those are equal.
+        // Files are copied after their rows, so a region's files count as complete only once all partitions are equal.
         complete.extend(
             responses
                 .iter()
@@ -71,7 +71,7 @@ pub(super) async fn run(remote: &Remote, within_seconds: u64, checks_files: bool
     }
 }
 
-/// Has each region compare its replicas. A node of an earlier release refuses that.
+/// Asks each region to compare its replicas. A node of an earlier release refuses the request.
 async fn compare_replicas(client: &Client, regions: &[RegionEndpoints]) -> ReplicaComparison {
     let responses = join_all(regions.iter().map(|region| fetch_convergence(client, region, "?replicas=true"))).await;
     let mut merged = ReplicaComparison::default();

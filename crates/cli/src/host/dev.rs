@@ -293,7 +293,8 @@ async fn populate(dev: &DevArgs, client: &Client, folder: &Path) -> anyhow::Resu
         agent = Some(add_person(&admin, new_user(AGENT, "Agent", Some(TENANT), "agent")).await?);
         auditor = Some(add_person(&admin, new_user(AUDITOR, "Auditor", None, "auditor")).await?);
     }
-    // The console saves exceptions in the stored settings. A kept cluster keeps to its files, which its user may edit.
+    // The console saves exceptions in the stored settings. A cluster with `--keep` continues to use its files instead,
+    // because its user may edit them.
     if dev.has_samples() && dev.keep.is_none() {
         let SettingsFiles { files } = admin.read("/v1/settings/node-files").await?;
         admin.patch("/v1/settings", &SettingsChange { files, reason: "import".into(), ..Default::default() }).await?;

@@ -53,7 +53,7 @@ fn entropy() -> Arc<dyn Entropy> {
     Arc::new(SystemEntropy)
 }
 
-/// Returns the `FileCipher` that decrypt a data folder, for commands that have no node.toml. The root key is read from the
+/// Returns the cipher that decrypts a data folder, for commands that have no node.toml. The root key is read from the
 /// path that the folder's key file records. Fails if it cannot be read, or is the wrong key.
 pub fn open_files(data: &Path) -> Result<FileCipher> {
     let Some(file) = KeyFile::read(data)? else { return Ok(FileCipher::plain()) };
@@ -112,8 +112,8 @@ fn data_sizes(folder: &Path) -> Result<(u64, u64)> {
         let path = entry?.path();
         if path.is_dir() {
             let (inner_encrypted, inner_plain) = data_sizes(&path)?;
-            encrypted = encrypted + inner_encrypted;
-            plain = plain + inner_plain;
+            encrypted += inner_encrypted;
+            plain += inner_plain;
         } else if path
             .extension()
             .is_some_and(|extension| ["sst", "log", "parquet"].iter().any(|expected| extension == *expected))
@@ -184,7 +184,7 @@ fn rotate_command(file: &mut KeyFile, printed: &RootKey, new: &RootKey) -> Resul
         println!("The data opens with root key {} alone.", new.id());
         return Ok(());
     }
-    // `roots` are the keys that open the data. During a rotation, the printed key must be one of them.
+    // `root_ids` are the keys that open the data. During a rotation, the printed key must be one of them.
     if file.root_ids().len() > 1 && !file.root_ids().contains(&printed.id()) {
         bail!(
             "the command prints root key {}, and the data opens with {}",

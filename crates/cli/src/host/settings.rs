@@ -187,7 +187,8 @@ async fn refuse_outdated(
     Ok(())
 }
 
-/// Returns the files of a folder's version. If that is no longer kept, there are none, so all count as changed.
+/// Returns the files of a folder's base version. If the cluster no longer keeps that version, returns no files, so that
+/// all count as changed.
 async fn base_files(client: &Client, status: &SettingsStatus, version: u64) -> Result<FileTexts> {
     let is_kept = status.versions.iter().any(|stored| stored.version == version);
     if is_kept { fetch_version(client, version).await } else { Ok(FileTexts::new()) }

@@ -39,7 +39,7 @@ pub(crate) struct StartArgs {
     #[arg(long)]
     first: bool,
     /// This node lost its disk. It fetches all data from the other nodes before it counts as a member again.
-    #[arg(long, conflicts_with = "first_text")]
+    #[arg(long, conflicts_with = "first")]
     rejoin: bool,
     /// Serve data whose past is not the cluster's, without backups, sources or notifications. Cut the node off first.
     #[arg(long, conflicts_with = "rejoin")]

@@ -21,13 +21,13 @@ pub enum Command {
         #[arg(required_unless_present_any = ["entity", "rule"], conflicts_with_all = ["entity", "rule"])]
         incident: Option<String>,
         /// Mute the alerts that concern this entity, such as user:ann.
-        #[arg(long, conflicts_with = "format_rule")]
+        #[arg(long, conflicts_with = "rule")]
         entity: Option<String>,
         /// Mute the alerts of this rule, given by id or name.
         #[arg(long)]
         rule: Option<String>,
         /// Only for alerts of this tenant.
-        #[arg(long, conflicts_with = "incident_id")]
+        #[arg(long, conflicts_with = "incident")]
         tenant: Option<String>,
         /// The duration, such as 30m, 2h or 3d; at most 7d.
         #[arg(long = "for", value_name = "DURATION", value_parser = parse_span)]

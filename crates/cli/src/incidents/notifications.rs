@@ -35,11 +35,11 @@ pub enum Command {
 pub struct NotificationArgs {
     /// The sink that rejected them.
     sink: String,
-    /// The keys of the notifications, as `format_list` shows them.
+    /// The keys of the notifications, as `list` shows them.
     #[arg(required_unless_present = "all")]
     keys: Vec<String>,
     /// All notifications that the sink rejected.
-    #[arg(long, conflicts_with = "initial_keys")]
+    #[arg(long, conflicts_with = "keys")]
     all: bool,
 }
 

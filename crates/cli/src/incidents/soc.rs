@@ -88,7 +88,7 @@ struct SocApp {
     cached: (String, Option<String>),
 }
 
-/// The requests that reload the screen: the list at `path`, unless it still has `etag`, and the `open` incident.
+/// The requests that reload the screen: the list at `path`, unless it still has `etag`, and the incident `open_id`.
 struct RefreshRequest {
     client: Client,
     path: String,
@@ -186,7 +186,8 @@ impl SocApp {
                 },
                 Some(outcome) = requests.join_next() => {
                     let is_action = matches!(outcome, Ok(RequestResult::Action { .. }));
-                    // Anything but a finished action, even a panic, ends the refresh. An action is followed by one.
+                    // Any result other than a finished action, even a panic, ends the running refresh. A finished
+                    // action triggers a new refresh.
                     is_refreshing &= is_action;
                     if let Ok(outcome) = outcome {
                         self.handle_result(outcome, now_ms);

@@ -45,7 +45,7 @@ pub struct AlertFilter {
     #[arg(long)]
     entity: Option<String>,
     /// Only alerts of this last period, such as 90m, 24h or 7d.
-    #[arg(long, conflicts_with = "host_event")]
+    #[arg(long, conflicts_with = "from")]
     since: Option<String>,
     /// Only alerts from this time on, such as 2026-03-02T09:00:00Z.
     #[arg(long)]

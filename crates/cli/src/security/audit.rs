@@ -38,7 +38,7 @@ pub enum Command {
 #[derive(Args)]
 pub struct AuditFilter {
     /// Only entries of this tenant.
-    #[arg(long, conflicts_with = "table_spec")]
+    #[arg(long, conflicts_with = "table")]
     tenant: Option<String>,
     /// Only entries about this table or bucket.
     #[arg(long, value_name = "TENANT/TABLE")]
@@ -56,7 +56,7 @@ pub struct AuditFilter {
     #[arg(long, value_parser = ["success", "failure", "denied"])]
     outcome: Option<String>,
     /// Only entries of this last period, such as 90m, 24h or 7d.
-    #[arg(long, value_name = "DURATION", value_parser = parse_span, conflicts_with = "host_event")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_span, conflicts_with = "from")]
     since: Option<u64>,
     /// Only entries from this day or time on, such as 2026-03-02 or 2026-03-02T09:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = parse_start)]

@@ -120,7 +120,7 @@ fn shard_row(status: &ShardStatus) -> [String; 11] {
     ]
 }
 
-/// Returns messages about everything unusual in a shard. The API calls a rollout a `rollout`.
+/// Returns messages about everything unusual in a shard. The API calls a rollout a `trial`.
 fn shard_notes(item: &ShardStatus) -> Vec<String> {
     let name = format!("Shard {}", item.shard);
     let mut notes = Vec::new();

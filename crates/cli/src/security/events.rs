@@ -35,7 +35,7 @@ pub enum Command {
         /// matches any text.
         terms: Vec<String>,
         /// A SELECT over the table `events`, instead of terms.
-        #[arg(long, conflicts_with = "collect_terms")]
+        #[arg(long, conflicts_with = "terms")]
         sql: Option<String>,
         /// The dialect of --sql: postgresql or legacy. Default: the cluster's.
         #[arg(long, requires = "sql")]

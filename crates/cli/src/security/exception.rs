@@ -86,7 +86,7 @@ fn group_entities(alert: &AlertView) -> Vec<ExceptedEntity> {
     complete.map(|(field, value)| (to_text(value), vec![(field.clone(), escape_wildcards(&to_text(value)))])).collect()
 }
 
-/// Returns the named entities. Each can be in several fields, because products use different ones.
+/// Returns the named entities. Each entity can be in several fields, because products use different field names.
 fn parse_entities(entities: &[String]) -> anyhow::Result<Vec<ExceptedEntity>> {
     let parse_entity = |entity: &String| {
         let (kind, name) =

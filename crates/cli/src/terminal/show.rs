@@ -15,7 +15,7 @@ const ID_CHARACTERS: usize = 8;
 
 /// Returns the cells of a row: each value as [`to_text`] formats it.
 macro_rules! cells {
-    ($($value:expr),* $(,)?) => { [$($crate::terminal::show::text(&$value)),*] };
+    ($($value:expr),* $(,)?) => { [$($crate::terminal::show::to_text(&$value)),*] };
 }
 pub(crate) use cells;
 

@@ -1,7 +1,7 @@
 //! The steps of every change of the topology: plan, confirm, start, and follow its progress.
 //!
-//! Invariant: a change starts only with the epoch of a plan that the user has confirmed, or of one that differs from it
-//! only in its epoch and estimated bytes, so a retry cannot start it twice.
+//! Invariant: a change starts only with the epoch of a plan that the user has confirmed, or of a plan that differs from
+//! the confirmed one only in its epoch and estimated bytes. So a retry cannot start the change twice.
 
 use super::{progress, view};
 use crate::connection::{Client, Remote, Response, error_kind};

@@ -69,7 +69,7 @@ fn is_transient(error: &anyhow::Error) -> bool {
     }
 }
 
-/// A node that lags may not know of the change yet.
+/// Returns whether a change has ended. The epoch is checked too, because a lagging node may not know of the change yet.
 pub(super) fn has_ended(topology: &TopologyView, id: u64) -> bool {
     topology.epoch >= id && topology.running.as_ref().is_none_or(|running| running.id != id)
 }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-/// The time that a node waits for changes, and that in which it must have answered.
+/// The time for which a node waits for changes, and the time within which it must answer.
 const LONG_POLL_WAIT: Duration = Duration::from_secs(10);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time after which a follower says that no node answers.

@@ -31,7 +31,7 @@ impl Cluster {
             kinds.has_all(fields) && !(self.is_typed && kinds.wrong_unit_message(fields).is_some())
         };
         let kinds = match self.field_kinds(path, is_usable).await {
-            // The refusal of the write says more.
+            // Let the write go ahead: its refusal is more informative than this error.
             Err(error) if matches!(error.kind(), Some(Kind::NotFound | Kind::Forbidden)) => return Ok(()),
             kinds => kinds?,
         };
@@ -40,7 +40,7 @@ impl Cluster {
         }
         match kinds.wrong_unit_message(fields) {
             Some(message) if self.is_typed => return Err(Error::Settings(message)),
-            // The clients of earlier releases wrote it, and a program may read the same number back.
+            // Only warn: clients of earlier releases wrote such a value, and a program may read the same number back.
             Some(message) => kinds.warn_once(&message),
             None => {}
         }

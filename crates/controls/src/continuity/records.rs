@@ -74,8 +74,8 @@ pub(super) fn approved_plans(node: &Node, bia: &Bia, now_ms: u64) -> Vec<String>
     matching.map(|plan| plan.content.id.clone()).collect()
 }
 
-/// Refuses a plan that does not name the applied analysis, a recovery point without one, and an agreement
-/// without backups.
+/// Refuses a plan that does not name the applied analysis, the recovery point safeguard if no analysis is applied, and
+/// an agreement that does not cover the backups.
 pub fn check_entry(node: &Node, content: &EntryContent) -> ApiResult<()> {
     if content.kind == kind::SAFEGUARD && content.id == safeguard::RECOVERY_POINT && load_applied(node)?.is_none() {
         let reason =
@@ -135,7 +135,8 @@ pub fn needs_node_reports(node: &Node) -> bool {
     node.has_probes() || matches!(node.json_record::<serde::de::IgnoredAny>(CONTINUITY, ANALYSIS_KEY), Ok(Some(_)))
 }
 
-/// Stores this node's listeners and the analysis of its configuration, unless the same were stored a short time ago.
+/// Stores this node's listeners and the analysis of its configuration, unless an identical report was stored a short
+/// time ago.
 pub async fn publish_node_report(
     node: &Node,
     listeners: Vec<Listener>,

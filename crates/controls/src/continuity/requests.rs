@@ -145,7 +145,8 @@ fn validate_analysis(applied: &AppliedBia) -> ApiResult<Bia> {
         .map_err(|errors| Problem::Invalid { violations: errors.into_iter().take(ERRORS_MAX).map(violation).collect() })
 }
 
-/// Returns the latest of the given reports by scenario, without those that are stored or older than the stored one.
+/// Returns the latest of the given reports for each scenario. Leaves out reports that are not newer than the stored
+/// report of their scenario.
 fn newer_reports(
     control: &machine::control::ControlState,
     texts: &[String],

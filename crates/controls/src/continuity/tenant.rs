@@ -25,7 +25,7 @@ const TABLE: &str = "load";
 /// The prefixes of the logins. A random suffix follows, because another tenant could have taken any fixed login.
 const OWNER_LOGIN_PREFIX: &str = "drill-owner-";
 const WRITER_LOGIN_PREFIX: &str = "drill-writer-";
-/// The lifetime of a secret. It exceeds that of the longest drill that a plan can describe.
+/// The lifetime of a secret. It exceeds the duration of the longest drill that a plan can describe.
 const SECRET_LIFETIME_MS: u64 = 4 * HOUR_MS;
 
 impl Continuity {

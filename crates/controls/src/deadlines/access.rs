@@ -132,7 +132,7 @@ fn collect_service_account(
         let deadline = collector
             .new_deadline("secret", format!("{task} the service account {name}"), due_ms)
             .with_command(&actors, command);
-        // A service account has no password, so `password_ms` is the time of its creation.
+        // A service account has no password, so `password_set_ms` is the time of its creation.
         let deadline = deadline.with_period(service_account.expires_ms.saturating_sub(profile.password_set_ms));
         let audit_event = Some(DeadlineAuditEvent::Secret(resource.clone()));
         collector.add_expiry(Deadline { concerned: concerned.clone(), is_critical: true, audit_event, ..deadline });
@@ -244,8 +244,9 @@ fn collect_grant_review(collector: &mut DeadlineCollector<'_>, account: &Account
     });
 }
 
-/// Adds a deadline if one of this account's, which start at `first_index`, leaves the tenant without an administrator.
-/// The platform would have to appoint one, so it is notified, and learns only the tenant and the day.
+/// Adds a deadline if missing one of this account's deadlines, which start at `first_index`, would leave the tenant
+/// without an administrator. The platform would then have to appoint one, so it is notified; it learns only the tenant
+/// and the day.
 fn collect_last_administrator(collector: &mut DeadlineCollector<'_>, account: &Account, first_index: usize) {
     let control = collector.control;
     let tenant = collector.tenant;

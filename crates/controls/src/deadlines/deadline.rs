@@ -33,7 +33,7 @@ pub(super) struct Deadline {
     /// Whether missing it stops a service, or leaves a tenant without somebody whom it needs.
     pub is_critical: bool,
     pub audit_event: Option<DeadlineAuditEvent>,
-    /// The signature that meets it, if that is all that it takes.
+    /// The inbox signature that meets the deadline, if a signature is all that is needed.
     pub signature: Option<InboxSignature>,
 }
 

@@ -117,7 +117,8 @@ fn site_review_deadline(collector: &DeadlineCollector<'_>, site: &RegisterEntry,
     )
 }
 
-/// Lists a required policy for everybody, and any other for those who have acknowledged it before.
+/// Adds a deadline to acknowledge a required policy for everybody, and an optional policy for the people who have
+/// acknowledged it before.
 fn collect_acknowledgements(collector: &mut DeadlineCollector<'_>, policy: &RegisterEntry) {
     let control = collector.control;
     let id = shell_quote(&policy.content.id);

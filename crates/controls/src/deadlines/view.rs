@@ -125,7 +125,7 @@ pub async fn deadline_lines(node: &Arc<Node>, requester: &Requester) -> ApiResul
         if actors.contains(&user) && deadline.warning_start_ms() <= now_ms && lines.len() < COMMANDS_MAX {
             lines.push(DeadlineLine { command: deadline.command, ..line });
         } else {
-            // The reader's own deadline must not hide behind that of somebody else.
+            // The reader's own deadline must not be hidden in a summary of other people's deadlines.
             let is_own = actors.contains(&user) || concerned.contains(&user);
             summarised.entry((deadline.tenant, *kind, is_urgent, is_own)).or_insert((line, 0)).1 += 1;
         }

@@ -100,8 +100,8 @@ fn desired_entries(accounts: &ProbeAccounts, regions: &str) -> Vec<EntryContent>
     contents
 }
 
-/// Returns the evidence that an entry needs on a topic. Evidence cannot be removed, so a failed check overrides any
-/// that the entry must not have.
+/// Returns the evidence that an entry needs on a topic. Evidence cannot be removed, so passed evidence that the entry
+/// must not have is overridden with failed evidence.
 fn evidence_change(
     accounts: &ProbeAccounts,
     (kind, id): (&str, &str),

@@ -333,7 +333,8 @@ impl ProbeFixture<'_> {
         Some(self.workflow_repair(grant, workflow_action, self.accounts.id(approver)?))
     }
 
-    /// Unlike [`Access::is_active`], this holds at once, also if the leader's clock is ahead of this node's.
+    /// Unlike [`AccessGrant::is_active`], this is true as soon as the grant is made, even if the leader's clock is
+    /// ahead of this node's.
     fn is_in_force(&self, grant: &AccessGrant) -> bool {
         matches!(grant.stage, WorkflowStage::Granted(_)) && !grant.has_ended(self.accounts.now_ms)
     }

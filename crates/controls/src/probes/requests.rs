@@ -86,7 +86,8 @@ impl Prober {
     /// Brings the tenant into the state that probes expect, and returns the router for them.
     pub(super) async fn prepare(&self) -> ApiResult<Router> {
         let router = self.router()?;
-        // This comes first also in a region without the tenant: it extends the agreement, which a move needs.
+        // Reconcile first, even in a region that lacks the tenant: this extends the agreement to all regions, which
+        // moving the tenant requires.
         reconcile(&self.node).await?;
         let control = self.node.control();
         if !control.tenant(PROBE_TENANT).is_some_and(|tenant| tenant.allows_region(self.node.region.id)) {
@@ -98,7 +99,8 @@ impl Prober {
         Ok(router)
     }
 
-    /// Tries a probe, and stores its result. Without one, the last result stays until it is too old.
+    /// Tries a probe, and stores its result. If the attempt has no result, the last stored result stays until it is too
+    /// old.
     pub(super) async fn run_and_record(&self, router: Router, probe: &Probe) -> ApiResult<Finding> {
         let finding = self.attempt_with_router(router, probe).await;
         let result = match finding.state {

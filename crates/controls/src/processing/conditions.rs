@@ -213,8 +213,8 @@ fn check_agreed_backups(ctx: &AssessmentContext<'_>, tenant: &Tenant) -> Finding
     Finding::passed("the backups of each region go to an agreed recipient")
 }
 
-/// In the third release, categories stayed with the table's name in a swap, so a renamed field fell back to that of
-/// `*`.
+/// In the third release, a swap left the categories with the table's name, so a renamed field fell back to the category
+/// of `*`.
 fn check_swapped_categories(control: &ControlState, tenant: &Tenant) -> Finding {
     let mut swapped = tenant.tables.iter().filter(|table| control.former_names.contains_key(&(tenant.id, table.id)));
     let stale = swapped.find_map(|table| {
@@ -274,7 +274,8 @@ fn check_recipients_with_documents(
     }
 }
 
-/// Checks that the entry which must name a document of a recipient, if any, has its hash in a field.
+/// Checks that `document`, the entry that describes one of a recipient's documents, has the document's hash in `field`.
+/// Passes if there is no such entry.
 fn check_document(
     recipient: RegisteredRecipient<'_>,
     document: Option<&RegisterEntry>,

@@ -21,7 +21,7 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The time for which a record of the ledger is retained after its last change: three years.
 const RETENTION_MS: u64 = 1_096 * DAY_MS;
-/// The same for the tenant of the probes, which make new ones every day.
+/// The shorter retention for the tenant of the probes, which create new ledger records every day.
 const PROBES_RETENTION_MS: u64 = 7 * DAY_MS;
 
 /// Runs until the node stops.
@@ -78,7 +78,8 @@ async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
                 page.records.iter().filter(|(key, record)| is_expired(&control, key, record.version().hlc, now_ms));
             expired_keys.map(|(key, _)| key.clone()).collect::<Vec<_>>()
         };
-        // Deleting needs a majority to confirm the time, and that this node knows every legal hold.
+        // Before anything is deleted, a majority must confirm the current time and that this node knows every legal
+        // hold.
         if !expired_keys(node.world.clock.wall_ms()).is_empty()
             && let Some(now_ms) = node.confirmed_now_ms().await
         {

@@ -36,13 +36,13 @@ pub(crate) struct DeliveryQuery {
     #[param(max_length = 512)]
     recipient: Option<String>,
     /// Begin with the day of this time, in Unix milliseconds or RFC 3339. Default: 30 days before the end.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// Return only days that begin before this time. Default: up to today.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     to_ms: Option<u64>,
     /// The highest number of deliveries to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.

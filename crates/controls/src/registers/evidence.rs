@@ -1,12 +1,12 @@
-//! Decides whether evidence counts for the measures. The safeguards accept any that has passed, so that no import locks
-//! people out.
+//! Decides whether evidence counts for the measures. The safeguards are less strict and accept any passed evidence, so
+//! that no import locks people out.
 
 use model::register::{Evidence, RegisterEntry};
 
 /// The suffix of the text of evidence that was imported without a date. Its stored form has no room for a flag.
 pub(super) const UNDATED_SUFFIX: &str = "[undated]";
 
-/// Returns whether the date of evidence is only that of its import, so that it may be of any age.
+/// Returns whether evidence is dated only by the time of its import, so that it may be of any age.
 pub(crate) fn is_undated(evidence: &Evidence) -> bool {
     evidence.text.ends_with(UNDATED_SUFFIX)
 }

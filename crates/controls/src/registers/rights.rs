@@ -44,8 +44,8 @@ impl Registers {
         crate::permission::READER_ACTIONS.into_iter().any(|action| self.is_permitted(requester, action))
     }
 
-    /// Returns the tenant whose register a read is about, and how much of it the caller sees. Without a role, one must
-    /// own the entry `id`, or for a list any entry.
+    /// Returns the tenant whose register is read, and how much of it the caller may see. A caller without a role must
+    /// own the entry `id`, or, to list the register, at least one entry.
     pub(super) async fn authorize_read(
         &self,
         requester: &Requester,

@@ -68,7 +68,7 @@ struct EntriesQuery {
     /// Whether closed entries are listed too.
     closed: Option<bool>,
     /// The highest number of items to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.

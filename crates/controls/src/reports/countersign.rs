@@ -1,7 +1,8 @@
 //! Has the other regions countersign the checkpoints of this region's audit logs, and observes whether they do.
 //!
-//! A countersignature is itself an entry of the witness's log. Such entries are never a reason for another one, or two
-//! idle regions would sign each other's for ever; they are covered with the next entry that is.
+//! A countersignature is itself an entry of the witness's log. Such entries never trigger another countersignature, or
+//! two idle regions would countersign each other for ever. They are covered when the next ordinary entry is
+//! countersigned.
 
 use super::witness::{
     CountersignRequest, CountersignResponse, CountersignedCheckpoint, cosigner_key, current_history, record_key,
@@ -28,7 +29,8 @@ const DELAY_MS: u64 = 10 * MINUTE_MS;
 const OVERDUE_MS: u64 = HOUR_MS;
 /// The number of requests to one node of a witness, which may have signed a later checkpoint meanwhile.
 const ATTEMPTS_MAX: usize = 3;
-/// The number of entries that are searched for one that needs a countersignature. More of any kind need one.
+/// The maximum number of new entries that are searched for an entry that needs a countersignature. If there are more
+/// new entries than this, a countersignature is requested regardless of their kind.
 const SEARCHED_MAX: u64 = 4_096;
 
 pub(super) enum CountersignError {

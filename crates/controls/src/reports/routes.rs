@@ -40,10 +40,10 @@ struct ExportQuery {
     #[param(max_length = 64)]
     tenant: Option<String>,
     /// The start of the period, in Unix milliseconds or RFC 3339; 91 days before its end by default.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// The end of the period; now by default.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     until_ms: Option<u64>,
 }
 

@@ -162,7 +162,8 @@ fn check_regions(ctx: &AssessmentContext<'_>) -> Finding {
     }
 }
 
-/// Data goes to a server site, and is read at a terminal site, as it does to a recipient in that country.
+/// Storing data at a server site, or reading it at a terminal site, counts as a transfer to a recipient in the site's
+/// country.
 fn check_transfer(site: &RegisterEntry) -> Option<Finding> {
     let country = site.field("country");
     let is_assessed = !site.field("assessment_sha256").is_empty();

@@ -78,7 +78,7 @@ pub(super) fn range_violation(sensor: &RegisterEntry, value: f64) -> Option<Stri
     Some(format!("{} is {value}, {violation}", sensor.field("quantity")))
 }
 
-/// Returns the name of a device in the audit log. `kind` is `reader_states` or `sensor_states`.
+/// Returns the name of a device in the audit log. `kind` is `readers` or `sensors`.
 pub(super) fn device_resource(site: &RegisterEntry, kind: &str, name: &str) -> String {
     format!("sites/{}/{kind}/{name}", site.content.id)
 }

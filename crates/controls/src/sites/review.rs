@@ -151,8 +151,8 @@ fn review_evidence(reconciliation: &SiteReconciliation, request: &SignSiteReview
     })
 }
 
-/// Reads all visits of a site, because one that was reported late also belongs to the period of its report: its own may
-/// have been signed already.
+/// Reads all visits of a site. A visit that was reported late also counts in the period of its report, because the
+/// review of the period in which it happened may already be signed.
 fn summarise_visits(node: &Node, site: String, period: &Range<u64>) -> ApiResult<SiteReconciliation> {
     let prefix = ledger::visits_prefix(&site);
     let mut hash = sha256(serde_json::json!([site, period.start, period.end]).to_string().as_bytes());

@@ -40,10 +40,10 @@ struct SitePath {
 #[serde(deny_unknown_fields)]
 struct PeriodQuery {
     /// The beginning; by default the end of the last review.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// The end, exclusive; by default and at the latest two seconds ago.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     until_ms: Option<u64>,
 }
 

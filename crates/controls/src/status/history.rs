@@ -154,7 +154,7 @@ pub(super) fn exception_slot(index: usize) -> usize {
     PLAN.checks.len() + index
 }
 
-/// Returns the slot that has passed while the measures are being assessed.
+/// Returns the index of the marker slot, whose state is "passed" for the times when the measures were being assessed.
 pub(super) fn assessed_slot() -> usize {
     SLOT_KEYS.len() - 1
 }

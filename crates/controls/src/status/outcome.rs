@@ -68,7 +68,8 @@ impl OutcomeAggregate {
     pub fn add(&mut self, name: &str, outcome: &CheckOutcome) {
         self.count += 1;
         self.is_sample |= outcome.is_sample;
-        // The time is that of the finding: once one has not passed, those that have do not count.
+        // `at_ms` is the oldest time among the outcomes that did not pass. Passed outcomes count only while all have
+        // passed.
         if outcome.state == CheckState::Passed {
             if self.not_passed == 0 {
                 self.at_ms = oldest(self.at_ms, outcome.at_ms);

@@ -100,7 +100,7 @@ impl PlannedCheck {
     }
 }
 
-/// Returns the name of a check; of a register's, `site/type=server/fire` for example.
+/// Returns the name of a check. A register check has a name such as `site/type=server/fire`.
 pub(crate) fn check_name(check: &MeasureCheck) -> String {
     match check {
         MeasureCheck::Probe { probe: name }

@@ -113,7 +113,8 @@ impl RequestMatches {
         result
     }
 
-    /// Records an erasure. A record that gets one of its keys later is another one, about which nobody has decided.
+    /// Records an erasure. A record that later reuses an erased key is treated as a new record that needs its own
+    /// decision.
     pub fn mark_erased(&mut self) {
         for (table, keys) in self.included_keys() {
             self.erased.entry(table).or_default().extend(keys);

@@ -223,10 +223,10 @@ pub struct SiteVisitor {
 #[serde(deny_unknown_fields)]
 pub struct SignSiteReview {
     /// The `from_ms` of what was reviewed; by default the end of the last review.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub from_ms: Option<u64>,
     /// The `until_ms` of what was reviewed.
-    #[serde(deserialize_with = "api_address::number::timestamp")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
     /// The `hash` of what was reviewed.
     #[schema(pattern = "^[0-9a-f]{64}$")]

@@ -33,7 +33,7 @@ pub struct NewSubjectRequest {
     /// The right.
     pub right: SubjectRight,
     /// The time of its arrival, in Unix milliseconds; now by default. The deadline is one month later.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     pub received_ms: Option<u64>,
     /// The login of the person who finds and exports the records; the author by default.
     #[serde(default)]

@@ -311,7 +311,7 @@ impl KeyState {
         self.complete_since_ms = complete_since_ms;
     }
 
-    /// Returns whether it holds all entries that matter to windows around that time.
+    /// Returns whether the key holds all entries that matter to windows around `time_ms`.
     pub(super) fn is_complete_at(&self, plan: &CorrelationPlan, time_ms: u64) -> bool {
         !self.is_finalised_at(time_ms) && time_ms >= self.complete_since_ms.saturating_add(plan.timespan_ms)
     }
@@ -365,8 +365,9 @@ impl KeyState {
         outcome
     }
 
-    /// Drops pending repetitions of a value if distinct values are counted. A key in a burst keeps them, because its
-    /// alert counts them. So does a key that other correlations feed, because they may withdraw an entry.
+    /// Drops pending repetitions of a value if distinct values are counted. A key in a burst keeps the repetitions,
+    /// because its alert counts them. A key that other correlations feed keeps them too, because those correlations may
+    /// withdraw an entry.
     fn compact(&mut self, ctx: EvaluationContext<'_>) {
         let plan = ctx.plan;
         let counts_distinct_values = matches!(plan.condition, Condition::Distinct { .. })

@@ -1,7 +1,7 @@
 //! Window states. Each reads the entries of one key in event-time order and reports when a window is satisfied.
 //!
 //! The rule's threshold K bounds the state: it retains only the newest entries that could still be part of a satisfied
-//! window. Each variant belongs to the [`CostedCondition`] of the same name; a term is a set of rules that satisfies it.
+//! window. Each variant belongs to the [`Condition`] of the same name; a term is a set of rules that satisfies it.
 //!
 //! Invariant: replaying the retained entries and applying the [`ExtraState`] yields the same state, which is how it is
 //! restored.
@@ -359,7 +359,7 @@ impl WindowState {
         }
     }
 
-    /// Restores that part after all kept entries were read.
+    /// Restores the [`ExtraState`], after all kept entries were read.
     pub(super) fn restore(&mut self, extra: &ExtraState) {
         match self {
             Self::Window(window) => {

@@ -10,7 +10,7 @@ use events::{Event, EventOwner, Position, RawEvent, RejectedEvent};
 use std::sync::Arc;
 
 impl Detector {
-    /// Processes a raw event. The effects are those of [`Self::step`] with the normalised event, but this is faster.
+    /// Processes a raw event. This has the same effects as [`Self::step`] with the normalised event, but is faster.
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised. Nothing else happens then.
@@ -108,7 +108,7 @@ impl Detector {
     }
 }
 
-/// Returns the name of an event's stream: that of its position, or else its product.
+/// Returns the name of an event's stream: the stream in its position, or else its product.
 fn stream_name<'a>(position: Option<&'a Position>, product: Option<&'a str>) -> &'a str {
     position.map_or(product.unwrap_or_default(), |position| &position.stream)
 }

@@ -46,7 +46,7 @@ impl Default for DetectorOptions {
 }
 
 impl DetectorOptions {
-    /// Returns an event's time, or that of its receipt if its clock was too far ahead. Depends only on stored values.
+    /// Returns an event's time, or its time of receipt if its clock was too far ahead. Depends only on stored values.
     pub fn effective_time_ms(&self, time_ms: u64, received_ms: u64) -> u64 {
         if time_ms <= received_ms.saturating_add(self.clock_ahead_max_ms) { time_ms } else { received_ms }
     }

@@ -32,7 +32,7 @@ pub struct RestoreSummary {
     pub retained: usize,
     /// The number of keys of these correlations.
     pub keys: usize,
-    /// The number of rows whose rule was removed or changed. The next [`Detector::take_rows`] deletes them.
+    /// The number of rows whose rule was removed or changed. The next [`Detector::take_changed_rows`] deletes them.
     pub dropped: usize,
     /// The number of rows that cannot be read or that lack another row, with all other rows of their keys. They are
     /// deleted in the same way, and the next tick reports the loss.

@@ -2,8 +2,8 @@
 //!
 //! A watermark is the event time up to which a stream counts as complete: its newest time minus the allowed lateness.
 //!
-//! Only matching events with a [`dedup_id`] are stored, because they may arrive again at another position. Others need
-//! not be: a reader continues where it stopped, and a correlation holds each position once.
+//! Only matching events with a [`dedup_id`] are remembered, because they may arrive again at another position. Other
+//! events need no deduplication: a reader continues where it stopped, and a correlation holds each position once.
 //!
 //! Invariant: a stream's watermark never decreases. The state depends only on event times and times of receipt, never
 //! on when a stream is read.

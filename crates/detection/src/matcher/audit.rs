@@ -250,7 +250,7 @@ pub(crate) fn scan_audit(
     if let (Some(field), false) = (fields.user_uid, has_user) {
         slots.push_text(Some(field), UNKNOWN, ValueKind::Text);
     }
-    // The log source key (see `source`): our product, no category, the service `scan_audit`.
+    // The log source key (see `source`): our product, no category, the service `audit`.
     origin.source.clear();
     origin.source.extend(["=", OWN_PRODUCT, "\0\0=audit\0"]);
     Ok(ScanSummary { time_ms })

@@ -90,8 +90,8 @@ pub(super) fn from_condition(node: &ConditionNode) -> Option<Prefilter> {
     build(node, true)
 }
 
-/// Returns the prefilter of a node, or of its negation unless `positive`. An AND needs the prefilter of only one part,
-/// an OR those of all parts. A negated test has none.
+/// Returns the prefilter of a node, or of its negation if `positive` is false. An AND needs the prefilter of only one
+/// part, and an OR needs the prefilters of all parts. A negated test has no prefilter.
 fn build(node: &ConditionNode, positive: bool) -> Option<Prefilter> {
     match (node, positive) {
         (ConditionNode::Not(inner), _) => build(inner, !positive),

@@ -43,7 +43,8 @@ impl ScannedEvent<'_> {
         }
     }
 
-    /// The normaliser accepts every event that the fast path does.
+    /// Returns the normalised event, which is built on first use. The normaliser accepts every event that the fast path
+    /// accepts.
     fn normalised(&self) -> Option<&Event> {
         self.normalised.get_or_init(|| normalise_for(self.raw, self.owner).ok()).as_ref()
     }

@@ -63,7 +63,8 @@ pub(super) struct TenantConfig {
     pub(super) name: String,
     /// A file or folder of rules and filters, relative to the file. The default is `tenants/<name>`, if it exists.
     pub(super) rules: Option<PathBuf>,
-    /// The pipelines for the tenant's own rules, as for packs. Its filters use those of the rules that they narrow.
+    /// The pipelines for the tenant's own rules, as for packs. The tenant's filters use the pipelines of the rules that
+    /// they narrow.
     #[serde(default)]
     pub(super) pipelines: Vec<String>,
     /// The ids of pack rules that are disabled for the tenant.

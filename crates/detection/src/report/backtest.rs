@@ -16,7 +16,7 @@ const ALERTS_MAX: usize = 1_000_000;
 /// A time after all events, so that no past event is ahead of it.
 const NOW_MS: u64 = u64::MAX / 4;
 const DAY_MS: f64 = model::duration::DAY_MS as f64;
-/// The minimum time span. Events of less than an hour count as those of an hour.
+/// The minimum time span of a forecast. Events that span less than an hour are treated as spanning one hour.
 const SPAN_MIN_MS: u64 = 3_600_000;
 /// Once the detector is nearly full, it stops waiting for events that are this much older than the current one.
 const OUT_OF_ORDER_MAX_MS: u64 = 600_000;
@@ -137,7 +137,7 @@ impl<'a> BacktestRun<'a> {
                 return;
             }
         };
-        // As in live detection, the time of receipt replaces that of a clock that was too far ahead.
+        // As in live detection, the time of receipt is used if the event's clock was too far ahead.
         let time_ms = self.options.effective_time_ms(scanned.time_ms, raw.received_ms);
         self.first_ms = self.first_ms.min(time_ms);
         self.last_ms = self.last_ms.max(time_ms);
@@ -147,7 +147,7 @@ impl<'a> BacktestRun<'a> {
             *first_ms = time_ms.min(*first_ms);
             *last_ms = time_ms.max(*last_ms);
         }
-        // The detector merges the records of auditd itself, so it needs those too that match no rule.
+        // The detector merges the records of auditd itself, so it also needs the records that match no rule.
         let is_auditd = scanned.event.is_some_and(|event| event.text(events::event::PARSER_FIELD) == Some("auditd"));
         if (is_auditd || self.worker.hits().len() > 0)
             && self.detector.process_raw_for(NOW_MS, raw, owner, &mut self.effects).is_ok()

@@ -77,7 +77,8 @@ fn correlation_type(plan: &CorrelationPlan) -> &'static str {
     }
 }
 
-/// Returns the limits of all named tenants, then those of all others if there are rules for them.
+/// Returns the rules and limits of each named tenant, followed by one entry for all other tenants if there are rules
+/// for them.
 pub fn list_tenants(rules: &RuleSet) -> Vec<TenantRules> {
     let single_event = rules.rules().iter().map(|rule| &rule.header);
     let mut own_counts: BTreeMap<&str, usize> = BTreeMap::new();

@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub struct PartChange {
     /// The ids of its rules and correlations in both sets.
     pub ids: BTreeSet<Arc<str>>,
-    /// Its fingerprint in this set; `new_fingerprint` is that in the next set.
+    /// The part's fingerprint in this set. `new_fingerprint` is its fingerprint in the next set.
     pub old_fingerprint: SemanticHash,
     pub new_fingerprint: SemanticHash,
     /// The semantic hash of each of its rules in the next set.

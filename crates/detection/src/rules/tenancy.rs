@@ -25,7 +25,8 @@ struct TenantSet {
 }
 
 impl RuleAssignments {
-    /// Returns each tenant, or [`OTHER_TENANTS`], with each rule that the next set has but no longer applies to it.
+    /// Returns a pair of tenant (or [`OTHER_TENANTS`]) and rule id for each rule that the next set still has, but no
+    /// longer applies to that tenant.
     pub fn withdrawn(&self, next: &RuleSet) -> BTreeSet<(Arc<str>, Arc<str>)> {
         // Ids repeat: in other packs, among tenants' own rules, and in the copies that their filters narrow.
         let mut positions: BTreeMap<&Arc<str>, Vec<usize>> = BTreeMap::new();
@@ -121,7 +122,7 @@ impl RuleSet {
         tenant.is_none_or(|tenant| self.tenancy.view(tenant).is_some_and(|view| view.shows_text))
     }
 
-    /// Returns each tenant with each rule that it has disabled, also with those of other shards.
+    /// Returns a pair of tenant and rule id for each disabled rule, including the rules of other shards.
     pub fn disabled_rules(&self) -> BTreeSet<(Arc<str>, Arc<str>)> {
         let views = self.tenancy.named.iter();
         views.flat_map(|(tenant, view)| view.disabled.iter().map(move |id| (tenant.clone(), id.clone()))).collect()

@@ -70,7 +70,7 @@ fn parse_operand(
     Ok(ConditionNode::Selection(Arc::clone(selection)))
 }
 
-/// Returns the selections that a pattern names. `is_them` means all whose names do not begin with `_`.
+/// Returns the selections that a pattern names. The word `them` means all selections whose names do not begin with `_`.
 fn matching_selections(name: &str, selections: &Selections) -> Result<Vec<ConditionNode>, RuleErrorKind> {
     let is_them = name.eq_ignore_ascii_case("them");
     let pattern = name_pattern(name);

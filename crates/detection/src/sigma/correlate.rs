@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The maximum number of rules in one correlation.
 pub(super) const RULES_MAX: usize = 256;
 
-/// Parses a correlation. `root` is the whole document, and `value` is its key `parse_correlation`.
+/// Parses a correlation. `root` is the whole document, and `value` is the value of its key `correlation`.
 pub(super) fn parse_correlation(
     file: &Arc<str>,
     line: u32,
@@ -54,7 +54,7 @@ pub(super) fn parse_correlation(
             parse_string_map(defaults).ok_or_else(|| invalid_value("defaults", "a mapping from field to string"))?
         }
     };
-    // The specification's schema has this key at the top level; some rules have it inside `parse_correlation`.
+    // The specification's schema has this key at the top level; some rules have it inside `correlation`.
     let generate = parse_flag(root, "generate")? || parse_flag(body, "generate")?;
     let mut hash = IdHasher::new("holdfast sigma correlation 1");
     hash.add_part(canonical_text(Some(value)).as_bytes());

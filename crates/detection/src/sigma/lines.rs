@@ -6,8 +6,7 @@ pub(super) fn split_documents(text: &str) -> Vec<(u32, &str)> {
     let mut start = 0;
     let mut start_line = 1;
     let mut offset = 0;
-    let mut line = 1;
-    for full_line in text.split_inclusive('\n') {
+    for (line, full_line) in (1..).zip(text.split_inclusive('\n')) {
         let next = offset + full_line.len();
         let trimmed = full_line.trim_end();
         if trimmed == "---" {
@@ -21,7 +20,6 @@ pub(super) fn split_documents(text: &str) -> Vec<(u32, &str)> {
             start_line = line;
         }
         offset = next;
-        line += 1;
     }
     documents.push((start_line, &text[start..]));
     documents.retain(|(_, text)| {

@@ -164,7 +164,8 @@ pub enum CorrelationKind {
     },
     /// An event whose group had none within the timespan before it.
     FirstSeen,
-    /// A minimum number of overlapping intervals. Each starts at the time in `field` and ends at that of its event.
+    /// A minimum number of overlapping intervals. Each interval starts at the time in `field` and ends at the time of
+    /// its event.
     Overlap { field: String, at_least: u32 },
 }
 

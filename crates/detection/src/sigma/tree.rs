@@ -33,7 +33,7 @@ pub(crate) struct Selection {
 #[derive(Clone, Debug)]
 pub(crate) struct FieldTest {
     pub(crate) field: FieldId,
-    /// Whether every matcher must hold (the modifier `requires_all`); otherwise one is enough.
+    /// Whether every matcher must hold (the modifier `all`); otherwise one is enough.
     pub(crate) requires_all: bool,
     pub(crate) matchers: Vec<ValueMatcher>,
 }

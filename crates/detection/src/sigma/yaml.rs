@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 pub(crate) use weigh::check_weight;
 
-/// The maximum size of a document with its aliases resolved, as [`weigh`] counts. No rule file reaches it without them.
+/// The maximum size of a document with its aliases resolved, as [`weigh`] counts it. No rule file reaches this size
+/// without aliases.
 pub(crate) const WEIGHT_MAX: usize = 16 * 1024 * 1024;
 
 /// The maximum timespan. State is kept for that long.

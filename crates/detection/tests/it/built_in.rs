@@ -36,7 +36,7 @@ fn load(files: &[(&str, &[String])]) -> RuleSet {
     rules
 }
 
-/// Returns the rules that alert on two acts of a user.
+/// Returns the ids of the rules that raise alerts for two denied actions of a user.
 fn alerting_rules(rules: &RuleSet, user: &str) -> String {
     let events =
         (0..2).map(|n| audit_event(n, n * 1_000, json!({"action": "denied", "outcome": "denied", "user": user})));

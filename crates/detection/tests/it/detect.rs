@@ -413,7 +413,7 @@ fn burst_raises_one_alert_with_exact_counts() {
                 Effect::Extended { alert, count, entities: update, .. } if *alert == alerts[0].id => {
                     entities.merge_max(update);
                     last_count = *count;
-                    updates = updates + 1;
+                    updates += 1;
                 }
                 _ => {}
             }

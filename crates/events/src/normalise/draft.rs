@@ -13,7 +13,8 @@ pub(super) const LOGON: u32 = 1;
 pub(super) const LOGOFF: u32 = 2;
 /// The activity, in every class, that OCSF does not define.
 pub(super) const OTHER_ACTIVITY: u32 = 99;
-/// The number of fields beyond which optional ones are left out, so that those of the class still fit.
+/// The number of fields beyond which optional fields are left out, so that the fields that the OCSF class requires
+/// still fit.
 const OPTIONAL_FIELDS_MAX: usize = FIELDS_MAX - 40;
 
 /// The parts of an event that are missing because they were absent or could not be read.

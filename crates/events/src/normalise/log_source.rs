@@ -58,8 +58,8 @@ pub fn is_own_product(product: &str) -> bool {
     product.len() >= OWN_PRODUCT.len() && fold_case(product.trim()) == OWN_PRODUCT
 }
 
-/// Returns the log source of a JSON event, and whether it is an event of Windows. Fields of those also get the names
-/// that rules use.
+/// Returns the log source of a JSON event, and whether it is a Windows event. The fields of a Windows event are also
+/// added under the names that rules use.
 pub(super) fn from_object(
     object: &Map<String, Value>,
     containers: &BTreeSet<String>,
@@ -78,8 +78,8 @@ pub(super) fn from_object(
     (complete(source, windows.as_ref(), class), windows.is_some())
 }
 
-/// Returns the log source of a message together with that of its carrier. A product that the carrier names counts,
-/// unless it is only the operating system that syslog implies.
+/// Merges the log source of a message with the log source of its carrier. The carrier's product wins, unless it is only
+/// the operating system that syslog implies.
 pub(super) fn merge(message: LogSource, mut carrier: LogSource) -> LogSource {
     let carrier_product = carrier.product.clone().filter(|product| &**product != LINUX);
     let mut categories: Vec<Arc<str>> = carrier.category.into_iter().chain(carrier.further_categories).collect();

@@ -111,7 +111,8 @@ fn parse_carried_message(object: EventDraft) -> EventDraft {
     if is_syslog || inner.is_understood() || syslog::parse_forwarded_line(&line.message, received_ms).is_some() {
         return inner.with_defaults_from(object);
     }
-    // The name of a service or a container need not be that of the program in it.
+    // A service or a container may be named differently from the program in it, so the message is tried again without
+    // that name.
     let without_program = line
         .program
         .is_some()

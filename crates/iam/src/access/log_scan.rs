@@ -26,7 +26,7 @@ const OUT_OF_ORDER_MS: u64 = 10 * 60 * 1000;
 const SAMPLE_DISTANCES: [u64; 7] = [0, 4, 32, 256, 2_048, 16_384, 131_072];
 /// The highest number of scans that a node keeps. Beyond it the least recently used one is dropped.
 const SCANS_MAX: usize = 32;
-/// The same for one tenant, so that it cannot evict the scans of all others.
+/// The highest number of scans kept for one tenant, so that it cannot evict the scans of all other tenants.
 const TENANT_SCANS_MAX: usize = 4;
 
 /// The recent scans of a node, the most recently used last.

@@ -25,7 +25,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Each region waits this much longer than the one before it, so that usually only the first stores a notification.
 const REGION_DELAY_MS: u64 = 2 * 60 * 1000;
 
-/// Stores notifications for the outbox until the node stops. One node of a region does, if a sink wants them.
+/// Stores notifications for the outbox until the node stops. Only the leader of the region's home group does this, and
+/// only for notifications that a sink accepts.
 pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
     let mut changes = node.control.machine.subscribe();
     while !sinks.is_empty() {

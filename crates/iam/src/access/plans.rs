@@ -23,7 +23,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 const STEPS_BYTES_MAX: usize = 256 << 10;
-/// The routes whose effect follows from the request alone. That of a rollback of settings, for example, does not.
+/// The routes whose effect follows from the request alone. A rollback of settings, for example, is not such a route.
 const PLANNABLE_ROUTES: [&str; 7] = ["tenants", "users", "access/", "registers/", "retention", "bia", "escalation/"];
 
 pub(super) fn router() -> OpenApiRouter<Arc<AccessWorkflow>> {

@@ -39,7 +39,7 @@ impl AccessWorkflow {
         Ok(self.policy_view(requester.session.tenant()))
     }
 
-    /// Replaces the access policy, if `version` is still that of the current one.
+    /// Replaces the access policy, if `version` is still the current policy's version.
     pub async fn set_access_policy(
         &self,
         requester: &Requester,

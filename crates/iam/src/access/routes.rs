@@ -61,7 +61,7 @@ pub(crate) struct AccessQuery {
 #[serde(deny_unknown_fields)]
 pub(crate) struct LogQuery {
     /// The end of what is reviewed; two seconds ago by default.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     until_ms: Option<u64>,
 }
 

@@ -29,8 +29,8 @@ const FAILED_FIELD: FieldId = FieldId::new(1);
 const CLEARED_FIELD: FieldId = FieldId::new(2);
 const LAST_MS_FIELD: FieldId = FieldId::new(3);
 const SINCE_MS_FIELD: FieldId = FieldId::new(4);
-/// The hash of the address or unknown login whose failures a shared row has now. In the row of an account, that of the
-/// address from which its failures came. Earlier releases wrote none.
+/// In a shared row, the hash of the address or unknown login whose failures the row currently counts. In an account's
+/// row, the hash of the address from which the failures came. Earlier releases did not write this field.
 const OWNER_FIELD: FieldId = FieldId::new(5);
 /// The [`OWNER_FIELD`] of an account's failures from several addresses. No hash is negative.
 const MULTIPLE_OWNERS: i64 = -1;
@@ -309,7 +309,8 @@ impl Accounts {
         self.node.world.clock.wall_ms() < session.issued_ms().saturating_add(RECENT_LOGIN_MS)
     }
 
-    /// Checks the second factor before a change of credentials. Without one-time codes, that of the login counts.
+    /// Checks the second factor before a change of credentials. For an account without one-time codes, the second
+    /// factor used at the session's login counts.
     pub(super) async fn reverify_second_factor(
         &self,
         attempt: &LoginAttempt,

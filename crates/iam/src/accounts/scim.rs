@@ -21,8 +21,9 @@ use replica::problems::{RETRY_AFTER, internal_problem};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// The member of the stored attributes with the last epoch in which only the directory had disabled the account.
-/// Earlier releases note no administrator's block, but raise the epoch with it. [`User::parse`] drops the member.
+/// The JSON member of the stored attributes that holds the last epoch in which only the directory had disabled the
+/// account. Earlier releases do not record a block by an administrator, but such a block raises the epoch.
+/// [`DirectoryUser::parse`] drops this member.
 const DISABLED_EPOCH_MEMBER: &str = "disabledEpoch";
 
 /// The operations that a directory may perform.
@@ -224,7 +225,8 @@ impl Accounts {
         match self.node.submit_control(&command).await? {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
-            // Another change came first. A directory would take a conflict for final, and the leaver would stay.
+            // Another change came first. A directory would not retry after a conflict error, and the leaver would keep
+            // access.
             _ => Err(Problem::TooManyRequests { retry_after: RETRY_AFTER }),
         }
     }

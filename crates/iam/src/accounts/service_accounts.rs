@@ -176,8 +176,8 @@ impl Accounts {
         if is_logged_out(&self.node, secret)? { Err(ended_error()) } else { Ok(()) }
     }
 
-    /// Gives a service account its next secret. Service accounts may do so for themselves, and owners for theirs. With
-    /// `revoke_previous`, the previous secret ends at once.
+    /// Gives a service account its next secret. A service account may rotate its own secret, and an owner may rotate
+    /// the secrets of their service accounts. With `revoke_previous`, the previous secret becomes invalid at once.
     pub async fn rotate_secret(
         &self,
         requester: &Requester,

@@ -350,7 +350,7 @@ async fn build_page(
             continue;
         };
         if matches!(value_filter, ValueFilter::NamesRecording(key) if !is_version_id(key)) && !visibility.has_values() {
-            // Without one of these filters, the key may be that of a record.
+            // Without one of these filters, the key may be a record's key.
             if filter.table.is_some() || filter.action.is_some() {
                 return Err(Problem::invalid("key", HIDDEN_NAMES_NOTE));
             }

@@ -62,13 +62,13 @@ pub(crate) struct EntryQuery {
     #[param(max_length = 512)]
     log: Option<String>,
     /// Return only entries at or after this time, in Unix milliseconds or RFC 3339.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// Return only entries before this time.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     to_ms: Option<u64>,
     /// The highest number of entries to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -217,7 +217,7 @@ async fn proof(
 #[into_params(parameter_in = Query)]
 struct VerificationQuery {
     /// The time to wait for the end of the verification, in milliseconds: at most 25000, which is the default.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     wait_ms: Option<u64>,
 }
 

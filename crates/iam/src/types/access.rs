@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 #[schema(as = ConceptView)]
 pub struct AccessPolicyView {
     /// The number of the last change. A change must name the one that it was made for.
-    #[serde(deserialize_with = "api_address::number::integer")]
+    #[serde(deserialize_with = "api::number::integer")]
     pub version: u32,
     /// Attestations that everybody who gets access must have; `identity` by default.
     pub needs: Vec<String>,
@@ -68,14 +68,14 @@ pub struct AccessGroup {
     #[serde(default)]
     pub purposes: Vec<String>,
     /// The longest time of an access, in days.
-    #[serde(default = "default_days_max", deserialize_with = "api_address::number::integer")]
+    #[serde(default = "default_days_max", deserialize_with = "api::number::integer")]
     #[schema(minimum = 1, maximum = 366, default = 365)]
     pub days_max: u16,
     /// Whether the system grants it without people, because the risk is low.
     #[serde(default)]
     pub automatic: bool,
     /// The hours for which people can take it themselves in an emergency; 0 if they cannot.
-    #[serde(default, deserialize_with = "api_address::number::integer")]
+    #[serde(default, deserialize_with = "api::number::integer")]
     #[schema(maximum = 24)]
     pub emergency_hours: u8,
 }
@@ -112,10 +112,10 @@ pub struct Term {
     /// The login of the person.
     pub holder: String,
     /// The first moment; since ever if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub from_ms: Option<u64>,
     /// The end; open if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub until_ms: Option<u64>,
 }
 
@@ -128,10 +128,10 @@ pub struct Deputy {
     /// The login of the deputy.
     pub deputy: String,
     /// The first moment; since ever if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub from_ms: Option<u64>,
     /// The end; open if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub until_ms: Option<u64>,
 }
 
@@ -150,7 +150,7 @@ pub struct NewAccessRequest {
     #[schema(min_length = 1, max_length = 2048)]
     pub why: String,
     /// The time at which the access ends.
-    #[serde(deserialize_with = "api_address::number::timestamp")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
     /// Whether access is taken at once, without approval, because of an emergency. It is short, raises an alert, and is
     /// reviewed afterwards.
@@ -317,7 +317,7 @@ pub struct Attestation {
     #[schema(min_length = 1, max_length = 256, example = "passport, seen by Olga")]
     pub how: String,
     /// The time at which it expires; never if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub until_ms: Option<u64>,
 }
 
@@ -332,7 +332,7 @@ pub struct AttestedDocument {
     )]
     pub sha256: String,
     /// The time at which it was signed or made, in Unix milliseconds.
-    #[serde(deserialize_with = "api_address::number::timestamp")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub dated_ms: u64,
 }
 

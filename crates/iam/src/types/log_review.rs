@@ -69,7 +69,7 @@ pub struct LogItem {
 #[serde(deny_unknown_fields)]
 pub struct SignLogReview {
     /// The `until_ms` of what was reviewed.
-    #[serde(deserialize_with = "api_address::number::timestamp")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
     /// The `hash` of what was reviewed.
     #[schema(pattern = "^[0-9a-f]{64}$")]

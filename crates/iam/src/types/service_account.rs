@@ -22,7 +22,7 @@ pub struct NewServiceAccount {
     #[schema(min_items = 1, max_items = 16)]
     pub grants: Vec<Grant>,
     /// The time at which the service account expires, at most a year from now, which is the default.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub expires_ms: Option<u64>,
     /// The networks from which the service account connects, such as `10.1.0.0/16`; any if empty.
     #[serde(default)]
@@ -42,7 +42,7 @@ pub struct ServiceAccountChanges {
     #[schema(min_items = 1, max_items = 16)]
     pub grants: Option<Vec<Grant>>,
     /// The time at which the service account expires, at most a year from now.
-    #[serde(deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(deserialize_with = "api::number::optional_timestamp")]
     pub expires_ms: Option<u64>,
     /// The networks from which the service account connects; any if empty.
     #[schema(max_items = 16)]

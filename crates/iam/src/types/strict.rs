@@ -43,11 +43,11 @@ pub struct StrictChanges {
     /// Turns it on or off. Turning it off needs a second person, and opens an incident.
     pub enabled: Option<bool>,
     /// Lets the platform manage the tenant's accounts for this many hours; 0 ends that.
-    #[serde(deserialize_with = "api_address::number::optional_integer")]
+    #[serde(deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 8784)]
     pub delegate_accounts_hours: Option<u32>,
     /// Lets the platform see the tenant's events and audit values for this many hours; 0 ends that.
-    #[serde(deserialize_with = "api_address::number::optional_integer")]
+    #[serde(deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 8784)]
     pub delegate_values_hours: Option<u32>,
 }

@@ -1,7 +1,7 @@
 //! The transitions of the access workflow: who may perform each [`WorkflowAction`], and the [`WorkflowStage`] that
 //! follows.
 //!
-//! Each action has one method, which returns the position in which the person acted (`superior`, `cio`, `cto`, `group_owner`,
+//! Each action has one method, which returns the position in which the person acted (`superior`, `cio`, `cto`, `owner`,
 //! `administrator`), or `None` for the requester.
 //!
 //! The normal path is `Submitted`, `Signed` by the superior, `Approved` by an office (CIO or CTO), `Granted` by the

@@ -19,7 +19,7 @@ pub struct AccessPolicy {
     pub separation_of_duties: Vec<SeparationOfDuties>,
     /// The holders of offices.
     pub offices: BTreeMap<Office, Vec<OfficeTerm>>,
-    /// Those who act for others.
+    /// The people who act for others.
     pub deputies: Vec<Deputy>,
     /// The attestations that everybody needs, such as `identity` and `nda`. Roles are withheld while one is missing.
     pub required_attestations: BTreeSet<String>,
@@ -77,7 +77,7 @@ pub struct Group {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRole {
-    /// The name: that of the role or of the custom role.
+    /// The name of the built-in or custom role.
     pub name: String,
     /// The role with its tables.
     pub grant: Grant,

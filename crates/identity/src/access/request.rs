@@ -22,7 +22,7 @@ pub struct AccessGrant {
     pub stage: WorkflowStage,
     /// Everything that was done with it, oldest first.
     pub steps: Vec<WorkflowStep>,
-    /// Whether the person took it in an emergency.
+    /// Whether the person took the access in an emergency, without approval.
     pub is_emergency: bool,
     /// The time of the last review, in Unix milliseconds.
     pub reviewed_ms: Option<u64>,

@@ -45,10 +45,11 @@ fn apply_at_path(user: &mut Value, path: &str, is_add: bool, value: &Value) -> R
 }
 
 impl PatchChange<'_> {
-    /// Changes `target`, or the sub-attribute that `path` lead to. `target` is null or has the type of `attribute`.
+    /// Changes `target`, or the sub-attribute that `path` leads to. `target` is null or has the type of `attribute`.
     fn apply_to(self, attribute: &Attribute, target: &mut Value, path: &[String]) -> Result<(), ScimError> {
         match (&attribute.1, path, self.value) {
-            // A path into a list: change the items that the filter selects, or all. `read` checks and drops nulls.
+            // A path into a list: change the items that the filter selects, or all items if there is no filter.
+            // `parse_value` validates the result and drops nulls.
             (AttributeKind::List(parts), ..) if self.filter.is_some() || !path.is_empty() => {
                 let item = Attribute(attribute.0, AttributeKind::Object(parts));
                 let mut values = target.as_array().cloned().unwrap_or_default();

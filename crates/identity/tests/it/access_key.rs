@@ -1,4 +1,5 @@
-//! Tests of access keys: each is valid exactly as long as, and wherever, its token.
+//! Tests of access keys: each is valid at the same times and from the same addresses as the token that it was made
+//! from.
 
 use super::{SESSION_ID, SeededEntropy, session_keys, test_account};
 use identity::access_key::{AccessKeyId, SecretPurpose};

@@ -7,7 +7,8 @@ use identity::oidc::{ExpectedClaims, IdToken, ProviderIdentity, verify};
 use keyring::SigningKey;
 use serde_json::{Value, json};
 
-/// Verifies a token with other claims, which the key from `seed` has signed. The provider has the key from 1.
+/// Signs a token with the key generated from `seed`, and verifies it. `overrides` replaces default claims. The
+/// provider's key is generated from seed 1.
 fn sign_and_verify<'a>(
     algorithm: &str,
     seed: u8,

@@ -88,8 +88,8 @@ struct ScheduledStep<'a> {
     notify: &'a [Target],
 }
 
-/// Returns the notifications that are due for an incident at `now_ms`. Each channel gets only the one of its latest
-/// step, and sent ones are left out. If nobody is on call, the fallback is notified as well.
+/// Returns the notifications that are due for an incident at `now_ms`. Each channel gets only the notification of its
+/// latest step, and sent notifications are left out. If nobody is on call, the fallback is notified as well.
 pub fn due_pages(config: &EscalationConfig, state: &EscalationState, now_ms: u64) -> DuePages {
     let no_pages =
         |status, next_ms| DuePages { notifications: Vec::new(), next_ms, status, reached: None, active_policy: None };

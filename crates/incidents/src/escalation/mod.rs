@@ -1,7 +1,7 @@
 //! Escalation: decides whom to page about an incident, when, and whom to page next if nobody acknowledges.
 //!
-//! Read [`parse`] first, which turns a policy document into an [`EscalationConfig`], then [`due()`], which computes the
-//! due pages, and [`advance`], which records them in a [`EscalationRun`].
+//! Read [`parse`] first, which turns a policy document into an [`EscalationConfig`], then [`due_pages`], which computes
+//! the due pages, and [`advance`], which records them in an [`EscalationRun`].
 //!
 //! Pure: due pages are a function of the policy document, the incident and the time. There are no timers to lose: the
 //! leaseholder polls, and page ids depend neither on the caller nor on the time, so a failover sends none twice.

@@ -64,7 +64,8 @@ pub struct Reminder {
 pub fn due_reminders(config: &EscalationConfig, incident: &Incident, now_ms: u64) -> (Vec<Reminder>, Option<u64>) {
     let mut reminders = Vec::new();
     let mut next_ms = None::<u64>;
-    // Deadlines do not depend on severity: if no policy covers the incident's, use the one for critical incidents.
+    // Deadlines do not depend on severity: if no policy covers the incident's severity, use the policy for critical
+    // incidents.
     let policy =
         config.policy(&incident.tenant, incident.severity).or_else(|| config.critical_policy(&incident.tenant));
     for deadline in incident.deadlines.iter().filter(|deadline| deadline.is_open()) {

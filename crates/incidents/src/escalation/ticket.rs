@@ -301,8 +301,8 @@ impl Ticket {
         Ok(())
     }
 
-    /// Records a sink's response. The one about the newest revision counts; for the same revision, acceptance replaces
-    /// a refusal.
+    /// Records a sink's response. The response about the newest revision counts; for the same revision, an acceptance
+    /// replaces a refusal.
     fn record_response(&mut self, sink: &str, state: SyncState) -> Result<(), TicketError> {
         let revision_in = |state: &SyncState| match state {
             SyncState::Sent { revision, .. } | SyncState::Failed { revision, .. } => *revision,

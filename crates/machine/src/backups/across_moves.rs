@@ -15,7 +15,8 @@ use std::io;
 use storage::batch::{Update, Write};
 use storage::{Batch, StateStore};
 
-/// Passes the routes to `emit`: erasures must learn of all groups whose audit logs have values of a partition.
+/// Passes the routes of partitions to `emit`. Backups need them because an erasure must find every group whose audit
+/// log has values of a partition.
 pub fn emit_routes(state_store: &dyn StateStore, mut emit: impl FnMut(Write<'_>) -> io::Result<()>) -> io::Result<()> {
     let mut routes = OwnershipTable::load(state_store)?.routes.into_iter();
     routes.try_for_each(|(partition, route)| emit((keys::META, &keys::route(partition), Update::Put(&encode(&route)))))

@@ -108,7 +108,7 @@ fn unlogged_digest(state_store: &dyn StateStore, ownerships: &OwnershipTable) ->
         }
         Ok(())
     })?;
-    // The prefix `h` is that of the rows about tenants' regions.
+    // The rows about tenants' regions have the prefix `h`.
     for_each_row(state_store, keys::AUXILIARY, Bound::Included(b"h"), Bound::Excluded(b"i"), |key, value| {
         if !is_imported(ownerships, keys::AUXILIARY, key) {
             count += 1;
@@ -193,7 +193,7 @@ pub fn emit_increment(
     if from.unlogged_digest != to.unlogged_digest {
         return Err(purged_error("change"));
     }
-    // Each with its range, and whether every number in the range must have a row.
+    // Each keyspace with its range of numbers, and whether every number in the range must have a row.
     let ranges = [
         (keys::AUDIT_LEAF, from.audit_size, to.audit_size, true),
         (keys::AUDIT_DETAIL, from.audit_size, to.audit_size, false),
@@ -220,7 +220,7 @@ pub fn emit_increment(
     Ok(())
 }
 
-/// Passes the changes of a partition after those that are `applied` to `emit`.
+/// Passes to `emit` the changes of a partition that `to` covers and `applied` does not.
 fn emit_changes(
     state_store: &dyn StateStore,
     (partition, local_origin): (PartitionId, Origin),
@@ -247,8 +247,9 @@ fn emit_changes(
     Ok(())
 }
 
-/// Returns the origin whose next change comes first: one whose dependencies are applied. A change of `local_origin` precedes
-/// those that it had not seen, which reproduces that region's order, and so its versions and conflicts.
+/// Returns the origin whose next change must be merged first, among the changes whose dependencies are applied. A
+/// change of `local_origin` precedes the changes that it had not seen. This reproduces the order in which that region
+/// applied them, and therefore its versions and conflicts.
 pub(crate) fn next_origin<'a>(
     heads: impl Iterator<Item = &'a ChangeHeader> + Clone,
     applied: &VersionVector,

@@ -51,7 +51,8 @@ pub struct GroupRebuilder {
     /// The tenants that left the region after that time. Their changes that arrived later have no content, and are left
     /// out so that the region pulls them again.
     pub departed_tenants: BTreeSet<TenantId>,
-    /// The group's clock before the increment, and in each partition since. It dates versions and conflicts.
+    /// The group's clock before the increment. `clocks` has each partition's clock since then, which supplies the times
+    /// of versions and conflicts.
     start_hlc: Hlc,
     clocks: BTreeMap<PartitionId, Hlc>,
     summary: StateSummary,
@@ -182,8 +183,8 @@ impl MachineObserver for NoopObserver {
 }
 
 impl GroupRebuilder {
-    /// Begins with an empty state store, or resumes one with a [checkpoint](Self::marked). `origin` must have no
-    /// changes yet.
+    /// Begins with an empty state store, or resumes from the store's [checkpoint](Self::last_checkpoint). `origin` must
+    /// have no changes yet.
     pub fn new(
         group: GroupId,
         origin: Origin,
@@ -283,8 +284,9 @@ impl GroupRebuilder {
         if self.changes_bytes >= BATCH_BYTES { self.merge_queued() } else { Ok(()) }
     }
 
-    /// Merges queued changes in the order of the region that wrote the backup (`next_of`), until none has its
-    /// dependencies applied. Each partition is replayed with its own clock; the group keeps the latest.
+    /// Merges queued changes in the order of the region that wrote the backup (`dump::next_origin`), until no queued
+    /// change has all its dependencies applied. Each partition is replayed with its own clock; the group keeps the
+    /// latest clock.
     fn merge_queued(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.changes_bytes) == 0 {
             return Ok(());
@@ -360,7 +362,8 @@ pub fn finish(state_store: &dyn StateStore) -> io::Result<()> {
     batch.delete_range(keys::META, b"m", b"n");
     // Drop the roles of moved tenants: the region finds out again whether it has to copy, serve or erase each.
     batch.delete_range(keys::AUXILIARY, b"h", b"i");
-    // Groups are backed up one after another, so a route may be ahead of them. Its partition's group corrects it.
+    // Groups are backed up one after another, so a route may be newer than their backups. The group that owns the
+    // partition corrects the route.
     for (partition, route) in OwnershipTable::load(state_store)?.routes {
         batch.put(keys::META, keys::route(partition), encode(&PartitionRoute { generation: 0, ..route }));
     }

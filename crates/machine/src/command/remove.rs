@@ -20,7 +20,8 @@ pub enum Fence {
     /// Writes of records whose time in `field` is before `before` are deferred until the home region has deleted them.
     /// It includes `Constraints` for `version`, because a write from an older table may not know the field.
     FieldExpiry { table: TableId, version: u32, field: FieldId, before: Hlc },
-    /// Like `Records` after a restore, but the first fences tell erased writes from new ones. Since feature version 4.
+    /// Like `Erasure`, for an erasure that a restore has restarted. The first fences distinguish erased writes from new
+    /// ones. Since feature version 4.
     RestartedErasure(RecordErasure, FirstFences),
 }
 

@@ -11,7 +11,7 @@ pub struct RecordSearch {
     pub filter: Filter,
     /// The fields whose type or merge rule was changed, as the caller knows them.
     pub evolved: FieldHistories,
-    /// The position after which to continue: the `more` of the previous page of the same plan, decoded.
+    /// The position after which to continue: the decoded `next_cursor` of the previous page of the same plan.
     pub after: Option<Vec<u8>>,
     /// The highest number of records.
     pub limit: u32,
@@ -20,11 +20,11 @@ pub struct RecordSearch {
 /// The records to look at, each once, and their order. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SearchPlan {
-    /// Those with `from <= key < to`, by key.
+    /// The records with `from <= key < to`, ordered by key.
     Table { from: String, to: Option<String>, backwards: bool },
-    /// Those of the spans, in the order of their entries without the shared bytes.
+    /// The records in the spans, in the order of their index entries without the shared bytes.
     Merge { spans: Vec<IndexSpan>, backwards: bool },
-    /// Those of the spans, sorted by columns and then by key. Each page reads all of them.
+    /// The records in the spans, sorted by columns and then by key. Each page reads all of them.
     Sort { spans: Vec<IndexSpan>, order: Vec<Column>, backwards: bool },
 }
 
@@ -52,13 +52,14 @@ pub struct IndexSpan {
     pub to: Option<Vec<u8>>,
 }
 
-/// The order of a list, for sorting the records whose texts are equal as far as indexes have them.
+/// The order of a list. It sorts the records whose texts have the same truncated prefix in the index.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TextOrder {
     pub columns: Vec<Column>,
     /// The fields whose type or merge rule was changed, as the caller knows them.
     pub evolved: FieldHistories,
-    /// The part of the previous page's `more` after [`Self::SEPARATOR`], if that page ended among such records.
+    /// The part of the previous page's `next_cursor` after [`Self::SEPARATOR`], if that page ended within a run of
+    /// records with the same prefix.
     pub next: Option<String>,
 }
 

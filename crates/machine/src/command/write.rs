@@ -82,7 +82,8 @@ pub enum Deferral {
     StockNeeded(Vec<StockShortfall>),
 }
 
-/// The form of [`WriteCommand`] in feature version 2: it has floors and changed fields, but no fences or moving stock.
+/// The form of [`WriteCommand`] in feature version 2. It has bounded counters and field histories, but no fences and no
+/// handover of stock.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WriteCommandV2 {
     pub transaction: RecordTransaction,

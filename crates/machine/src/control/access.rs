@@ -1,7 +1,7 @@
 //! Access policies, and the requests and grants of group membership under them.
 //!
-//! An [`Access`] is one access request, with its history and the grant that it leads to. Comments here call it a grant
-//! in all of its stages.
+//! An [`AccessGrant`] is one access request, with its history and the grant that it leads to. Comments here call it a
+//! grant in all of its stages.
 
 pub use super::state::{AccessState, ReviewMark, ReviewMarks};
 
@@ -106,7 +106,7 @@ impl ControlState {
     ) -> Option<T> {
         let policy = self.access.signed_policy(access);
         let account = self.users.get(&access.user)?;
-        // An owner stands for a service account, and so approves none of its requests.
+        // An owner acts for their service account, and so may approve none of its requests.
         let requester = self.requester(access.user);
         let profile = self.profile(requester);
         let actor = if actor == requester { access.user } else { actor };
@@ -220,8 +220,8 @@ pub(super) fn require_attestations(
     control.access.attestation_required.insert(scope);
 }
 
-/// Updates a tenant's grants after its policy has changed from `before`: stores the signed roles of those whose group
-/// has other roles now, and ends those whose group is gone. Returns the audit drafts of the ended ones.
+/// Updates a tenant's grants after its policy has changed from `before`. If a grant's group has other roles now, stores
+/// the roles that were signed; if the group is gone, ends the grant. Returns the audit drafts of the ended grants.
 pub(super) fn on_policy_change(
     control: &mut ControlState,
     view: &mut StateView,

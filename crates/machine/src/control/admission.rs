@@ -68,7 +68,7 @@ pub(super) fn admit(
     if matches!(command, ControlCommand::Topology { update, .. } if update.topology.epoch != control.topology.epoch + 1)
         || matches!(command, ControlCommand::Settings { version, .. } if version.number != control.settings_version() + 1)
     {
-        // It has lost a race, and is refused without a proposal.
+        // The command has lost a race against another update, so executing it refuses it. It needs no proposal.
         return Ok(CommandAdmission::default());
     }
     if let Some(draft) = draft_mut(command).cloned() {

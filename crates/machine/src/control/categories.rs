@@ -62,7 +62,7 @@ impl ControlState {
         self.register(tenant).get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content)
     }
 
-    /// Returns a name in an entry of categories that is of no field of the table, current or retired.
+    /// Returns a field name in a categories entry that matches no current or retired field of the table.
     pub fn unknown_field<'a>(&self, tenant: TenantId, table: &Table, entry: &'a EntryContent) -> Option<&'a str> {
         let categories = self.categories(tenant, table);
         let is_unknown =
@@ -94,7 +94,7 @@ impl<'a> TableCategories<'a> {
         former_names.map(|(name, _)| name).chain([&field.name])
     }
 
-    /// Returns the categories of all fields that have ever had a name.
+    /// Returns the categories of all fields that have, or once had, this name.
     pub fn by_any_name(self, name: &str) -> impl Iterator<Item = &'a str> {
         let had_name =
             move |field: &Field| self.history.former_names.get(name).is_some_and(|ids| ids.contains(&field.id));
@@ -130,8 +130,8 @@ pub(super) fn reclassify(control: &mut ControlState, view: &mut StateView, tenan
     put_history(control, view, (tenant, table.id), history);
 }
 
-/// Returns the entries of the tables that were made from the table of `new`, with the categories that it corrects. A
-/// field that has a category of its own there keeps it.
+/// Returns the corrected categories entries of the tables that were copied or restored from the table that `new`
+/// describes. A field that was given a different category in such a table keeps it.
 pub(super) fn corrected_copies(
     control: &ControlState,
     tenant: TenantId,

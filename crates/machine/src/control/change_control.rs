@@ -155,7 +155,7 @@ fn change_from_effects(control: &ControlState, effects: &[String]) -> Option<Con
     })
 }
 
-/// Returns the draft of a command that can be a change.
+/// Returns the audit draft of a command, if the command is of a kind that change control covers.
 pub(super) const fn draft_mut(command: &mut ControlCommand) -> Option<&mut AuditDraft> {
     use ControlCommand as C;
     match command {
@@ -180,8 +180,8 @@ pub(super) const fn draft_mut(command: &mut ControlCommand) -> Option<&mut Audit
     }
 }
 
-/// Returns the tenants that decide on changes of retention. One that controls its changes decides on its own data;
-/// placing a hold never waits.
+/// Returns the tenants whose approvers decide on changes of retention. A tenant with change control decides on its own
+/// tables. Placing a legal hold needs no approval.
 pub(super) fn deciding_tenants(
     control: &ControlState,
     actor_tenant: TenantId,

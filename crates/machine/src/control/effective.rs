@@ -125,8 +125,8 @@ impl ControlState {
             || self.access.exposed_secrets.get(&user).is_some_and(|secrets| secrets.contains(&secret))
     }
 
-    /// Returns whether a secret is that of a directory which strict mode would refuse. It may still disable accounts,
-    /// since otherwise no later leaver would lose access.
+    /// Returns whether a secret belongs to a directory's service account that strict mode would refuse. The secret may
+    /// still disable accounts, because otherwise people who leave later would keep their access.
     pub fn may_only_disable(&self, user: UserId, secret: SessionId, now_ms: u64) -> bool {
         use WithheldReason::{MissingOwner, NotBoundToNetworks, OwnerMissingAttestation, Unapproved};
         let is_service_account = self.profile_ref(user).service_account.is_some();

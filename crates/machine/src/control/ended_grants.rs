@@ -38,8 +38,8 @@ impl ControlState {
         })
     }
 
-    /// Returns the key under which a person's latest grant stays too: a former administrator is recovered by it, and
-    /// the badge of a person of the platform is overdue since its end.
+    /// Returns a key if the person's latest grant with that key must be retained too. The grant is needed to recover a
+    /// former administrator, and to know since when the badge of a person of the platform is overdue.
     fn personal_key<'a>(&self, access: &'a AccessGrant) -> Option<(UserId, &'a str, bool)> {
         let is_needed = access.tenant == TenantId::PLATFORM
             || self.access.signed_roles(access).iter().any(|role| role.grant.role.is_administrator());
@@ -89,8 +89,8 @@ pub(super) fn purge(
     ControlOutcome::Done
 }
 
-/// Adds the session revocations (`losses`) of a purged grant to the stored epoch. The effective epoch stays the same,
-/// so no session ends and no ended one works again.
+/// Adds the interruptions of a purged grant, each of which revoked sessions, to the account's stored epoch. The
+/// effective epoch stays the same, so no session ends and no ended session works again.
 fn fold_losses_into_epoch(control: &mut ControlState, view: &mut StateView, id: UserId, losses: u32) {
     let Some(account) = control.users.get(&id).filter(|_| losses > 0).cloned() else { return };
     user::put(control, view, Account { epoch: account.epoch + losses, ..Account::clone(&account) });

@@ -274,8 +274,8 @@ fn fence_key(id: u64, region: RegionId) -> Vec<u8> {
     [b"f".as_slice(), &id.to_be_bytes(), &region.get().to_be_bytes()].concat()
 }
 
-/// Restarts an erasure. Its fences name changes that a restored region may never get, so they move into its [`PreRestoreProgress`]:
-/// its progress before the first restart, by which regions tell erased records from new ones with the same keys.
+/// Restarts an erasure. Its fences name changes that a restored region may never get, so they move into its
+/// [`PreRestoreProgress`]. Regions use that progress to distinguish erased records from new records with the same keys.
 pub(super) fn restart(
     control: &mut ControlState,
     view: &mut StateView,
@@ -366,8 +366,8 @@ impl ControlState {
         open.map(|(_, erasure)| erasure).filter(names_record).map(|erasure| Hlc::new(erasure.at_ms, u16::MAX)).max()
     }
 
-    /// Returns the erasures of a record that some region may not have executed yet. Those that a restore has restarted
-    /// spare new records anyway.
+    /// Returns the erasures of a record that some region may not have executed yet. Erasures that a restore has
+    /// restarted are left out, because they spare new records anyway.
     pub fn pending_erasures(&self, tenant: TenantId, table: TableId, key: &str) -> Vec<(u64, Arc<Erasure>)> {
         let first_runs = self.pending_deletions.iter().filter(|id| !self.pre_restore_progress.contains_key(id));
         let candidates = first_runs.filter_map(|id| Some((*id, self.erasures.get(id)?)));

@@ -33,7 +33,7 @@ pub struct ErasureFollowUp {
     pub absent: KeysByTable,
     /// The data subject's request, whose own restrictions give way to the erasure.
     pub request: Option<String>,
-    /// The erasure whose follow-up has begun this one.
+    /// The earlier erasure whose follow-up started this erasure.
     pub continues: Option<u64>,
     pub verification: Option<ErasureVerification>,
 }
@@ -42,7 +42,7 @@ pub struct ErasureFollowUp {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasureVerification {
     pub at_ms: u64,
-    /// Whether the erasure and all that continue it had ended before.
+    /// Whether the erasure, and all erasures that continue it, had ended before the search.
     pub is_final: bool,
     pub remains: Vec<ResidualData>,
     /// The matches that a lock or a restriction keeps for now.
@@ -57,7 +57,7 @@ pub struct ResidualData {
     pub what: String,
     pub count: u64,
     pub why: String,
-    /// The time at which the last of it goes, in Unix milliseconds, if that is known.
+    /// The time at which the last of this data is deleted, in Unix milliseconds, if that is known.
     pub until_ms: Option<u64>,
 }
 

@@ -19,7 +19,8 @@ pub type TableSet = BTreeSet<(TenantId, TableId)>;
 /// A change of the gaps. New variants go last.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum GapChange {
-    /// Gives a region a new incarnation, above the `configured` one. It lacks all but the tables of its backups.
+    /// Gives a region a new incarnation, above the `configured` one. The region lacks all tables except those
+    /// `restored` from its backups.
     StartIncarnation { region: RegionId, configured: u16, restored: TableSet },
     /// A region has caught up. Refused if the incarnations of the regions are no longer these.
     Filled { region: RegionId, tables: TableSet, incarnations: BTreeMap<RegionId, u16> },
@@ -81,8 +82,8 @@ impl ControlState {
         })
     }
 
-    /// Returns the tables that a region has, and so its backup with this control plane. A move raises its barrier
-    /// only once the copy is complete.
+    /// Returns the tables that a region has, which are also the tables in a backup that it takes with this state. A
+    /// moving tenant counts once its barrier is raised, because the copy is complete by then.
     pub fn tables_in(&self, region: RegionId) -> TableSet {
         let is_filled = |id: TenantId| {
             let moving = self.topology.residences.get(&id).and_then(|residence| residence.moving.as_ref());

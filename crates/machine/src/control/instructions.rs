@@ -49,14 +49,16 @@ impl ControlState {
         Ok(agreement.list("categories").filter(is_within).collect())
     }
 
-    /// Returns the purpose of a role: that of its grant, or for a direct role that of the account's application entry.
+    /// Returns the purpose of a role. It comes from the role's grant, or for a direct role from the account's
+    /// application entry.
     pub fn purpose<'a>(&'a self, account: &Account, role: &AssignedRole<'a>, now_ms: u64) -> Option<&'a str> {
         let application = self.register(account.tenant).get(kind::APPLICATION, account.login.as_str());
         let direct = application.filter(|entry| entry.is_valid(now_ms)).map(|entry| entry.field("purpose"));
         role.access_grant.map(|access| access.request.purpose.as_str()).or(direct)
     }
 
-    /// Returns whether a tenant's instructions admit the platform's staff to its events, and to all its values.
+    /// Returns two flags: whether a tenant's agreement lets the platform's staff see its events, and whether it lets
+    /// them see all of its values.
     pub fn instructs_security(&self, tenant: TenantId, now_ms: u64) -> (bool, bool) {
         if !self.needs_instructions(tenant) {
             return (true, true);
@@ -117,7 +119,7 @@ impl ControlState {
         disallowed == BTreeSet::from([UNCLASSIFIED])
     }
 
-    /// Narrows roles to what is instructed, and withholds those of which nothing is.
+    /// Narrows each role to the fields that its purpose may use, and withholds the role if there are none.
     pub(super) fn narrow_roles<'a>(
         &'a self,
         account: &Account,
@@ -203,8 +205,9 @@ impl ControlState {
         (!limits.is_empty()).then_some(narrowed)
     }
 
-    /// Returns the tables whose audit log entries can pass for those of this one: with `true` those that it was
-    /// restored from, and the dropped ones of its name, to which a region that is cut off goes on writing.
+    /// Returns the tables whose audit log entries can be mistaken for entries of this table. The flag is true for the
+    /// tables that it was restored from, and false for dropped tables with its name, to which a disconnected region may
+    /// still write.
     fn predecessors(&self, tenant: TenantId, table: &Table) -> impl Iterator<Item = (TableCategories<'_>, bool)> {
         let sources = self.restore_lineage(tenant, table.id).skip(1);
         let sources = sources.filter_map(move |id| self.all_tables(tenant).find(|source| source.id == id));

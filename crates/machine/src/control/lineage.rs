@@ -30,7 +30,8 @@ impl ControlState {
 
     /// Returns the other tables that got their records from this one, or from a relative whose place it has taken.
     ///
-    /// Unlike [`Self::related_tables`] they lack the source of a mere copy, which a change of that copy must not reach.
+    /// Unlike [`Self::related_tables`], the result leaves out the source of a plain copy, because a change of the copy
+    /// must not affect its source.
     pub fn derived_tables(&self, tenant: TenantId, table: &Table) -> impl Iterator<Item = &Table> {
         let relatives = self.related_tables(tenant, table.id);
         let had_name = |other: &&Table| {

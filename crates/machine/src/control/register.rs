@@ -48,7 +48,8 @@ impl ControlState {
         self.register(tenant).get(kind::SAFEGUARD, name).filter(|entry| entry.is_open())
     }
 
-    /// Returns whether a safeguard of the platform binds a tenant. Those of probes and drills hold nobody's data.
+    /// Returns whether a safeguard of the platform binds a tenant. The tenants of probes and drills are exempt, because
+    /// they hold nobody's data.
     pub fn is_bound_by_safeguard(&self, tenant: TenantId, name: &str) -> bool {
         self.safeguard(TenantId::PLATFORM, name).is_some()
             && ![self.probe_tenant, self.drill_tenant].contains(&Some(tenant))
@@ -104,7 +105,7 @@ pub(super) fn apply_changes(
         {
             return ControlOutcome::Invalid(format!("the tenant's data is also in region {region}: name it"));
         }
-        // A field that was renamed since the entry was checked would fall to `*`.
+        // A field that was renamed since the entry was checked would get the category of the wildcard `*`.
         if let RegisterChange::Put(content) = &change
             && let Some(table) = tenant_info.table(&content.id).filter(|_| content.kind == kind::CATEGORIES)
             && let Some(name) = control.unknown_field(tenant, table, content)
@@ -285,8 +286,8 @@ fn add_evidence(mut entry: RegisterEntry, new: Evidence) -> RegisterEntry {
     entry
 }
 
-/// Keeps in a restored state what one person must not undo by a restore: the `latest` agreement, safeguards and
-/// restrictions, and the requests through which restrictions are lifted.
+/// Copies into a restored state the entries that one person must not be able to undo with a restore: the `latest`
+/// agreement, safeguards and restrictions, and the requests through which restrictions are lifted.
 pub(super) fn carry_over(control: &mut ControlState, view: &mut StateView, latest: &ControlState) {
     for tenant in control.tenants.keys().copied().collect::<Vec<_>>() {
         let latest_register = latest.register(tenant);

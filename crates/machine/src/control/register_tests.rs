@@ -29,7 +29,7 @@ const ACME: TenantId = TenantId::new(1);
 const NOW_MS: u64 = 1_000;
 
 /// A cluster with the platform's administrator pia. Its tenant `acme` has the administrators ada and bea, and the table
-/// `calls_table` with the fields `number` and `card`.
+/// `calls` with the fields `number` and `card`.
 struct AcmeFixture {
     plane: ControlFixture,
     feature_version: FeatureVersion,
@@ -116,7 +116,7 @@ impl AcmeFixture {
         self.control().tenants[&ACME].tables[0].id
     }
 
-    /// Copies `calls_table`, and returns the id of the copy.
+    /// Copies the table `calls`, and returns the id of the copy.
     fn copy_calls_table(&mut self) -> TableId {
         let copy = ControlCommand::CopyTable {
             tenant: ACME,

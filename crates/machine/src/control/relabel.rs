@@ -7,7 +7,7 @@ use crate::view::StateView;
 use model::register::{ENTRIES_MAX, EntryContent, RegisterChange, RegisterEntry, kind};
 use model::{Field, Table, TenantId};
 
-/// Follows the fields that a change, which is about to be stored, renames or retires.
+/// Updates the categories for the fields that a table change renames or retires. Call it before the change is stored.
 pub(super) fn on_fields_changed(
     control: &mut ControlState,
     view: &mut StateView,
@@ -73,7 +73,8 @@ pub(super) fn on_table_undropped(
     categories::put_history(control, view, (tenant, table.id), history);
 }
 
-/// Limits the entry that a dropped table has left under the name of a new one to the fields for which it was written.
+/// If a dropped table with the new table's name has left its categories entry, limits that entry to the fields that the
+/// dropped table had.
 pub(super) fn on_table_created(control: &mut ControlState, view: &mut StateView, tenant: TenantId, table: &Table) {
     let same_name = control.dropped_tables(tenant).filter(|(same_name, _)| same_name.name == table.name);
     let last = same_name.max_by_key(|(_, dropped_ms)| *dropped_ms);
@@ -87,8 +88,8 @@ pub(super) fn on_table_created(control: &mut ControlState, view: &mut StateView,
     assign_entry(control, view, (tenant, &table.name), entry, dropped_ms);
 }
 
-/// Gives a copied or restored table the categories of its source, in place of those of an earlier table of its name.
-/// The entry is dated by the point in time whose records the table has.
+/// Gives a copied or restored table the categories of its source. They replace the categories of any earlier table with
+/// its name. The entry is dated by the point in time whose records the table has.
 pub(super) fn on_table_derived(
     control: &mut ControlState,
     view: &mut StateView,

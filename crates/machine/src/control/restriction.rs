@@ -83,7 +83,8 @@ pub fn parse_id(id: &str) -> Option<(TableId, &str)> {
     Some((TableId::new(table.parse().ok()?), key))
 }
 
-/// Returns the time for changes of a register. That of restrictions always rises, because it is a position in feeds.
+/// Returns the timestamp for changes of a register. Timestamps of restrictions strictly increase, because feeds use
+/// them as positions.
 pub(super) fn change_time_ms(control: &ControlState, tenant: TenantId, changes: &[RegisterChange], now_ms: u64) -> u64 {
     if changes.iter().all(|change| change.key().0 != kind::RESTRICTION) {
         return now_ms;

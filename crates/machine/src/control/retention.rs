@@ -51,7 +51,7 @@ impl RetentionKind {
             Self::Events => 8 * DAY_MS,
             Self::Conflicts => 90 * DAY_MS,
             Self::DroppedTables | Self::DeletedTenants => 30 * DAY_MS,
-            // Earlier releases promised that. A new cluster stores three years.
+            // Earlier releases promised a hundred years. A new cluster sets three years explicitly.
             Self::AuditLog => 36_500 * DAY_MS,
             Self::Tombstones => HOUR_MS,
         }
@@ -95,7 +95,7 @@ impl RetentionSettings {
         match change {
             RetentionChange::Period(kind, period_ms) => drop(self.periods.insert(kind, period_ms)),
             RetentionChange::Table(tenant, table, Some(period_ms)) => {
-                drop(self.tables.insert((tenant, table), period_ms))
+                self.tables.insert((tenant, table), period_ms);
             }
             RetentionChange::Table(tenant, table, None) => drop(self.tables.remove(&(tenant, table))),
             RetentionChange::Hold(tenant, Some(reason)) => drop(self.holds.insert(tenant, reason)),
@@ -119,7 +119,8 @@ impl ControlState {
         self.imposed_retention_ms(tenant, table).into_iter().chain(lifecycle_ms).min()
     }
 
-    /// Returns that time as the provider or the agreement has set it. Lifecycle rules can only shorten it.
+    /// Returns the retention period that the provider or the agreement has set for a table. Lifecycle rules can only
+    /// shorten it.
     pub fn imposed_retention_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
         let agreed = self
             .is_bound_by_safeguard(tenant, safeguard::RETENTION)
@@ -133,7 +134,8 @@ impl ControlState {
         // It covers only a customer's own tables: neither the platform's, nor the hidden one with the recordings' keys.
         let agreement = self.agreement(tenant).filter(|_| tenant != TenantId::PLATFORM)?;
         let table = self.all_tables(tenant).find(|candidate| candidate.id == table)?;
-        // A copy has the ages of its source, and would lose records before it takes that one's place.
+        // A copy inherits its source's exemption. Its records keep their ages, so otherwise they would expire before
+        // the copy replaces the source.
         let source = |id: &TableId| {
             self.table_sources.get(&(tenant, *id)).map(|parent| parent.table).filter(|parent| parent < id)
         };
@@ -156,7 +158,8 @@ impl ControlState {
         parse_agreed_period(agreement.field("event_retention"))
     }
 
-    /// Returns the days for which a table keeps versions. Under a legal hold all keep some, and none is purged.
+    /// Returns the days for which a table keeps versions. Under a legal hold every table keeps versions, and no version
+    /// is purged.
     pub fn version_days(&self, tenant: TenantId, table: TableId) -> u16 {
         let details = self.table_details.get(&(tenant, table));
         let is_held = self.retention.holds.contains_key(&tenant)
@@ -167,7 +170,8 @@ impl ControlState {
     }
 }
 
-/// Parses a period of an agreement. One of less than a day is none: `6m` was meant as months.
+/// Parses a period of an agreement. Returns `None` for less than a day, because `6m` was meant as months and not as
+/// minutes.
 pub fn parse_agreed_period(text: &str) -> Option<u64> {
     model::duration::parse(text).ok().filter(|period_ms| *period_ms >= DAY_MS)
 }

@@ -8,7 +8,8 @@ use crate::view::StateView;
 use identity::access::{AccessGrant, WorkflowStage};
 use identity::{Account, Grant, Profile};
 
-/// Narrows a restored control plane by that of the last backup. Nobody gains a role that was given later.
+/// Removes from a restored control plane the rights that are revoked in the last backup. Nobody gains a role that was
+/// given later.
 pub(super) fn carry_over(control: &mut ControlState, view: &mut StateView, latest: &ControlState) {
     for (id, restored) in control.users.clone() {
         let Some(newest) = latest.users.get(&id).filter(|newest| newest.login == restored.login) else { continue };

@@ -19,7 +19,7 @@ const OUTAGE_MS: u64 = 10 * model::duration::MINUTE_MS;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RotationChange {
     Start {
-        /// See [`Rotation::destroys`].
+        /// See [`StoreKeyRotation::destroys`].
         destroys: bool,
     },
     /// A node has replaced its key, which completes its part of all rotations up to this number.
@@ -80,7 +80,8 @@ impl StoreKeyRotation {
         self.nodes.get(&node) == Some(&KeyReplacement::default())
     }
 
-    /// Returns whether erased data may have survived it: nodes may have copied old files from one that was late.
+    /// Returns whether erased data may have survived the rotation, because nodes may have copied old files from a node
+    /// that rotated late.
     fn must_be_repeated(&self) -> bool {
         let times =
             || self.nodes.values().filter(|report| **report != KeyReplacement::default()).map(|report| report.at_ms);

@@ -65,13 +65,14 @@ pub struct ControlState {
     pub access: AccessState,
     /// The strict mode of tenants that have or had it.
     pub strict_modes: BTreeMap<TenantId, StrictMode>,
-    /// The actions that wait for a second person, and the latest that did, by number.
+    /// The open proposals and the most recent closed proposals, by number.
     pub proposals: BTreeMap<u64, Arc<Proposal>>,
     /// The registers of the tenants that have entries.
     pub registers: BTreeMap<TenantId, Arc<Register>>,
     /// The replaced versions of the platform's sites, badges and sensors, oldest first and without evidence.
     pub(super) earlier_entries: BTreeMap<EntryKey, Arc<Vec<RegisterEntry>>>,
-    /// For the platform's people: each time at which the end of their attestations changed, and the end until then.
+    /// For each person of the platform: the times at which the expiry of their attestations changed, each with the
+    /// previous expiry.
     pub(super) earlier_attestations: BTreeMap<UserId, Arc<Vec<(u64, u64)>>>,
     /// For each table, the categories of its retired and renamed fields, which the register lacks.
     pub(super) category_histories: BTreeMap<(TenantId, TableId), Arc<CategoryHistory>>,
@@ -295,7 +296,7 @@ pub struct ErasedRecordings {
     pub versions: u64,
     /// The number of versions that locks have kept.
     pub retained_count: u64,
-    /// The first of those: the bucket, the id and the reason.
+    /// The first few retained versions, each with its bucket, its id and the reason.
     pub retained: Vec<(TableId, String, String)>,
     /// Whether more versions matched than one erasure takes.
     pub has_more: bool,
@@ -470,7 +471,8 @@ impl TableDetails {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableGap {
     All,
-    /// The changes since its backup, without which it could give a unique value twice or purge a locked recording.
+    /// The changes since the region's backup. Without them it could accept a duplicate of a unique value, or purge a
+    /// locked recording.
     LatestChanges,
 }
 

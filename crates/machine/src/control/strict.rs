@@ -64,7 +64,8 @@ impl ControlState {
         self.strict_mode(tenant).is_set_up || self.approvers(tenant, None).len() >= 2
     }
 
-    /// Returns whether a tenant is younger than the probes, and no account may write its data or had a grant to.
+    /// Returns whether a tenant was created after the probes' tenant, and none of its accounts may write its data or
+    /// ever had a grant to do so.
     pub fn has_had_no_writer(&self, tenant: TenantId) -> bool {
         let is_writer = |account: &Account| {
             let granted = self.access.for_user(account.id).filter(|access| access.was_granted());
@@ -75,7 +76,8 @@ impl ControlState {
             && !self.accounts_in(tenant).any(|account| is_writer(account))
     }
 
-    /// Returns all tenants, also deleted ones, but the platform's and those of probes and drills.
+    /// Returns all tenants, including deleted ones, except the built-in tenants of the platform, the probes and the
+    /// drills.
     pub fn customers(&self) -> impl Iterator<Item = &Tenant> {
         let built_in = [Some(TenantId::PLATFORM), self.probe_tenant, self.drill_tenant];
         self.tenants.values().map(|tenant| &**tenant).filter(move |tenant| !built_in.contains(&Some(tenant.id)))

@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 
-/// Begins a row of details that has `later_stock` before the others. Any other begins with the id of its tenant.
+/// The tag that begins a row of details in which `later_stock` precedes the other fields. Every other row of details
+/// begins with the id of its tenant.
 const STOCK_ROW_TAG: u64 = u64::MAX;
 
 /// A change of a table. Fields have the names that they have after the changes before this one. New variants go last.
@@ -35,8 +36,8 @@ pub enum TableChange {
     DropIndex(Vec<String>),
     /// Replaces the rules of a field.
     SetRule(String, FieldRule),
-    /// Adds an index on fields whose values are unique, or makes one of this kind of an existing index. All writes then
-    /// take effect in the tenant's home region.
+    /// Adds a unique index on fields, or makes an existing index unique. All writes then take effect in the tenant's
+    /// home region.
     AddUniqueIndex(Vec<String>),
     /// Sets whether all writes take effect in the tenant's home region.
     SetStrong(bool),

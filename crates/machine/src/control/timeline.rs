@@ -192,7 +192,8 @@ fn carry_holds(control: &mut ControlState, view: &mut StateView, latest: &Contro
     let placed = latest.retention.holds.iter().filter(|(tenant, _)| control.tenants.contains_key(tenant));
     let placed = placed.map(|(tenant, reason)| RetentionChange::Hold(*tenant, Some(reason.clone())));
     let ended = control.retention.holds.keys().filter(|tenant| is_destroyed(**tenant));
-    // The locks that single recordings got later are in the backups of regions that do not get their tenant back.
+    // If a tenant has moved since the restore point, later locks on its recordings are only in the backups of regions
+    // that do not get the tenant back. A hold protects those recordings instead.
     let has_moved = |tenant_info: &&Arc<Tenant>| {
         let has_lock =
             |table: &model::Table| table.is_bucket() && latest.needs_latest_changes(tenant_info.id, table.id);
@@ -215,7 +216,7 @@ fn carry_erasures(control: &mut ControlState, view: &mut StateView, cluster: &Cl
     let latest = params.latest;
     let (region, full_ms) = params.backups;
     let regions: Vec<RegionId> = cluster.regions.iter().map(|region| region.id).collect();
-    // The rows of fences, erasures and cuts.
+    // The rows of fences, of erasures and of their progress before restores.
     for kind in [b'f', b'g', b'o'] {
         view.delete_range(keys::DATA, vec![kind], vec![kind + 1]);
     }

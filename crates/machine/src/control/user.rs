@@ -110,7 +110,7 @@ pub(super) fn upsert(
             return outcome;
         }
     }
-    // The password's age and the `earlier` passwords are not the caller's to set; a person who left keeps none.
+    // The caller may not set the password's age or its history. A person who has left keeps no history.
     let existing = control.profile(id);
     let earlier = if profile.has_left { Vec::new() } else { existing.password_history.clone() };
     let profile = Profile { password_set_ms: existing.password_set_ms, password_history: earlier, ..profile };
@@ -180,7 +180,7 @@ impl ControlState {
         })
     }
 
-    /// Returns the person who requests access for an account: its own, or the owner of a service account.
+    /// Returns the person who requests access for an account: the account's holder, or the owner of a service account.
     pub fn requester(&self, user: UserId) -> UserId {
         self.profile(user).service_account.as_ref().map_or(user, |service_account| service_account.owner)
     }

@@ -139,7 +139,7 @@ fn concurrent_profile_updates_have_one_winner() {
     assert_eq!(fixture.run(FeatureVersion::NEWEST, 0, &stale), ControlOutcome::Exists, "the account has changed");
 }
 
-/// Returns a policy with one approver, and the automatic group `set_up_clerks`.
+/// Returns a policy with one approver, and the automatic group `clerks`.
 fn clerks_policy(owner: UserId) -> AccessPolicy {
     let roles = vec![GroupRole {
         name: "clerk".into(),

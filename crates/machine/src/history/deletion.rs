@@ -47,7 +47,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Purges the notes, also those of images, of an origin's changes up to the sequence number `last`.
+    /// Purges the deletion notes and image notes of an origin's changes up to the sequence number `last`.
     pub(crate) fn purge_notes(&mut self, partition: PartitionId, origin: Origin, last: u64) -> io::Result<()> {
         let from = keys::deletion_notes(partition, origin, 0);
         let to = keys::deletion_notes(partition, origin, last + 1);
@@ -60,8 +60,9 @@ impl Executor<'_> {
 }
 
 impl PartitionReader {
-    /// Returns whether an operation of a change deleted only fields outside `mask`, for a consumer that has `consumer_vector`
-    /// these changes. If one of them arrived here after the deletion, the consumer may know a value that it wrote.
+    /// Returns whether an operation deleted only fields outside `mask`, so that the consumer never saw the record.
+    /// Returns false if a change in `consumer_vector` arrived here after the deletion, because the consumer may know a
+    /// value that this change wrote.
     pub fn is_hidden_deletion(
         &self,
         stamp: Stamp,

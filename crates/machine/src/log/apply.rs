@@ -96,7 +96,8 @@ impl DataMachine {
         state.status = WorkingStateStatus::Stale;
         state.log_writer.start_replayed_entry(entry.nonce);
         self.observer.on_entry(self.group, entry.wall_ms);
-        // `begun` counts the commands of this entry that an early flush stored before a crash; they are skipped.
+        // `partial_entry` counts the commands of this entry that an early flush stored before a crash; they are
+        // skipped.
         let skipped = if state.partial_entry.index == index { state.partial_entry.commands } else { 0 };
         let mut view = StateView::new(Arc::clone(&self.state_store));
         let mut executor = Executor {

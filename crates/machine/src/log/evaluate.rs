@@ -21,7 +21,8 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// The least number of audit log rows that are stored as a chunk. Fewer compress better with their neighbours.
+/// The least number of audit log rows that are packed into a chunk. Fewer rows compress better when stored singly
+/// beside their neighbours.
 const CHUNK_ROWS_MIN: usize = 16;
 
 /// A log entry that is ready to be proposed.

@@ -28,7 +28,7 @@ impl Executor<'_> {
         self.machine.is_open(partition, self.state.values.ownerships.rows.get(&partition))
     }
 
-    /// Returns whether a row is of an open partition, or of none.
+    /// Returns whether a row belongs to an open partition, or to no partition at all.
     pub(crate) fn owns_row(&self, keyspace: Keyspace, key: &[u8]) -> bool {
         let partition = row_owner(keyspace, key).and_then(|owner| owner.partition(self.machine.partitions));
         partition.is_none_or(|partition| self.owns_partition(partition))
@@ -357,7 +357,7 @@ impl Executor<'_> {
         Ok(MoveOutcome::Done)
     }
 
-    /// Deletes some ranges, and those that the partition's own number names.
+    /// Deletes `ranges`, and all ranges whose keys begin with the partition's id.
     fn delete_partition(&mut self, partition: PartitionId, ranges: Vec<RowRange>) {
         let all_ranges =
             ranges.into_iter().chain(rows::partition_ranges(partition)).chain([rows::bucket_range(partition)]);

@@ -114,7 +114,8 @@ impl DataMachine {
         Ok(PartitionExport { attempt, unscanned: ranges, uncompared: VecDeque::new(), known_ranges, next_sequence: 0 })
     }
 
-    /// Ends a range at its last row. Later rows are in the tap, and a scan of them would chase the change log.
+    /// Trims a range so that it ends at its current last row. Later rows are in the tap, and a scan that included them
+    /// would keep following the growing change log.
     fn trim_to_last_row(&self, (keyspace, from, to): RowRange) -> io::Result<Option<RowRange>> {
         let last = self.state_store.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), true, 1)?.pop();
         Ok(last.map(|(key, _)| (keyspace, from, next_key(&key))))
@@ -131,7 +132,7 @@ impl DataMachine {
         self.applied.lock().tap.as_ref().map(|tap| tap.attempt)
     }
 
-    /// Returns how much of its partition that move has read.
+    /// Returns the bytes that the current export has read from its partition.
     pub fn exported_bytes(&self) -> Option<u64> {
         self.applied.lock().tap.as_ref().map(|tap| tap.scanned_bytes)
     }

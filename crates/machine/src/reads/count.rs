@@ -77,8 +77,8 @@ impl PartitionReader {
                 }
             };
             count += u64::from(is_match);
-            rows = rows + 1;
-            size_bytes = size_bytes + value.len();
+            rows += 1;
+            size_bytes += value.len();
             if rows >= BATCH_ROWS || size_bytes >= BATCH_BYTES {
                 if !may_continue() {
                     return Ok(None);

@@ -29,7 +29,7 @@ pub enum HistoryRelation {
     Consistent,
     /// It has fewer changes.
     Behind,
-    /// It has another change with that number, or other ones before it.
+    /// The replica has a different change with that number, or different changes before it.
     Diverged,
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct SpanMerger {
     table: TableId,
     /// The indexes of the spans, by id, without the columns from the first hidden one on.
     indexes: BTreeMap<u16, Index>,
-    /// The changed fields, as the entries were made with them.
+    /// The field histories with which the index entries were built.
     evolved: FieldHistories,
     spans: Vec<SpanScan>,
     backwards: bool,

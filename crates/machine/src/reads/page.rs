@@ -361,7 +361,8 @@ impl PageQuery<'_> {
         Ok(Some(SortableRecord { entry, key, row, matches, values: order.values(&record) }))
     }
 
-    /// Like [`Self::fill_page`], but sorts each [run](super::texts). `before` is the position before the first record.
+    /// Like [`Self::fill_page`], but sorts each [run](super::text_order). `before` is the position before the first
+    /// record.
     fn fill_page_by_runs(
         &self,
         records: impl Iterator<Item = io::Result<SortableRecord>>,

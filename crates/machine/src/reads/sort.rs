@@ -14,7 +14,7 @@ use std::io;
 
 /// The number of entries of indexes whose records can be sorted. More give [`TOO_MANY_TO_SORT`].
 const SORT_ENTRIES_MAX: usize = 5_000;
-/// The same for the stored size of the records, in bytes.
+/// The stored size in bytes from which the records are too large to sort.
 const SORT_BYTES_MAX: usize = 8 * PAGE_BYTES;
 
 /// Returns the entries that the matching records of `merger` would have in an index on `order`, and the size of the

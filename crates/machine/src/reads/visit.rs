@@ -36,8 +36,9 @@ impl PartitionReader {
         self.state_store.visit(keys::DATA, &first, &end, &mut |key, row| visitor(keys::record_key(key), row))
     }
 
-    /// Looks for the value of a computation for the first records of a range. Also returns the key before which they
-    /// end, unless that is the end of the range; without a value, a new one should end there.
+    /// Looks up a cached projection for the first records of a range. Also returns the key before which those records
+    /// end, unless that is the end of the range. If nothing is cached, a newly computed projection should end at that
+    /// key.
     pub fn cached_projection(
         &self,
         table: (TenantId, TableId),
@@ -53,7 +54,7 @@ impl PartitionReader {
         (cached.value, cached.end.filter(|key| *key < end).map(|key| keys::record_key(&key).to_owned()))
     }
 
-    /// Offers a value that was computed from all records of a range, with its size in bytes.
+    /// Offers the cache a projection that was computed from all records of a range, with its size in bytes.
     pub fn cache_projection(
         &self,
         table: (TenantId, TableId),
@@ -114,7 +115,7 @@ impl PartitionReader {
         let mut should_continue = true;
         self.visit((tenant, table), (first, None), |key, row| {
             if key == record_keys[visited] {
-                visited = visited + 1;
+                visited += 1;
                 should_continue = visitor(key, row).is_continue();
             }
             steps += 1;

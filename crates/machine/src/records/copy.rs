@@ -79,7 +79,7 @@ impl Executor<'_> {
         let tenant = command.tenant;
         let from = command.from;
         let mut table_state = crate::state::table_state::TableState::clone(&*self.table_state(tenant, from)?);
-        // Table ids grow, so a lower target belongs to an earlier copy. A tenant `is_closed` once it is deleted.
+        // Table ids grow, so a lower target belongs to an earlier copy. A tenant is closed once it is deleted.
         let is_stale =
             table_state.copy_progress.as_ref().zip(command.to).is_some_and(|(progress, to)| to < progress.to);
         if self.is_tenant_closed(tenant)? || is_stale && self.feature_version >= replay::THIRD {
@@ -154,8 +154,8 @@ impl Executor<'_> {
             for (field, state) in resolve_record(record, &command.evolved).visible_fields() {
                 let Some((merge, name)) = command.fields.get(&field) else { continue };
                 let value = state.value();
-                size_bytes = size_bytes + value.size_bytes();
-                field_count = field_count + 1;
+                size_bytes += value.size_bytes();
+                field_count += 1;
                 add_value(&mut operations, command, progress.to, key, (field, *merge, value), Some(name));
                 // The age needs room for one more field.
                 if size_bytes >= TRANSACTION_BYTES || preserves_ages && field_count == limit::FIELDS_MAX {

@@ -1,7 +1,7 @@
 //! Translates a client's increment, assignment or deletion of a counter into a write, and checks its range and floor.
 //!
-//! A counter is a sum of accounts, and `balances` are their balances. A counter with a floor never falls below zero; its
-//! units are stock, held by regions ([`crate::records::stock`]). In feature version 1, counters wrap.
+//! A counter is the sum of the balances of its accounts. A counter with a floor never falls below zero; its units are
+//! stock, held by regions ([`crate::records::stock`]). In feature version 1, counters wrap.
 
 use crate::compat::{FeatureVersion, replay};
 use crate::records::stock::StockHolder;
@@ -59,8 +59,8 @@ impl RecordCounters<'_> {
         if self.has_leftover_increments(id) { self.set(id, delta) } else { self.add(id, delta.into()) }
     }
 
-    /// Sets a counter to `target`. Stock is incremented by the difference instead, because only its holders may take from
-    /// it. So is a new counter: if two regions create one concurrently, both values count.
+    /// Sets a counter to `target`. Stock is incremented by the difference instead, because only its holders may take
+    /// from it. A new counter is incremented too, so that both values count if two regions create it concurrently.
     pub(crate) fn set(&self, id: FieldId, target: i64) -> Result<FieldWrite, CounterLimitError> {
         let has_value = self.is_visible(id) || self.has_leftover_increments(id);
         if has_value && !self.has_legacy_rules && !self.stock_fields.contains(&id) {

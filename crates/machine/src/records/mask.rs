@@ -10,7 +10,8 @@ pub(crate) fn is_visible(mask: Option<&BTreeSet<FieldId>>, record: &Record) -> b
     mask.is_none_or(|mask| record.visible_fields().any(|(id, _)| mask.contains(&id)))
 }
 
-/// Returns the position of the first hidden field of an index. It serves the caller as one on the fields before it.
+/// Returns the position of the first hidden field of an index. For this caller, the index acts like an index on only
+/// the fields before that position.
 pub fn first_hidden(mask: Option<&BTreeSet<FieldId>>, index: &Index) -> Option<usize> {
     let mask = mask?;
     index.fields.iter().position(|column| !mask.contains(&column.field))

@@ -278,7 +278,7 @@ impl Executor<'_> {
         is_large.then_some(TransactionRefusal::RecordsTooLarge)
     }
 
-    /// Returns the audit draft of a transaction that is refused as a whole: that of its first operation.
+    /// Returns the audit draft for a transaction that is refused as a whole, which is the draft of its first operation.
     pub(crate) fn first_operation_draft(&self, transaction: &RecordTransaction) -> AuditDraft {
         match transaction.operations.first() {
             Some(operation) if self.feature_version >= replay::SECOND => {
@@ -288,7 +288,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Merges and audits each operation, then appends them as one change. `observe` adds the counter totals they saw.
+    /// Merges and audits each operation, then appends them as one change. `with_observed_state` adds the counter totals
+    /// that they saw.
     pub(super) fn apply_plan(
         &mut self,
         transaction: &RecordTransaction,
@@ -420,8 +421,8 @@ fn operation_version(operation: &RecordOperation, record: &Record) -> Stamp {
     visible_version(operation.visible_fields.as_ref(), record)
 }
 
-/// Converts a client's operation to its replicated form; `None` if it only checks a precondition. `is_ahead` detects
-/// the writes that a snapshot has brought before their changes.
+/// Converts a client's operation to its replicated form; `None` if it only checks a precondition. `is_from_snapshot`
+/// detects the writes that a snapshot has delivered ahead of their changes.
 fn to_op(
     operation: &RecordOperation,
     table: &TableConstraints,
@@ -451,7 +452,8 @@ fn to_op(
             for (id, state) in counters.old.into_iter().flat_map(Record::visible_fields) {
                 let is_visible = id != Record::WRITTEN_AT
                     && operation.visible_fields.as_ref().is_none_or(|visible_fields| visible_fields.contains(&id));
-                // A removal that is ahead is no dependency of this change, so another region may get the change first.
+                // A removal that came only with a snapshot is not a dependency of this change, so another region may
+                // get this change first. The removal is therefore repeated.
                 if is_visible && !writes.contains_key(&id) && (state.value() != empty_value || is_ahead(state.stamp()))
                 {
                     writes.insert(id, clear_field(id, state, &empty_value, counters)?);

@@ -78,7 +78,7 @@ impl Executor<'_> {
                 with_role(RegionRole::Serving)
                     .filter(|_| applied.covers(&required) && merged_vector.is_none_or(|merged| applied.covers(merged)))
             }
-            // A repeated barrier keeps its first cut, which other regions may be waiting for.
+            // A repeated barrier keeps its first `barrier_vector`, which other regions may be waiting for.
             (ResidenceAction::RaiseBarrier { .. }, role) if role.has_full_copy() && old.barrier_epoch == epoch => {
                 Some(old.clone())
             }
@@ -150,8 +150,8 @@ impl Executor<'_> {
         Ok(self.is_barred(tenant, None, false)?.then_some(Outcome::Deferred(Deferral::Outdated)))
     }
 
-    /// Returns a change of another region as this one may store it, and whether it needs its content. The flag is
-    /// the opinion of the node that has pulled it, whose topology may be stale.
+    /// Returns another region's change in the form in which this region may store it, and whether its content is
+    /// required. The `needs_content` argument comes from the node that pulled the change, whose topology may be stale.
     pub(crate) fn filter_by_residence(&mut self, change: Change, needs_content: bool) -> io::Result<(Change, bool)> {
         Ok(match self.load_presence(change.header.tenant)?.map(|presence| presence.role) {
             Some(RegionRole::Filling(fill)) => (change, fill.needs_content),

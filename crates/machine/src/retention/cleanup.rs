@@ -114,7 +114,8 @@ impl Executor<'_> {
 /// The key suffix of the row that has the records of a response.
 pub const RECORDS_SUFFIX: &[u8] = b"/records";
 
-/// Returns the time of the request in an idempotency row; `None` for a [`RECORDS_SUFFIX`] row, which goes with its result.
+/// Returns the time of the request in an idempotency row. Returns `None` for a [`RECORDS_SUFFIX`] row, which is deleted
+/// together with the row of its result.
 fn request_time_ms(key: &[u8], row: &[u8]) -> Option<u64> {
     if key.ends_with(RECORDS_SUFFIX) {
         return None;

@@ -47,7 +47,8 @@ impl Executor<'_> {
         Ok(Outcome::FenceRaised(self.local_changes(tenant)))
     }
 
-    /// Raises the time before which records are due. Another field replaces it, unless that is of an older table.
+    /// Raises the time before which records are due to expire. A fence for another field replaces the stored one,
+    /// unless it comes from an older version of the table.
     fn raise_field_expiry(
         &mut self,
         tenant: TenantId,

@@ -73,7 +73,8 @@ pub(crate) struct TableFences {
     /// lookup.
     #[serde(skip)]
     pub(crate) has_presence: bool,
-    /// Writes of records whose time in this field is before this one are deferred. Stored last, and only if it is set.
+    /// Writes are deferred for records whose time in this field is before this timestamp. Stored last, and only if it
+    /// is set.
     #[serde(skip)]
     pub(crate) due: Option<(FieldId, Hlc)>,
     /// The value of [`keys::last_field`]. It spares each write a lookup.

@@ -31,7 +31,7 @@ pub struct Statement {
 pub struct PortSession {
     /// The [type](super::types) that the client has declared for each parameter.
     pub parameter_types: Vec<u32>,
-    /// Whether only the types are wanted. The parameters are null then.
+    /// Whether the client asks only for the types. The parameters are null then.
     pub is_described_only: bool,
     /// The session's settings, by lower-case name.
     pub settings: BTreeMap<String, String>,

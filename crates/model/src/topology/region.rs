@@ -31,8 +31,8 @@ pub struct FormerRegion {
     pub cuts: Option<Cuts>,
 }
 
-/// The known losses of a region that was fenced. They are a lower bound: a change that reached no other region leaves
-/// no trace.
+/// The known losses of a region that was fenced. They are a lower bound, because a change that reached no other region
+/// leaves no trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionLosses {
     pub fenced_ms: u64,

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const EPOCHS_SKIPPED: u64 = 1_000;
 
 impl Topology {
-    /// Returns the topology that follows this one after a restore. `latest` is that of the last backup.
+    /// Returns the topology that follows this one after a restore. `latest` is the topology in the last backup.
     ///
     /// # Errors
     /// The description has a node or region that was gone at the restored point in time, or gives an id to another
@@ -47,7 +47,7 @@ impl Topology {
     /// Carries over the revoked nodes and retired authorities of the last backup. Its online authorities are retired
     /// too: their signature was safe only together with the pinned keys, which the new machines do not have.
     ///
-    /// This topology has a node whose key may be compromised.
+    /// Fails if this topology has a node whose key may be compromised.
     pub fn inherit_revocations(&mut self, before: &Self, latest: &Self) -> Result<(), String> {
         for root in
             [before, latest].into_iter().flat_map(|source| source.trust.retired.iter().chain(&source.trust.online))

@@ -93,7 +93,8 @@ pub(super) async fn resolve(
     request: &NewRecovery,
 ) -> ApiResult<MissingData> {
     let (tenant_info, resource) = authorize(node, requester, tenant).await?;
-    // Only what is missing counts: the request is safe to repeat, and tells the platform nothing of other tables.
+    // Only tables and files that really are missing are resolved. So the request is safe to repeat, and reveals nothing
+    // about other tables to the platform's operators.
     let control = node.control();
     let missing = find_missing(node, &tenant_info).await;
     let requested = control

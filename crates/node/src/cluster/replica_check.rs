@@ -92,7 +92,7 @@ struct ComparisonOutcome {
     difference: Option<String>,
     /// The members that gave no checksum.
     unresponsive: BTreeSet<NodeId>,
-    /// The slice to compare next, unless the last one was equal.
+    /// The slice to compare next. `None` if the final slice was compared without a difference.
     next: Option<SliceCursor>,
 }
 
@@ -141,7 +141,8 @@ pub(crate) async fn run(overview: Arc<ClusterOverview>, group: GroupId) {
     loop {
         let applied = data_group.group.applied_index().unwrap_or(0);
         tokio::time::sleep(node.world.until_next_tick(SLICE_INTERVAL)).await;
-        // Drop old marks, because nobody requests one that was replayed after a restart, or whose leader has died.
+        // Release old marks. Nobody will request the checksum of a mark that was replayed after a restart, or whose
+        // leader has died.
         data_group.machine.release_marks(applied);
         if data_group.group.has_lost_entries() && !is_rollback_audited {
             is_rollback_audited = audit_rollback(node, group).await;
@@ -210,7 +211,7 @@ async fn announce_difference(node: &Node, status: &consensus::GroupStatus, sides
     let request = ReportDifference { group: status.group, reason, outvoted };
     let others = node.topology().nodes_in(node.region.id).into_iter().filter(|id| *id != node.local.id);
     join_all(others.map(|to| node.call(to, &request))).await;
-    // Last, because this node may have to stop.
+    // This node is told last, because the report may make it stop.
     let _ = node.call(node.local.id, &request).await;
     request.reason
 }

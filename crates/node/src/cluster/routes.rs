@@ -62,7 +62,7 @@ async fn status(topic: State<ClusterOverview>, requester: Requester, _: NoQuery)
 #[serde(deny_unknown_fields)]
 struct MetricsQuery {
     /// The length of the time span that ends now: 60 by default. A node keeps 360.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     minutes: Option<u64>,
 }
 

@@ -339,7 +339,7 @@ impl ClusterOverview {
                     let Some(matched) = matched.filter(|matched| matched + ENTRIES_BEHIND_MAX < last_index) else {
                         continue;
                     };
-                    // A change reports the replicas that it is filling.
+                    // A running topology change itself reports the replicas that it is filling.
                     let is_filling = topology.running.is_some() && status.learners.contains(id);
                     if is_filling || matches!(peers.get(id), Some(PeerHealth::Unreachable)) {
                         continue;

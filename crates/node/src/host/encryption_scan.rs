@@ -1,6 +1,6 @@
 //! Scans the data folder: reads both ends of each file that has data, to check that it really is encrypted.
 //!
-//! A finding never includes the path of a file, because that of an archived file may name a tenant.
+//! A finding never includes the path of a file, because the path of an archived file may contain a tenant's name.
 
 use super::hardening::CheckOutcome;
 use blobs::BlobName;

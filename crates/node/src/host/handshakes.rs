@@ -28,7 +28,7 @@ const SIGNATURES: [u16; 6] = [0x0403, 0x0503, 0x0603, 0x0807, 0x0804, 0x0401];
 
 /// Returns the weak offers that the API at this address accepts. The list should be empty.
 ///
-/// The API does not respond, or also refuses a strong offer, so that its refusals prove nothing.
+/// Fails if the API does not respond, or if it also refuses a strong offer, because its refusals then prove nothing.
 pub(super) async fn accepted_weak_offers(api: SocketAddr, proxies: &TrustedProxies) -> io::Result<Vec<&'static str>> {
     let offers = [
         ("plain text", b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec()),

@@ -117,7 +117,8 @@ pub(super) fn any_file_matches(
         .chain(list(&config.path.with_file_name(".")))
         .chain(extra_folders.iter().flat_map(|folder| list(folder)));
     let paths = top_level.flat_map(|path| list(&path).chain([path.clone()]));
-    // Closing a lock file would release this process's lock on it. Those are empty.
+    // Empty files are skipped because lock files are empty, and closing a lock file would release this process's lock
+    // on it.
     let small_files = paths
         .filter(|path| path.metadata().is_ok_and(|file| file.is_file() && (1..=KEY_BYTES_MAX).contains(&file.len())));
     small_files
@@ -146,7 +147,8 @@ pub(super) fn is_world_accessible(folder: &Path) -> bool {
         .is_ok_and(|path| path.ancestors().all(|parent| parent.metadata().is_ok_and(|stat| stat.mode() & 0o001 != 0)))
 }
 
-/// Tries a port of a running peer to which no flow leads. Only a firewall leaves that unanswered.
+/// Connects to a port of a running peer that no declared network flow uses. Only a firewall leaves such a connection
+/// unanswered.
 pub(super) async fn check_firewall(peer: IpAddr) -> anyhow::Result<CheckOutcome> {
     // A drop by this machine's own rules would look the same in TCP, but is an error in UDP.
     let any_address: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -178,7 +178,8 @@ fn destroy_keys(data_dir: &Path, files: &FileCipher) -> anyhow::Result<RemovalMa
     Ok(marker)
 }
 
-/// Returns no name unless destroying the keys makes all data unreadable, so that the record claims no more than that.
+/// Returns the names of the keys. The list is empty unless destroying the keys makes all data unreadable, so that the
+/// record of the removal does not overstate what was erased.
 fn key_names(data_dir: &Path, files: &FileCipher, tenant_keys: &[PathBuf]) -> Vec<String> {
     let Some(key) = files.key() else { return Vec::new() };
     if let Ok(Err(finding)) = encryption_scan::scan(data_dir) {
@@ -186,7 +187,7 @@ fn key_names(data_dir: &Path, files: &FileCipher, tenant_keys: &[PathBuf]) -> Ve
         return Vec::new();
     }
     let versions = key.versions().into_iter().map(|version| format!("store key version {version}"));
-    // A name for each tenant would stay in every later topology.
+    // Tenants' keys are only counted, because a name for each would stay in every later topology.
     let tenant_keys = (!tenant_keys.is_empty()).then(|| format!("keys of tenants: {}", tenant_keys.len()));
     [format!("store key {}", key.id())].into_iter().chain(versions).chain(tenant_keys).collect()
 }

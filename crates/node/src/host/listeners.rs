@@ -118,7 +118,8 @@ fn name_listeners(configured: &[ConfiguredListener], actual: &BTreeSet<Socket>) 
     actual.iter().map(listener).collect()
 }
 
-/// Tenants see the finding, so it has ports and no addresses.
+/// Compares the actual sockets with the configured listeners. Tenants see the finding, so it names ports but no
+/// addresses.
 fn compare(configured: &[ConfiguredListener], actual: &BTreeSet<Socket>, is_strict: bool) -> CheckOutcome {
     let expected: Vec<&ConfiguredListener> =
         configured.iter().filter(|listener| !(listener.is_exposed && is_strict)).collect();
@@ -168,7 +169,7 @@ pub(super) fn check_machine_ports(allowed: &[Port]) -> io::Result<CheckOutcome> 
     })
 }
 
-/// Returns the listening sockets whose inodes `is_wanted` selects.
+/// Returns the listening sockets whose inodes `includes_inode` selects.
 fn read_sockets(is_wanted: &dyn Fn(&str) -> bool) -> io::Result<BTreeSet<Socket>> {
     let mut listening = BTreeSet::new();
     for (name, protocol, state) in SOCKET_TABLES {

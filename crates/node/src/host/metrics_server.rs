@@ -29,7 +29,8 @@ const TLS_HANDSHAKE: u8 = 22;
 
 /// Whether the node should get requests and events.
 const READY_PATH: &[u8] = b"/readyz";
-/// Whether it can serve requests, even if it is drained. Kubernetes updates and evicts pods only while the others pass.
+/// Whether the node can serve requests, even if it is drained. Kubernetes updates or evicts a pod only while the other
+/// pods pass this check.
 const SERVING_PATH: &[u8] = b"/serving";
 
 /// The state behind the endpoint.
@@ -184,8 +185,8 @@ impl MetricsServer {
     }
 }
 
-/// Returns the lines that follow `check_ready`, or an error if components are `down`. These may fail on all nodes at
-/// once, which must not take every pod out of service.
+/// Returns the warning lines of a readiness response. Failed pipeline components are an error for `/readyz`, but only a
+/// warning for `/serving`: they may fail on all nodes at once, which must not take every pod out of service.
 fn readiness_warnings(path: &[u8], clock: Option<String>, down: &[Arc<str>]) -> Result<String, String> {
     match (!down.is_empty()).then(|| format!("not running in the pipeline: {}", down.join(", "))) {
         Some(error) if path == READY_PATH => Err(error),

@@ -142,7 +142,8 @@ impl<T> Default for SilenceTracker<T> {
 }
 
 impl<T: Ord + Copy> SilenceTracker<T> {
-    /// Logs the changes since the last check, among those that `is_watched` selects. `None`: this node cannot see them.
+    /// Logs which of the ids that `is_watched` selects have stopped or resumed responding. `silent` is `None` if this
+    /// node cannot observe them.
     fn check(
         &mut self,
         silent: Option<BTreeSet<T>>,

@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Refuses to start a new binary that nobody has signed off, once the safeguard `releases` is on.
 pub(super) async fn admit_binary(node: &Node, data_dir: &Path) -> anyhow::Result<()> {
     let Ok(last_hash) = tokio::fs::read_to_string(data_dir.join(LAST_HASH_FILE)).await else {
-        // A restored state may be older than the sign-off, and no other node is running at which to repeat it.
+        // A restored state may be older than the sign-off, and the sign-off cannot be repeated because no other node is
+        // running.
         if is_sign_off_required(node) && super::restore::read_report(data_dir).is_some() {
             return store_hash(data_dir).await;
         }

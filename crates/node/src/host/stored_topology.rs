@@ -1,7 +1,7 @@
 //! The topology in the data folder of an adopted cluster's node, which needs its peers before Raft starts.
 //!
-//! It takes the place of `cluster.toml`, except for addresses: the node's own, and those of peers that the operator has
-//! changed there. The latter are only dialled, and never reach the cluster's topology.
+//! It replaces `cluster.toml`, except for this node's own addresses and for peer addresses that the operator has edited
+//! in that file. Edited peer addresses are used only for dialling, and never reach the cluster's topology.
 
 use super::certificates;
 use crate::config::Config;
@@ -30,7 +30,7 @@ pub(crate) struct StoredTopology {
     pub(crate) topology: Topology,
     /// The link addresses in `cluster.toml` at the last start.
     described: BTreeMap<NodeId, Address>,
-    /// The link addresses that the operator has changed, each until the topology has another one than `from`.
+    /// The link addresses that the operator has changed. Each applies while the topology still has the address `from`.
     overrides: BTreeMap<NodeId, AddressOverride>,
 }
 
@@ -46,7 +46,8 @@ impl StoredTopology {
         Self { topology, described, overrides: BTreeMap::new() }
     }
 
-    /// Reads the topology of a data folder, or else takes that of the description. Changes nothing.
+    /// Reads the topology in a data folder. If there is none, builds one from the cluster's description. Changes
+    /// nothing.
     pub(super) fn read(data_dir: &Path, described: &Cluster) -> anyhow::Result<Self> {
         let path = data_dir.join(FILE);
         let bytes = match std::fs::read(&path) {

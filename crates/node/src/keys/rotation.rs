@@ -112,8 +112,8 @@ impl KeyRotator {
         Ok(())
     }
 
-    /// Returns whether the last destroying rotation is old enough, and an erasure has ended that none covers yet, or only
-    /// one that a node was late for.
+    /// Returns whether a destroying rotation should start. The last one must be old enough, and there must be a
+    /// finished erasure that no rotation covers yet, or whose rotation a node was late for.
     fn is_destruction_due(&self) -> bool {
         let control = self.node.control();
         let latest = control.rotations.values().rfind(|rotation| rotation.destroys);
@@ -168,8 +168,8 @@ impl KeyRotator {
         Ok(())
     }
 
-    /// Waits until the archive has no events of erased tenants, unless they are under a legal hold. The keys of its files
-    /// go with their rows; a node's own archive has one for each tenant.
+    /// Waits until the archive has no events of erased tenants, unless they are under a legal hold. The key of an
+    /// archive file is deleted with the file's row. A node's local archive has one key for each tenant.
     async fn erase_archives(&self, destroyed: &mut Vec<String>) -> anyhow::Result<()> {
         let (Some(worker), control) = (self.search.archive_worker(), self.node.control()) else { return Ok(()) };
         for erasure in control.erasures.values() {

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENT_TENANTS_MAX: usize = 64;
 
-/// Runs until the region has no gaps. It gets new ones only before its nodes start.
+/// Runs until the region has no gaps. New gaps arise only before the region's nodes start.
 pub(crate) async fn run(node: Arc<Node>) {
     let is_outdated = || {
         node.topology()
@@ -113,7 +113,8 @@ async fn recovered_tables(
     }
     request.wait_for = changes;
     let local_report = node.call_holder(group, &request).await;
-    // Backups from before the tenant moved here have its changes without their content, so only a new copy counts then.
+    // Backups from before the tenant moved here have its changes without their content. In that case only a new copy
+    // closes the gap.
     let needs_copy =
         control.topology.residences.get(&tenant).is_some_and(|residence| residence.added.contains(&local_region))
             && tables.iter().any(|table| control.gap(local_region, tenant, *table) == Some(TableGap::All));

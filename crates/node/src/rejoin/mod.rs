@@ -5,8 +5,8 @@
 //! regain a lost majority ([`plan`]). A region that lost all its disks starts a new incarnation ([`region`]), with the
 //! data of its backups if it was [`restored`].
 //!
-//! Invariant: the node ignores all Raft messages of a group until that has removed it, so its lost votes and entries
-//! never count. The only exceptions are a vote that the plan has it lend, and a region that starts over.
+//! Invariant: the node ignores all Raft messages of a group until the group has removed it, so its lost votes and
+//! entries never count. There are two exceptions: the plan tells the node to lend its vote, or the region starts over.
 
 pub(crate) mod gaps;
 pub(crate) mod gates;
@@ -159,7 +159,8 @@ impl Rejoiner {
         let region_peers = self.region_peers();
         let mut wait_log = WaitLog::default();
         let is_adopted = self.gates.known_topology.get().is_adopted();
-        // In an adopted cluster it only leaves. The leader adds it again if the topology has a replica for it.
+        // In an adopted cluster this node only leaves the group. The leader adds it again if the topology has a replica
+        // for it.
         while !(if is_adopted { self.try_leave(raft).await } else { self.try_rejoin(group, &region_peers).await }) {
             wait_log.log(&format!("group {} has no majority without this node, or no leader yet", group.name()));
             tokio::time::sleep(RETRY_INTERVAL).await;

@@ -34,9 +34,10 @@ pub enum RegionIncarnation {
 impl Rejoiner {
     /// Finds out whether the region has kept data. This node must have rejoined the control group before.
     ///
-    /// `restored` has the tables on this node. Without it no gaps are recorded, as in earlier releases.
+    /// `restored` lists the tables that were restored on this node. If it is `None`, no gaps are recorded, as in
+    /// earlier releases.
     pub async fn resolve_incarnation(&self, control: &ControlGroup, restored: Option<&TableSet>) -> RegionIncarnation {
-        // Every node is a member of the home group, so it stands for all.
+        // Every node is a member of the home group, so that group represents all groups of the region.
         let region_peers = self.region_peers();
         let group = self.cluster.home_group();
         let mut wait_log = WaitLog::default();

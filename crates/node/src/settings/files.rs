@@ -15,7 +15,8 @@ pub const EXCEPTIONS_FOLDER: &str = "exceptions";
 /// The folder beside `node.toml` whose files the settings may name.
 pub const SECRETS_FOLDER: &str = "secrets";
 pub const UNPACKED_BYTES_MAX: usize = 12 << 20;
-/// One entry of the control plane's log has a new version, and the one that it displaces.
+/// The limit of a compressed version. One entry of the control plane's log must hold both a new version and the version
+/// that it displaces.
 const PACKED_BYTES_MAX: usize = 1_536 << 10;
 const FILES_MAX: usize = 10_000;
 const PATH_BYTES_MAX: usize = 250;

@@ -65,7 +65,8 @@ pub(crate) struct InstalledSettings {
 pub(crate) struct InstalledRules {
     pub snapshot: RuleSnapshot,
     pub blocks: BlocksConfig,
-    /// The reason to refuse them in a new version. A later release may find errors in a stored one, which still runs.
+    /// The errors in the rules. They make a new version invalid. A stored version still runs, since a later release may
+    /// find errors in it.
     error: Option<String>,
 }
 

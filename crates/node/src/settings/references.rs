@@ -89,7 +89,7 @@ pub(super) fn replace_in_text(text: &str, replace: ReplaceFn<'_>) -> Result<Stri
     Ok(output)
 }
 
-/// Does the same for one key of the settings.
+/// Replaces the paths in the value of one key of the settings.
 pub(super) fn replace_in_value(key: &str, value: &Value, replace: ReplaceFn<'_>) -> Result<Value> {
     let text = replace_in_text(&toml::to_string(&nest([(key.to_owned(), value.clone())]))?, replace)?;
     flatten(toml::from_str(&text)?).remove(key).context("the key is missing after its paths were replaced")

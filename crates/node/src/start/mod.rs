@@ -76,7 +76,7 @@ impl RunningNode {
         let gates = Arc::new(RaftGates::new(region.id, params.topology.clone()));
         let router = PeerRouter::new(region.id, Arc::clone(&gates), ZoneGuard::new(&described));
         let link = Arc::clone(&params.world.link);
-        // After a lost disk, `rejoiner` closes the gates, which keep Raft messages from a group until it may get them.
+        // After a lost disk, `rejoin` closes the gates, which keep Raft messages from a group until it may get them.
         let disk = std::mem::replace(&mut params.disk, DiskState::Intact);
         let rejoiner = matches!(disk, DiskState::Lost(..))
             .then(|| Rejoiner::new(Arc::clone(&described), region, member, Arc::clone(&link), Arc::clone(&gates)));
@@ -255,7 +255,7 @@ impl RunningNode {
                 }
                 topology::wait_for_admission(&self.node).await;
             }
-            // `raise_fences` deletes erased records that the restored or copied data has brought back.
+            // `raise_fences_after_restore` deletes erased records that the restored or copied data has brought back.
             PendingRecovery::Restored => erasure::task::raise_fences_after_restore(&self.node).await,
             PendingRecovery::CatchingUp => {
                 store::partitions::wait_until_placed(&self.node).await;

@@ -24,9 +24,9 @@ pub enum DiskState {
     Intact,
     /// Empty, because the cluster is new, or because this node joins an adopted one.
     New,
-    /// Empty, because the data was lost, or with only the data groups of a restore. Each group must remove the node and
-    /// add it again. If the node stops before [`crate::start::RunningNode::finish_rejoin`] has returned, its next start is
-    /// `Lost` again, or [`Disk::CatchingUp`] once the [`StoreIncarnationFn`] was called.
+    /// The data was lost. The disk is empty, or has only the data groups of a restore. Each group must remove the node
+    /// and add it again. If the node stops before [`crate::start::RunningNode::finish_rejoin`] has returned, its next
+    /// start is `Lost` again, or [`Self::CatchingUp`] once the [`StoreIncarnationFn`] was called.
     Lost(StoreIncarnationFn, Option<Box<RestoreReport>>),
     /// Incomplete data of a region that starts over after losing its disks.
     CatchingUp,
@@ -37,7 +37,7 @@ pub enum DiskState {
 /// Stores the new incarnation of a region that starts over, before any data is written in it.
 pub type StoreIncarnationFn = Box<dyn FnOnce(u16) -> io::Result<()> + Send + Sync>;
 
-/// The recovery that remains after a node's start. `Running::finish_rejoin` does it, and ends in `Complete`.
+/// The recovery that remains after a node's start. `RunningNode::finish_rejoin` does it, and ends in `Complete`.
 pub(super) enum PendingRecovery {
     /// Nothing remains.
     Complete,
@@ -105,7 +105,7 @@ impl DiskState {
 pub struct StartParams {
     /// The regions and nodes at the start, with the incarnation of this node's data.
     pub cluster: Arc<Cluster>,
-    /// The topology that this node had stored, or else that of `cluster`. The node keeps it up to date.
+    /// The topology that this node had stored, or else one that is built from `cluster`. The node keeps it up to date.
     pub topology: KnownTopology,
     /// The name of this node in the description.
     pub name: String,

@@ -43,7 +43,8 @@ pub(super) async fn local_hashes(node: Arc<Node>) -> Option<Vec<(HashSubject, [u
         let control = node.control();
         let (position, hash) = node.control.machine.checksum()?;
         let mut hashes = vec![(HashSubject::Control(position.clone()), hash)];
-        // A tenant that comes or goes changes the hash, and not the vector.
+        // Partitions with a tenant that is not stored here, or that moves between regions, are left out: such a tenant
+        // changes the hash without changing the version vector.
         let is_partial = |tenant: &&Arc<model::Tenant>| {
             !tenant.allows_region(node.region.id) || control.topology.residences.contains_key(&tenant.id)
         };
@@ -69,7 +70,7 @@ pub(super) async fn local_hashes(node: Arc<Node>) -> Option<Vec<(HashSubject, [u
     replica::wait::run_blocking(read).await.ok()?.ok()
 }
 
-/// Compares the hashes of the nodes that respond. The others have findings of their own.
+/// Compares the hashes of the nodes that respond. Other checks report the nodes that do not.
 pub(super) async fn check(node: &Node, findings: &mut FindingSet) {
     let mut first_seen = BTreeMap::new();
     let mut differences = BTreeSet::new();

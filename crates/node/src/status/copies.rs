@@ -1,4 +1,4 @@
-//! The findings about the copies of data: in a region, on one node, and those that healing rebuilds.
+//! The findings about the copies of data: a region's copies, one node's files, and the copies that healing rebuilds.
 
 use super::StatusChecker;
 use super::finding::FindingSet;

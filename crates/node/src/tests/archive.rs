@@ -210,7 +210,7 @@ async fn new_writer_resumes_and_merges_small_files() {
 async fn legacy_archives_are_imported_without_duplicates() {
     let region = ArchiveRegion::start(3).await;
     region.ingest(0, [START_MS; 100]).await;
-    // The first has a damaged file, only the second has kept the oldest events, and the third has none.
+    // The first node has a damaged file, only the second has kept the oldest events, and the third has no archive.
     let damaged = region.write_legacy_archive(0, &[10..30, 30..50, 50..80]).files().remove(1);
     std::fs::write(&damaged.path, "damaged").unwrap();
     region.write_legacy_archive(1, &[0..45, 45..60]);

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Returns the responses of the third region to a session of the first and to one of its own, a minute after the cut.
+/// Cuts off the third region. Returns its responses, a minute later, to a session created in the first region and to a
+/// session created in the third.
 async fn responses_while_cut_off(when_cut_off: CutOffPolicy) -> [&'static str; 2] {
     let cluster = TestCluster::start(&[1, 1, 1]).await;
     let mut tasks = JoinSet::new();

@@ -1,4 +1,4 @@
-//! A test environment for reads: one node in memory, with a tenant, its table `people_table`, and an agent who is logged in.
+//! A test environment for reads: one node in memory, with a tenant, its table `people`, and an agent who is logged in.
 
 use super::fixture::{FixtureOptions, NodeFixture, new_account, wait_for};
 use crate::Topics;
@@ -63,7 +63,7 @@ impl TableFixture {
         self.node.control().tenants[&self.tenant].table(PEOPLE).unwrap().clone()
     }
 
-    /// Carries out a command about a table, and waits until the indexes of `people_table` are ready.
+    /// Carries out a command about a table, and waits until the indexes of the table `people` are ready.
     async fn apply_table_command(&self, command: ControlCommand) {
         let outcome = self.node.propose_control(&command).await.unwrap();
         assert!(matches!(outcome, ControlOutcome::Table(_)), "{outcome:?}");
@@ -99,7 +99,7 @@ impl TableFixture {
         self.apply_table_command(ControlCommand::ChangeTable { tenant, table, version, changes, draft: draft() }).await;
     }
 
-    /// Drops `people_table`, and creates another table of that name.
+    /// Drops the table `people`, and creates another table of that name.
     pub(super) async fn recreate_table(&self) {
         self.apply_table_command(ControlCommand::DropTable {
             tenant: self.tenant,
@@ -136,7 +136,7 @@ impl TableFixture {
             .unwrap()
     }
 
-    /// Requests the changes of `people_table`.
+    /// Requests the changes of the table `people`.
     pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> ApiResult<ReadResponse<ChangeList>> {
         let follow = FeedOptions { wait: Duration::from_secs(wait_s), limit: 100, ..FeedOptions::default() };
         let options = ReadOptions { token: token.map(str::to_owned), ..ReadOptions::default() };

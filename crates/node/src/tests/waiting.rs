@@ -15,7 +15,7 @@ use store::records::export::ExportRequest;
 use store::types::{ReadOptions, RecordChange, RecordListOptions};
 
 impl TableFixture {
-    /// Writes a field of `ann_path` directly, like another node whose schema may be newer than this one's.
+    /// Writes a field of the record `ann` directly, as another node with a newer schema would.
     async fn write_elsewhere(&self, field: u16) {
         let set = vec![(FieldId::new(field), MergeRule::Lww, Value::Text("new".into()))];
         let mut transact = platform_upsert(TableId::new(1), "ann".into(), WriteCondition::Always, Vec::new(), draft());

@@ -86,7 +86,7 @@ async fn dry_run_enforces_rules_and_is_audited() {
     };
     let expected = "records/a failure, records/a success, records/c failure, records/c failure";
     assert_eq!(entries("record.check").await, expected);
-    // The write of `start_with_people` has compared too, and counts as no read.
+    // The write of `people` has compared too, and counts as no read.
     assert_eq!(entries("record.query").await, "dry-run success");
     assert_eq!(entries("record.view").await + &entries("record.patch").await, "");
 }

@@ -77,7 +77,7 @@ impl Acme {
         expect_status(200, &self.alice.anonymous().post("/v1/sessions/oidc/options", start).await)
     }
 
-    /// Logs in as a person about whom the provider has these claims in the ID token, and those at UserInfo.
+    /// Logs in through the provider, which returns `claims` in the ID token and `user_info` at its UserInfo endpoint.
     async fn log_in(&self, mut claims: Value, user_info: Value, totp: Option<String>) -> TestResponse {
         let options = self.login_options().await;
         let nonce = options["url"].as_str().unwrap().split('&').find_map(|part| part.strip_prefix("nonce="));

@@ -2,10 +2,10 @@
 //!
 //! | login | is |
 //! |---|---|
-//! | ada | an administrator, and the owner of the service account `directory_secret` |
+//! | ada | an administrator, and the owner of the service account `directory` |
 //! | hal | an administrator, the CIO, olga's deputy, pat's superior, and in the group `helpdesk` (grant 3) |
 //! | olga, carl, sue | the owner of all groups, the CTO, and the superior of the others |
-//! | sam | the owner of the service account `billing_secret`, which writes both tables |
+//! | sam | the owner of the service account `billing`, which writes both tables |
 //! | mia | in the group `payroll` (grant 1), and linked to the identity provider |
 //! | otto | in the group `calls` (grant 2) |
 //! | ivy | in the group `auditors` (grant 4) |
@@ -24,7 +24,7 @@ use serde_json::Value::Null;
 use serde_json::{Value, json};
 use transport::MemoryNetwork;
 
-/// The value of the field `payroll_fields` in the table `payroll`, and of nothing else.
+/// The value of the field `salary` in the table `payroll`, and of nothing else.
 pub const MARKER: &str = "marker-of-a-salary";
 /// The network of all clients.
 pub const NETWORK: &str = "192.0.2.0/24";

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 const TOMORROW_MS: u64 = START_MS + 86_400_000;
 
-/// Stores an alert of a rule and a user with this number. Returns its id, and that of the incident which it opens.
+/// Stores an alert whose rule and user are named after this number. Returns the alert's id and the id of the incident
+/// that it opens.
 pub async fn raise_alert(client: &Client, number: u8, severity: Severity) -> (String, String) {
     raise_alert_in(client, "platform", number, severity).await
 }

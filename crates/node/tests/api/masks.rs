@@ -11,7 +11,8 @@ const CALLS: &str = "/v1/tenants/acme/tables/calls";
 const PEOPLE: &str = "/v1/tenants/acme/tables/people";
 const TRANSACTIONS: &str = "/v1/tenants/acme/transactions";
 
-/// Returns alice, who may do everything, and mia, an agent with `name` and `city` of `start_with_people`, and with `b` of `calls`.
+/// Returns alice, who may do everything, and mia, an agent who may use the fields `name` and `city` of `people`, and
+/// `b` of `calls`.
 async fn start_with_people(changes: Value) -> (Client, Client) {
     let alice = Client::start("alice").await;
     let fields =

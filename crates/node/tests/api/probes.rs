@@ -218,7 +218,7 @@ async fn month_old_probe_credentials_are_rotated() {
     let control = client.node.control();
     let account = identity::Account::clone(control.user("probe-service").unwrap());
     let mut profile = identity::Profile::clone(&control.profile(account.id));
-    profile.version = profile.version + 1;
+    profile.version += 1;
     profile.reviewed_ms = Some(client.node.now_ms() - 31 * DAY_MS);
     let id = account.id;
     let old = profile.service_account.clone();

@@ -31,7 +31,8 @@ impl Random {
         values[self.below(values.len())]
     }
 
-    /// Returns fields. A few records have only the hidden one, and a few more values than get an entry each.
+    /// Returns the fields of a record. A few records have only the hidden field, and a few have too many phone numbers
+    /// for each to get an index entry.
     fn fields(&mut self) -> Value {
         let queue = self.pick(&QUEUES);
         let at = self.below(4);

@@ -1,4 +1,4 @@
-//! Tests of the registers: rights, the normal form, imports, and the two things that cross tenants.
+//! Tests of the registers: rights, normalisation, imports, and the entries that other tenants can see.
 
 use crate::fixture::{Client, START_MS, TestResponse};
 use crate::globex::{assert_refused, expect_ok};

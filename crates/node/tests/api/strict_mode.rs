@@ -247,7 +247,8 @@ async fn orphaned_directory_can_only_disable_accounts() {
         assert_eq!(globex.send(secret, request, Null).await.status, 401, "{request}");
     }
 
-    // A new owner alone leaves the old secret limited. The new secret undoes what that has done.
+    // After a change of owner the old secret is still limited. A new secret can enable the accounts that the old one
+    // has disabled.
     globex.send_ok("hal", "PATCH /v1/programs/directory", json!({"owner": "hal"})).await;
     let enable = async |secret: &str| {
         globex.send(secret, "PATCH /scim/v2/Users/globex-lee", replace("active", json!(true))).await

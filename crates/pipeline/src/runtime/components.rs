@@ -155,7 +155,7 @@ pub(super) async fn drain_tasks(components: Vec<ComponentTasks>, deadline: Insta
     has_drained
 }
 
-/// The parts of a [`super::Host`] that components need.
+/// The parts of a [`super::PipelineHost`] that components need.
 pub(super) struct ComponentStarter {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) folder: PathBuf,
@@ -168,7 +168,8 @@ pub(super) struct ComponentStarter {
 }
 
 impl ComponentStarter {
-    /// Opens a component's buffer. One that was removed from the topology stays in use if it has events.
+    /// Opens a component's disk buffer. A buffer that was removed from the topology stays in use if it still has
+    /// events.
     pub(super) fn open_disk(
         &self,
         name: &Arc<str>,

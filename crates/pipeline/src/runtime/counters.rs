@@ -15,7 +15,7 @@ pub struct ComponentCounters {
     dead_lettered: AtomicU64,
     untimed: AtomicU64,
     unread: AtomicU64,
-    /// The content of the queue in memory. [`ComponentCounts`] adds that of the disk buffer.
+    /// The content of the in-memory queue only. [`ComponentCounts`] also includes the content of the disk buffer.
     buffered_events: AtomicU64,
     buffered_bytes: AtomicU64,
     disk_events: AtomicU64,
@@ -163,7 +163,8 @@ impl CounterRegistry {
         }
     }
 
-    /// Returns a component's counters. One that a reload has removed gets detached counters for its last batches.
+    /// Returns a component's counters. A component that a reload has removed gets unregistered counters for its last
+    /// batches.
     pub(super) fn get(&self, name: &str) -> Arc<ComponentCounters> {
         self.0.read().get(name).cloned().unwrap_or_default()
     }

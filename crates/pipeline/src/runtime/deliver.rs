@@ -65,8 +65,9 @@ struct PreparedBatch {
     rejected: Vec<(Record, DeadLetterReason)>,
     /// The number of records that the sink does not want.
     filtered: u64,
-    /// The number of records without a readable timestamp, and of those with another field that cannot be read.
+    /// The number of records without a readable timestamp.
     missing_time: u64,
+    /// The number of records with another field that cannot be read.
     unreadable_field: u64,
 }
 

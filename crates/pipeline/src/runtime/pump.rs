@@ -209,7 +209,8 @@ pub(super) async fn forward_from_disk(
     }
 }
 
-/// Reads the tenant of an audit entry before a transform can remove it: its agreement decides which sinks get the entry.
+/// Reads the tenant of an audit entry before a transform can remove it. The tenant's agreement decides which sinks get
+/// the entry.
 fn audit_tenant(raw: &RawEvent) -> Option<Arc<str>> {
     #[derive(serde::Deserialize)]
     struct TenantField {

@@ -112,8 +112,8 @@ fn notable_change(incident: &Incident, change: &HistoryEntry) -> Option<&'static
                     }
                     _ => None,
                 });
-            // A notification carries the current severity, so a rise that a later one has superseded would be a
-            // duplicate.
+            // A notification carries the incident's current severity. If a later change has raised the severity
+            // further, reporting this rise too would send a duplicate.
             let sets_severity = incident.severity_set.is_none() && line.severity == incident.severity;
             (sets_severity && earlier_severities.max() < Some(line.severity)).then_some("severity raised")
         }

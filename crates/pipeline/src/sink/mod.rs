@@ -120,8 +120,8 @@ pub trait Sink: Send + Sync + 'static {
     }
     /// Delivers notifications in order. Returns how many were accepted, and the error of the next one.
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>);
-    /// Like [`Self::deliver`], with the tenant that owns each event, whose name a transform may have hidden from the
-    /// receiver. Without `owners`, each belongs to the tenant that it names.
+    /// Like [`Self::deliver`], but `owners` names the tenant that owns each notification, because a transform may have
+    /// hidden that name from the receiver. If `owners` is empty, each notification belongs to the tenant that it names.
     async fn deliver_with_owners(
         &self,
         _owners: &[String],

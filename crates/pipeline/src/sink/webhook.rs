@@ -30,7 +30,8 @@ pub const SIGNATURE_HEADER: &str = "holdfast-signature";
 pub const IDEMPOTENCY_KEY_HEADER: &str = "idempotency-key";
 /// The minimum length of a secret, in bytes.
 pub const SECRET_SIZE_BYTES_MIN: usize = 16;
-/// The maximum number of partly sent notifications that are remembered. Beyond it, one begins again at its retry.
+/// The maximum number of partly sent notifications that are remembered. A forgotten notification sends all of its
+/// requests again when it is retried.
 const PARTIAL_DELIVERIES_MAX: usize = 1_024;
 
 pub struct WebhookSink {

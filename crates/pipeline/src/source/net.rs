@@ -138,7 +138,7 @@ impl Listener {
             let victim = if is_full { self.eviction_candidate(&activity) } else { None };
             tokio::select! {
                 biased;
-                () = &mut until => return,
+                () = &mut shutdown => return,
                 Some(ended) = connections.join_next_with_id(), if !connections.is_empty() => {
                     activity.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
                 }

@@ -62,7 +62,7 @@ impl SourceShutdown {
         tokio::time::sleep(GRACE_PERIOD).await;
     }
 
-    /// Reports that the shutdown is complete, and never returns, because the supervisor reopens a source that does.
+    /// Reports that the shutdown is complete. Never returns, because the supervisor would reopen a source that returns.
     pub(super) async fn finish<T>(&self) -> T {
         self.phase.send_replace(ShutdownPhase::Finished);
         std::future::pending().await

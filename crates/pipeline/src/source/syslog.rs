@@ -243,7 +243,7 @@ fn kernel_drop_count(socket: &UdpSocket) -> Option<u64> {
     parse_drop_count(&std::fs::read_to_string(table).ok()?, inode)
 }
 
-/// Returns `kernel_drop_count`, the last column of `/proc/net/udp`, from the line whose tenth column is this inode.
+/// Returns the drop count, the last column of `/proc/net/udp`, from the line whose tenth column is this inode.
 fn parse_drop_count(table: &str, inode: &str) -> Option<u64> {
     let line = table.lines().find(|line| line.split_whitespace().nth(9) == Some(inode))?;
     line.split_whitespace().last()?.parse().ok()
@@ -347,7 +347,8 @@ async fn read_connection(
         let received = tokio::select! {
             biased;
             () = shutdown.wait_for_request(), if !is_half_closed => {
-                // Senders such as rsyslog look for this before each write, and keep their lines for the next connection.
+                // Senders such as rsyslog check for a closed connection before each write, and keep their lines for the
+                // next connection.
                 let _ = reader.shutdown().await;
                 is_half_closed = true;
                 continue;

@@ -93,7 +93,7 @@ pub struct SinkEntry {
     pub config: Option<SinkConfig>,
     /// The disk buffer in front of the sink.
     pub buffer: Option<BufferConfig>,
-    /// The entry of the register of recipients that gets its data.
+    /// The recipient of the sink's data, named as in the register of recipients.
     pub recipient: Option<String>,
     pub(crate) lines: SettingLines,
 }

@@ -67,7 +67,7 @@ impl EnrichConfig {
         self.open_with_lists(folder, &ListRegistry::default())
     }
 
-    /// Opens the transform with one of `lists`, which is added to them if it is new.
+    /// Opens the transform. Takes its list from the registry `lists`, and adds it there if it is new.
     pub(crate) fn open_with_lists(
         &self,
         folder: &Path,
@@ -172,9 +172,9 @@ impl CountryLookup {
         Self::open_with_lists(path, &ListRegistry::default())
     }
 
-    /// Reads the list as one of `lists`.
+    /// Reads the list through the registry `lists`.
     ///
-    /// The list is invalid, and `lists` has no store of last good copies.
+    /// Fails if the list is invalid and `lists` has no store of last good copies.
     pub fn open_with_lists(path: &Path, lists: &ListRegistry) -> Result<Self, TransformOpenError> {
         lists.open(path, ListSettings::countries()).map(|file| Self(Some(file).into()))
     }

@@ -17,7 +17,7 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The name of the parser of base events that a table has made.
+/// The parser name for events that the user's mapping table puts into OCSF's base class.
 pub(super) const PARSER_NAME: &str = "topology";
 /// An upper bound for class numbers, including those of extensions.
 const CLASS_MAX: u32 = 1_000_000;
@@ -158,7 +158,7 @@ impl NormaliseTransform {
     /// ones: the mapping, the time, `logsource`, `set`, `severity`. Defaults fill only what is still missing.
     fn normalise(&self, record: &Record) -> Result<(Fields, MissingParts), DeadLetterReason> {
         let config = &self.config;
-        // `when` looks for a timestamp under the usual names; the setting `time` replaces its result.
+        // `find_time_ms` looks for a timestamp under the usual names; the setting `time` replaces its result.
         let input = if config.class.is_some() { mapping_input(config, record) } else { Cow::Borrowed(record.fields()) };
         let (mut fields, mut time_ms, mut unread) = match config.class {
             None => normalise_known(record)?,
@@ -256,8 +256,8 @@ fn normalise_known(record: &Record) -> Result<(Fields, Option<u64>, MissingParts
     Ok((event_fields(event, unread), time_ms, unread))
 }
 
-/// Returns the fields that a table maps: those that transforms have set, or else those of the original. Fields of the
-/// view that the table names are added.
+/// Returns the input of the mapping table: the fields that transforms have set or, if there are none, the fields of the
+/// original event. Any other field that the table names is taken from the record's view.
 fn mapping_input<'a>(config: &NormaliseConfig, record: &'a Record) -> Cow<'a, Fields> {
     let is_missing = |name: &&String| !record.fields().contains_key(*name);
     let missing: Vec<&String> = config.map.values().chain(&config.time).filter(is_missing).collect();

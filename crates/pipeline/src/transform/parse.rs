@@ -28,9 +28,9 @@ pub struct ParseConfig {
     into: Option<String>,
     /// For `regex`: the expression, whose named groups become fields.
     pattern: Option<String>,
-    /// For `parse_csv`: the names of the columns. Columns with an empty name are left out.
+    /// For `csv`: the names of the columns. Columns with an empty name are left out.
     columns: Option<Vec<String>>,
-    /// For `parse_csv`: the delimiter between columns; a comma by default.
+    /// For `csv`: the delimiter between columns; a comma by default.
     delimiter: Option<char>,
     /// For `key_value`: the delimiter between pairs; white space by default.
     between_pairs: Option<char>,

@@ -163,8 +163,8 @@ impl RedactTransform {
         }
     }
 
-    /// Redacts fields. `view` may have further ones, which detection would derive from these. `is_parsed` says that
-    /// transforms have set them.
+    /// Redacts `fields`. `view` may have further fields, which detection would derive from them. `is_parsed` is set if
+    /// transforms have set `fields`.
     fn redact_fields(&self, fields: Fields, view: &Fields, is_parsed: bool) -> Fields {
         let has_derived = copies::has_derived(&fields);
         let has_json = copies::has_json_message(&fields);
@@ -177,7 +177,8 @@ impl RedactTransform {
         let masked = |_: &Value| MASK.to_owned();
         for (name, value) in view {
             if is_listed(&self.remove, name) {
-                // A topology also removes fields of its own once it has mapped them, and means to keep the result.
+                // A topology may remove a helper field after mapping it to another name. The mapped copy must then stay
+                // unmasked.
                 if has_derived || has_json || !is_parsed || !fields.contains_key(name) {
                     copies.add(value, &masked);
                 }

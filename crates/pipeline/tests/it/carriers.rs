@@ -156,7 +156,7 @@ proptest! {
                     Detector::new(rules.clone(), DetectorOptions::default()).process_raw(EVENT_TIME_MS + 5_000, &stored, &mut effects).unwrap();
                     prop_assert!(matches!(effects[..], [Effect::Alert(_)]), "topology {index}, {carrier}: {text}");
                     prop_assert_eq!(&event.raw, &text, "the original is kept");
-                    // A line without a time of its own has that of receipt.
+                    // A line without a timestamp gets its time of receipt.
                     let time_ms = if event.time_ms == event.received_ms && text == message { EVENT_TIME_MS } else { event.time_ms };
                     let source = event.logsource;
                     let signature = (event.class_uid, event.activity_id, time_ms, source.category);

@@ -36,7 +36,7 @@ impl Recordings {
                 complete = false;
                 break;
             }
-            // An accepted loss may be that of another region, or of a file that has expired since.
+            // An accepted loss may have no row here: the file may belong to another region, or have expired since.
             files.extend(self.read_event_file_row(Id(id))?.map(|row| LostEventFile {
                 id: row.id.to_string(),
                 hour_ms: row.hour_start_ms(),

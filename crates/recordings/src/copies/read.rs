@@ -69,7 +69,7 @@ impl PlaintextReader {
                 };
                 plaintexts.push(self.trim_to_range(chunks.start, &plaintext));
                 chunks.start += 1;
-                // A copy with one damaged chunk may have the only intact one of the next.
+                // A copy in which this chunk is damaged may be the only one in which the next chunk is intact.
                 damaged_sources.clear();
             }
         }

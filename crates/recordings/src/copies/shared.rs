@@ -28,13 +28,14 @@ use tokio::sync::{Notify, Semaphore, watch};
 const SUSPECTS_MAX: usize = 4_096;
 /// The time for which a node that has not responded is tried last.
 const AVOID_DURATION: Duration = Duration::from_secs(10);
-/// The number of acknowledged uploads whose last copy may still be on its way. Repair makes that of further ones.
+/// The number of acknowledged uploads whose last copy may still be in transfer. Beyond this limit, the last copy is
+/// left to repair.
 const TRAILING_COPIES_MAX: usize = 64;
 
 pub(super) struct SharedCopyState {
     pub(super) node: Arc<Node>,
     pub(super) files: Option<Arc<dyn Files>>,
-    /// Without it, the node keeps no recordings: its groups would store their keys unencrypted.
+    /// Without a root key the node stores no recordings, because its groups would store their keys unencrypted.
     pub(super) has_root_key: bool,
     pub(super) object_storage: watch::Sender<Option<Arc<ObjectStorage>>>,
     /// The files that are being written on this node.
@@ -75,7 +76,7 @@ impl SharedCopyState {
         }
     }
 
-    /// Returns whether a region may store a blob. None may store those of an unknown tenant.
+    /// Returns whether a region may store a blob. No region may store the blobs of an unknown tenant.
     pub(super) fn may_store(&self, name: BlobName, region: RegionId) -> bool {
         if name.is_archive() {
             return region == self.node.region.id;
@@ -95,8 +96,8 @@ impl SharedCopyState {
         from == to || (self.may_store(name, to) && are_linked())
     }
 
-    /// Returns whether this node accepts a new file. A draining or leaving one accepts only those of which it is a
-    /// holder.
+    /// Returns whether this node accepts a new file. A draining or leaving node accepts a file only if it is one of the
+    /// file's holders.
     pub(super) fn accepts(&self, name: BlobName) -> bool {
         let local_id = self.node.local.id;
         let state = self.node.known_topology.with(|topology| topology.node_state(local_id));
@@ -169,7 +170,7 @@ impl SharedCopyState {
         self.node.metrics.recording_io_bytes.with_label_values(&[direction]).inc_by(bytes);
     }
 
-    /// Removes files from all nodes of this region. Repair finds those of a node that does not respond.
+    /// Removes files from all nodes of this region. If a node does not respond, repair removes its files later.
     pub(super) async fn discard(&self, names: Vec<BlobName>) {
         let request = DiscardBlobs(names);
         let mut calls = Vec::new();
@@ -179,7 +180,7 @@ impl SharedCopyState {
         join_all(calls).await;
     }
 
-    /// Removes local files. One that is being committed sees the mark afterwards, and removes itself.
+    /// Removes local files. A file that is still being written is marked, and its writer removes it after the commit.
     pub(super) async fn remove_local(&self, names: Vec<BlobName>) {
         for pending in self.pending_writes.lock().iter().filter(|pending| names.contains(&pending.name)) {
             pending.is_discarded.store(true, Ordering::SeqCst);

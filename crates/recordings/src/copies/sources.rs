@@ -25,7 +25,7 @@ const HEDGE_DELAY: Duration = Duration::from_millis(750);
 pub(super) enum ReadPurpose {
     /// A client waits.
     Listen,
-    /// The whole file is wanted, as for a backup.
+    /// The whole file is read, for example for a backup.
     Export,
     /// The local copy is to be made or replaced.
     Fetch,

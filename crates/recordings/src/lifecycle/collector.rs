@@ -37,11 +37,12 @@ const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The time for which replaced names are collected into a batch.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
-/// The largest number of queued names, and of those that are purged after one check of the legal holds.
+/// The limits on the number of queued names, and on the names that are purged after one check of the legal holds.
 const QUEUED_NAMES_MAX: usize = 10_000;
 const BATCH_NAMES_MAX: usize = 100;
 
-/// The names in which this node has replaced a version. Those that it drops or forgets wait for the next round.
+/// The object names for which this node has replaced a version. A name that is dropped or lost from this queue is
+/// purged in the next round.
 #[derive(Default)]
 pub(crate) struct ReplacedNames {
     names: Mutex<BTreeSet<(TenantId, TableId, String)>>,

@@ -55,12 +55,13 @@ pub(crate) enum HomeCommand {
     Withdraw(RecordingSelector),
     /// Looks for a version that its own lock protects from removal.
     FindLock,
-    /// Like `FindLock`, for some pages after a key. It and the following exist since feature version 4.
+    /// Like `FindLock`, but searches a limited number of pages after a key. This variant and the following ones exist
+    /// since feature version 4.
     FindLockAfter(Option<String>),
     /// Rewraps the rows after a key, for a bounded time.
     Rewrap(Option<String>),
     SetTags(Id, Tags),
-    /// It exists since feature version 5.
+    /// Adds data subjects to a version. This variant exists since feature version 5.
     AddSubjects(Id, Vec<String>),
 }
 
@@ -331,7 +332,7 @@ async fn add_subjects(rows: &BucketRows<'_>, id: Id, subjects: &[String], draft:
         content.metadata.add_subjects(subjects);
         check_metadata(&content.metadata)?;
         let drafts = vec![AuditDraft { values: Some((old, audit_value(&content.metadata))), ..draft.clone() }];
-        // The rows are numbered, and become fewer if an upload has named somebody twice.
+        // Subject rows are numbered. There may be fewer than before if the upload named a subject twice.
         let new_rows = version.subject_rows();
         let mut ops: Vec<Op> =
             old_rows.iter().skip(new_rows.len()).map(|row| Op::delete(rows.table, row.key())).collect();

@@ -49,7 +49,8 @@ pub(super) fn require_no_gap(rows: &BucketRows<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Adds a legal hold of the tenant that this node has learned of since, for a context that serves many removals.
+/// Updates a context that is reused for many removals, in case the tenant has been placed under a legal hold since it
+/// was loaded.
 pub(super) fn refresh_tenant_hold(rows: &BucketRows<'_>, context: RemovalContext) -> RemovalContext {
     let is_held = rows.node.control().retention.holds.contains_key(&rows.tenant.id);
     RemovalContext { is_tenant_held: context.is_tenant_held || is_held, ..context }
@@ -141,14 +142,16 @@ pub(crate) async fn delete_rows(rows: &BucketRows<'_>, ids: &[Id]) -> Result<()>
     Ok(())
 }
 
-/// Purges the replaced versions of some names, and with `includes_expired` the expired ones. `names` has all versions
-/// of each name, newest first. Returns `false` if deletions wait for an unreachable region.
+/// Purges the replaced versions of some names, and with `includes_expired` also the expired versions.
+/// `versions_by_name` has all versions of each name, newest first. Returns `false` if deletions wait for an unreachable
+/// region.
 pub(super) async fn purge_outdated(
     rows: &BucketRows<'_>,
     names: &[Vec<StoredRow>],
     includes_expired: bool,
 ) -> Result<bool> {
-    // The holds are loaded after the rows: a version that was replaced under a hold must not be purged by older ones.
+    // Load the holds after the rows, so that a version that was replaced during a hold is not purged on the basis of a
+    // list of holds from before it.
     let context = load_removal_context(rows, false).await?;
     let mut deletions = Vec::new();
     let is_single_region = rows.tenant.allowed_regions.len() == 1;
@@ -175,7 +178,7 @@ pub(super) async fn purge_outdated(
     Ok(true)
 }
 
-/// Goes oldest first, so that no version that was hidden shows again.
+/// Purges the outdated versions of one name, oldest first, so that no hidden version becomes visible again.
 async fn purge_outdated_of_name(
     rows: &BucketRows<'_>,
     versions: &[StoredRow],

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// The number of rows after which an erasure takes no further version. The control plane keeps their keys for ever.
 pub(super) const KEYS_MAX: usize = 5_000;
-/// The time after which it takes no further version either, so that its request gets a response.
+/// The time after which an erasure takes no further version, so that its request gets a response.
 const TIME_MAX: Duration = Duration::from_secs(8);
 /// The highest number of retained versions that are listed and audited. Further ones are only counted.
 const RETAINED_MAX: usize = 1_000;

@@ -1,4 +1,4 @@
-//! Implements the part of buckets in retention, erasure and the requests of data subjects.
+//! Implements retention, erasure and the requests of data subjects for buckets.
 //!
 //! Invariant: an id without a row counts as erased only if all of the tenant's regions were reached, because it may
 //! belong to a locked version in one that was not.
@@ -41,21 +41,22 @@ impl RecordingBuckets for Recordings {
         mut selection: RecordingSelector,
         draft: AuditDraft,
     ) -> ApiResult<WithdrawResult> {
-        // This fence forbids nothing, but the home region has the others' earlier uploads once it is raised.
+        // This fence forbids nothing. Raising it only makes sure that the home region has the other regions' earlier
+        // uploads.
         let catch_up = || fence::raise(&self.node, tenant, Fence::Constraints(bucket, 0));
         let mut unreachable = catch_up().await;
         let rows = || BucketRows::new(&self.node, Arc::clone(tenant), bucket);
         if unreachable.is_empty() {
-            let uploads = abort::abort_matching(&rows(), &wanted, &draft).await?;
+            let uploads = abort::abort_matching(&rows(), &selection, &draft).await?;
             if !uploads.is_empty() {
-                wanted.versions.extend(uploads);
+                selection.versions.extend(uploads);
                 unreachable = catch_up().await;
             }
         }
-        let ids = wanted.versions.clone();
+        let ids = selection.versions.clone();
         let mut withdrawn = WithdrawResult {
             unreached: unreachable,
-            ..home::run_at_home(&rows(), HomeCommand::Withdraw(wanted), draft).await?.withdrawn
+            ..home::run_at_home(&rows(), HomeCommand::Withdraw(selection), draft).await?.withdrawn
         };
         // An id without a row may be that of a locked version in a region that was not reached.
         if withdrawn.unreached.is_empty() {
@@ -68,7 +69,8 @@ impl RecordingBuckets for Recordings {
         let rows = BucketRows::new(&self.node, Arc::clone(tenant), bucket);
         let control = self.node.control();
         let draft = AuditDraft::new(audit::Action::View);
-        // A search from before the deletion may have missed a lock, so the one before the destruction starts over.
+        // A search that began before the deletion may have missed a lock, so the search before the destruction starts
+        // over.
         let is_discarded = control.is_deleted(tenant.id) || tenant.tables.iter().all(|table| table.id != bucket);
         let key = (tenant.id, bucket, is_discarded);
         let resume_point = {

@@ -13,7 +13,7 @@ use replica::release::ReleaseGate;
 const ENTRIES_MAX: usize = 1_000;
 /// The number of rows after which a page ends with the current name, however few entries they gave.
 const ROWS_MAX: usize = 20_000;
-/// The size limit of a prefix or a position. No longer name exists, and the index sorts by little more.
+/// The size limit of a prefix or a position. Every name is shorter, and the index's sort keys are only slightly longer.
 const BOUND_BYTES_MAX: usize = 1_200;
 
 #[derive(Clone, Debug, Default)]

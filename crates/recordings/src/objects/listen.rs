@@ -33,7 +33,8 @@ const BATCH_PARTS_MAX: usize = 256;
 /// Verified plaintext. After an error the response must be cut off, so that no client mistakes it for complete.
 pub type Download = BoxStream<'static, Result<Bytes>>;
 
-/// Returns a version of a name by its id in S3, or without one the newest. It may be a marker, or a replaced one.
+/// Returns the version of a name that has this S3 version id, or the newest version if no id is given. The result may
+/// be a delete marker, or a version that was replaced.
 pub(crate) async fn resolve_version(
     rows: &BucketRows<'_>,
     name: &str,
@@ -111,8 +112,9 @@ impl Recordings {
         self.bucket_rows(bucket, Action::RecordRead)?.get_all(ids).await?.into_iter().map(expect_part).collect()
     }
 
-    /// Audits a listen to a range of a version, and returns its bytes. `via` is the way by which they leave: `s3`,
-    /// `link`, `copy` or `api`. It fails without a response if the first of them cannot be read.
+    /// Audits a listen to a range of a version, and returns its bytes. `via` names the channel through which the bytes
+    /// leave, such as `s3`, `link`, `copy` or `api`. If the first chunk cannot be read, the call fails before a
+    /// response begins.
     pub async fn listen(
         self: &Arc<Self>,
         requester: &Requester,
@@ -284,7 +286,7 @@ fn blob_ranges(version: &Version, range: &Range<u64>) -> Vec<BlobRange> {
     blobs.into_iter().filter_map(to_blob_range).collect()
 }
 
-/// Waits until a tenant's quota of bytes per second allows these, and counts them.
+/// Waits until a tenant's quota of bytes per second allows `bytes` more, and charges them to it.
 pub async fn throttle(node: &replica::Node, tenant: model::TenantId, bytes: usize) {
     while let Some(quota) = node.control().quotas.get(&tenant).copied()
         && let Err(wait) =

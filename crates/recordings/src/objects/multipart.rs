@@ -200,7 +200,7 @@ impl Recordings {
         Ok(UploadCompletion { upload, parts, stored, unused })
     }
 
-    /// Commits the parts as the current version of their name. `checksum` is that of the whole.
+    /// Commits the parts as the current version of their name. `checksum` covers the whole object.
     pub async fn complete_upload(
         &self,
         requester: &Requester,

@@ -1,5 +1,5 @@
-//! Commits new versions. An upload never changes an earlier one: the newest version of a name is its current one, and
-//! the home region later purges those that it has replaced.
+//! Commits new versions. An upload never changes an earlier version: the newest version of a name is the current one,
+//! and the home region later purges the versions that were replaced.
 
 use super::buckets::Bucket;
 use super::incoming::{BlobCommit, DurableBlob, UploadWriter};
@@ -109,7 +109,8 @@ impl Recordings {
         }
     }
 
-    /// Checks that this region can decide a precondition. Two regions that did so could both create one name.
+    /// Checks that this region may evaluate a precondition. Only the home region may, or two regions could both create
+    /// the same name.
     pub fn check_precondition_region(&self, bucket: &Bucket, precondition: &Precondition) -> Result<()> {
         let home = home::home_region(&self.node, &bucket.tenant);
         if *precondition == Precondition::Unconditional || home == self.node.region.id {

@@ -30,7 +30,8 @@ use serde_json::json;
 #[derive(Clone, Serialize, Deserialize)]
 pub struct RestoreStep {
     pub version: Version,
-    /// Whether the backup has a later version that replaces it. A hold or a restriction keeps such a one.
+    /// Whether the backup has a later version that replaces this one. A replaced version is restored only if a hold or
+    /// a restriction covers it.
     pub is_replaced: bool,
     /// The part whose bytes follow. Without one, the request returns the missing parts, and finishes the restore if
     /// there are none.
@@ -44,7 +45,7 @@ pub struct RestoredPart {
 }
 
 impl Version {
-    /// Returns its parts, or its only blob as one.
+    /// Returns the version's parts. A version in a single blob is returned as one part.
     pub fn blob_parts(&self) -> Vec<PartRef> {
         match self.content().map(|content| &content.layout) {
             Some(Layout::Whole(blob)) => vec![PartRef { id: self.id, number: 1, size: blob.size }],
@@ -70,7 +71,8 @@ const fn progress(state: RestoreState) -> RestoreProgress {
 }
 
 impl Recordings {
-    /// Checks that a session may restore into a bucket: it writes, and states when and with which lock.
+    /// Checks that a session may restore into a bucket. It needs the rights to write and to manage, because a restore
+    /// sets a version's time and lock.
     pub(crate) async fn authorize_restore(&self, requester: &Requester, name: &str) -> Result<Bucket> {
         self.authorize_management(requester, name).await?;
         self.authorize_bucket_ignoring_gap(requester, Action::RecordWrite, name).await

@@ -7,7 +7,7 @@ use replica::wait::run_blocking;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time for which a check counts.
+/// The time for which the result of a check stays valid.
 const CHECK_TTL: Duration = Duration::from_secs(60);
 /// The time for which a loss is reported, even if it is repaired.
 const LOSS_REPORT_DURATION: Duration = Duration::from_secs(3_600);
@@ -17,9 +17,9 @@ const LOSS_REPORT_DURATION: Duration = Duration::from_secs(3_600);
 pub struct LocalFilesReport {
     /// The reason why there is no recent successful check.
     pub unchecked_reason: Option<String>,
-    /// The size of those that have vanished lately.
+    /// The total size of the files that have vanished recently.
     pub lost_bytes: u64,
-    /// The number of damaged ones that are not replaced yet.
+    /// The number of damaged files that are not replaced yet.
     pub damaged: u64,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct DriftMonitor {
 struct DriftState {
     /// The end of the last check, or its error.
     last_check: Option<Result<Instant, String>>,
-    /// The time of the last loss, and the bytes of all that are reported with it.
+    /// The time of the last loss, and the total bytes of that loss and of the earlier losses that are still reported.
     last_loss: Option<(Instant, u64)>,
 }
 

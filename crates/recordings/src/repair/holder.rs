@@ -28,7 +28,8 @@ use transport::Peer;
 /// The largest number of names in each list. The sender retries a fetch that does not fit; other names are left to the
 /// next sweep or scrub.
 const NAMES_MAX: usize = 8_192;
-/// The number of fetches that run at once: for passes, and for new blobs, which must not wait behind those.
+/// The number of concurrent fetches in each lane. The first lane is for passes, and the second for new blobs, which
+/// must not wait behind a pass.
 const WORKERS_PER_LANE: [usize; 2] = [4, 8];
 /// The time for which a request waits for its fetches.
 const FETCH_WAIT: Duration = Duration::from_secs(1);
@@ -102,11 +103,11 @@ struct HolderState {
     /// The fetched files whose rows must be read again: a deletion may have overtaken the fetch.
     fetched: BTreeSet<BlobName>,
     damaged: BTreeSet<BlobName>,
-    /// The damaged ones that a fetch has failed to replace.
+    /// The damaged copies that a fetch has failed to replace.
     unreplaced: BTreeSet<BlobName>,
     /// Whether the leaders must check again: a damaged copy cannot be replaced, or somebody has put a good one there.
     needs_recheck: bool,
-    /// The damaged ones that are stubs.
+    /// The damaged copies that are stubs.
     lost_objects: BTreeSet<BlobName>,
     /// The stubs whose objects could not be read at their last check. They must not count as intact.
     unverified: BTreeSet<BlobName>,
@@ -114,7 +115,7 @@ struct HolderState {
     deferred_deletions: BTreeSet<BlobName>,
     /// The failure of the last attempt to remove objects.
     removal_error: Option<String>,
-    /// The copies to check or replace, each with whether the audit log has yet to get its damage.
+    /// The copies to check or replace. The flag is set while a copy's damage is not yet recorded in the audit log.
     suspected: BTreeMap<BlobName, bool>,
 }
 
@@ -357,7 +358,8 @@ impl BlobHolder {
         self.state.lock().suspected.insert(name, false);
     }
 
-    /// Stops suspecting a copy that is intact or no longer needed, once the audit log has its damage.
+    /// Stops suspecting a copy that is intact or no longer needed, unless its damage is still to be recorded in the
+    /// audit log.
     pub(super) fn clear_suspect(&self, name: BlobName) {
         let mut state = self.state.lock();
         if state.suspected.get(&name) == Some(&false) {
@@ -388,8 +390,8 @@ impl BlobHolder {
         run_blocking(move || files.free_bytes()).await.ok()?.ok()
     }
 
-    /// Removes files that no row needs any more: now, or when their downloads have ended. A stub stays until its object
-    /// is gone, so that no crash forgets that.
+    /// Removes files that no row needs any more, either now or when their downloads have ended. A stub is removed only
+    /// after its object, so that a crash cannot leave the object behind.
     pub(super) async fn delete_or_defer(&self, names: Vec<BlobName>) -> io::Result<()> {
         let are_stubs = self.copies.has_stubs(names.clone()).await.unwrap_or_default();
         let mut removable = Vec::new();

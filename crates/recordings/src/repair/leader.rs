@@ -255,7 +255,7 @@ impl RepairLeader {
                     continue;
                 };
                 entry.task.health.has_majority = true;
-                entry.due = entry.due + LOCAL_UPLOAD_DELAY;
+                entry.due += LOCAL_UPLOAD_DELAY;
                 state.queue.add(RepairEntry { change: Some((self.node.region.origin(), epoch)), ..entry });
                 self.task_ready.notify_one();
             }
@@ -339,7 +339,7 @@ impl RepairLeader {
             entry.change = Some((header.origin, header.sequence));
             if entry.region == self.node.region.id {
                 entry.task.health.has_majority = true;
-                entry.due = entry.due + LOCAL_UPLOAD_DELAY;
+                entry.due += LOCAL_UPLOAD_DELAY;
             }
             queue.add(entry);
             self.task_ready.notify_one();
@@ -513,7 +513,8 @@ impl RepairLeader {
         Ok(())
     }
 
-    /// Returns the entries of a page that are not done. Only for those is the region of the upload worth reading.
+    /// Returns the entries of a page that still need repair, with the region of each upload. The region costs a read,
+    /// so it is not looked up for finished entries.
     fn unfinished_entries(&self, entries: Vec<RepairEntry>, tasks: Vec<RepairTask>) -> Vec<RepairEntry> {
         let is_given_up = |task: &RepairTask| {
             task.health.is_unavailable && self.node.control().is_file_abandoned(task.name.tenant, task.name.id.0)

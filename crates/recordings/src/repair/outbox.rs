@@ -16,7 +16,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// The highest number of deletions that wait for one node. It sweeps the slots of further ones instead.
+/// The highest number of deletions that are queued for one node. For further deletions, the node is asked to sweep
+/// their slots instead.
 const QUEUED_DELETIONS_MAX: usize = 16_384;
 const BATCH_DELETIONS_MAX: usize = 512;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

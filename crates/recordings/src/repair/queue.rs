@@ -24,7 +24,7 @@ const FRESH_ATTEMPTS: u32 = 3;
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 const LOST_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval between two passes over a bucket, and that after one that has spilled blobs.
+/// The normal interval between two passes over a bucket, and the shorter interval after a pass that has spilled blobs.
 const PASS_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 const PASS_INTERVAL_AFTER_SPILL: Duration = Duration::from_secs(60);
 const PASS_DELAY_WHILE_FULL: Duration = Duration::from_secs(3_600);
@@ -99,7 +99,7 @@ struct PassState {
     is_checked: bool,
     checked_rows: u64,
     due: Instant,
-    /// The spilled blobs, and those of them since the last pass began.
+    /// All spilled blobs, and the blobs that were spilled since the last pass began.
     spilled: RepairBacklog,
     spilled_this_pass: Option<RepairBacklog>,
 }

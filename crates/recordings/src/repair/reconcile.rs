@@ -34,7 +34,7 @@ type CopyStates = BTreeMap<NodeId, CopyState>;
 pub(super) struct RepairTask {
     pub(super) name: BlobName,
     pub(super) blob: Blob,
-    /// Whether another region has a majority of it, or none has to.
+    /// Whether another region has a majority of the blob's copies, or no other region needs the blob.
     pub(super) is_replicated: bool,
     pub(super) health: BlobHealth,
     /// Whether a holder was without it at any attempt, so that another node may have a fallback copy.
@@ -89,7 +89,7 @@ impl BlobReconciler {
         let local_region = self.node.region.id;
         let holder_ids: Vec<Vec<NodeId>> =
             tasks.iter().map(|task| holders(&topology, local_region, task.name.slot())).collect();
-        // Those that have a copy have just responded, so no dead node is waited for.
+        // Only nodes that have just reported a copy are asked, so that no dead node is waited for.
         let nodes_with_copy = |states: CopyStates| {
             states
                 .into_iter()

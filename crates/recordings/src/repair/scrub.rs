@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The window of one slot. All have theirs in 24 days.
+/// The time window of one slot. A round over all slots takes 24 days.
 const WINDOW_MS: u64 = 24 * DAY_MS / 256;
 /// An object is read in one of so many rounds, by one node: once a year. Its store checks it too, and charges for reads.
 const ROUNDS_PER_OBJECT_READ: u64 = 15;
@@ -57,7 +57,8 @@ async fn scrub(holder: &BlobHolder) {
     }
 }
 
-/// Without a stored position, the node may have stopped in the window before.
+/// Returns the window at which the scrub starts. Without a stored position that is the previous window, in which the
+/// node may have stopped.
 fn first_window(stored_position: Option<u64>, now_ms: u64) -> u64 {
     let now = now_ms / WINDOW_MS;
     stored_position.map_or(now.saturating_sub(1), |last| next_window(last.min(now), now_ms).min(now))

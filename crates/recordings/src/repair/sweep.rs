@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The interval between two sweeps of a slot that this node holds, and of another one, which should be empty.
+/// The intervals between sweeps: for a slot that this node holds, and for any other slot, which should be empty.
 const HELD_SLOT_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 const FOREIGN_SLOT_INTERVAL: Duration = Duration::from_secs(600);
 /// The time for which this node must see an old file without a row, by its monotonic clock. A file whose row is on the
@@ -140,7 +140,7 @@ impl Sweeper {
         is_clean && !state.is_sweeping && state.slots.iter().all(|slot| slot.due > now)
     }
 
-    /// Counts the files of one slot anew, and returns those of all slots.
+    /// Recounts the files of one slot, and returns the totals of all slots.
     pub(super) async fn recount(&self, slot: u8) -> FileTotals {
         self.list_and_count(slot).await;
         let mut sum = FileTotals::default();
@@ -195,7 +195,7 @@ impl Sweeper {
                 slot.due = Instant::now();
                 slot.backoff = BACKOFF_MIN;
                 slot.leftovers = None;
-                slot.generation = slot.generation + 1;
+                slot.generation += 1;
                 self.sweep_requested.notify_one();
             }
         }
@@ -315,7 +315,7 @@ impl Sweeper {
         let holder_ids = holders(&node.topology(), node.region.id, slot);
         self.reconciler.reconcile_until_idle(&mut tasks).await;
         let complete = tasks.iter().filter(|task| task.health.is_complete);
-        // No bytes go with a stub, so the holders need not read theirs.
+        // Removing a stub loses no bytes, so the holders need not verify their copies first.
         let (mut stub_blobs, mut verified): (Vec<_>, Vec<_>) =
             complete.map(|task| (task.name, task.blob.clone())).partition(|(name, _)| stubs.contains(name));
         for holder in &holder_ids {

@@ -168,7 +168,8 @@ fn apply_changes(changes: BucketChanges, settings: &mut BucketSettings, limits: 
     settings.versioning = changes.versioning.map_or(settings.versioning, Versioning::from);
     settings.has_lock = changes.object_lock.unwrap_or(settings.has_lock);
     let existing = settings.default_retention.filter(|_| !changes.remove_default_retention);
-    // One in years is shown in days, and would lose its leap days if it were sent back.
+    // A retention in years is shown in days. If a client sends it back unchanged, keep the stored one, which includes
+    // leap days.
     let is_different =
         |new: &DefaultRetention| existing.is_none_or(|existing| (existing.mode, existing.days) != (new.mode, new.days));
     settings.default_retention =

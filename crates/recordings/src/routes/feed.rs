@@ -27,11 +27,11 @@ pub fn router() -> OpenApiRouter<Arc<BucketFeed>> {
 #[serde(deny_unknown_fields)]
 struct FollowQuery {
     /// The time in seconds to wait for the first change: 0 to 20, default 20.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(maximum = 20)]
     wait: Option<u64>,
     /// The highest number of changes to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// Whether to begin now, also if the request has a token.

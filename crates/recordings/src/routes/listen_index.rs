@@ -171,7 +171,7 @@ pub(super) async fn read_index(
     Ok(None)
 }
 
-/// Returns the regions that have the tenant, and those of the cluster that had it.
+/// Returns the tenant's current regions, and its former regions that are still in the cluster.
 pub(super) fn current_and_former_regions(node: &Node, tenant: &Tenant) -> BTreeSet<RegionId> {
     let topology = node.topology();
     let residence = topology.residences.get(&tenant.id);

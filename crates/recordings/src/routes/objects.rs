@@ -55,7 +55,7 @@ struct ListQuery {
     /// Return all versions and delete markers, also replaced ones, instead of the current versions.
     versions: Option<bool>,
     /// The highest number of recordings and prefixes to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.
@@ -90,10 +90,10 @@ struct ContentQuery {
     #[param(pattern = "^(null|[0-9A-Fa-f]{32})$")]
     version: Option<String>,
     /// The position of the first byte. Default: 0.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     offset: Option<u64>,
     /// The highest number of bytes to return: 1 to 1,048,576, which is the default.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 1048576)]
     length: Option<u64>,
 }

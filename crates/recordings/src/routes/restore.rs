@@ -20,7 +20,7 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// The size limit of the description. One of 10,000 parts has a quarter of it.
+/// The size limit of a version's description. A version with 10,000 parts needs a quarter of this.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {

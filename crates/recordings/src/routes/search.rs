@@ -255,7 +255,7 @@ impl ListenSearchResult {
         let total = self.listeners.entry(listener).or_insert(ListenStats { count: 0, bytes: 0, ..stats });
         total.first_ms = total.first_ms.min(stats.first_ms);
         total.last_ms = total.last_ms.max(stats.last_ms);
-        total.count = total.count + stats.count;
+        total.count += stats.count;
         total.bytes = total.bytes.saturating_add(stats.bytes);
     }
 }

@@ -1,7 +1,7 @@
 //! The protections of a tenant, and what each node must know of them.
 //!
-//! A node may be behind the control plane for any time. But it never goes back, and once it has acknowledged a change
-//! it knows all that were acknowledged before.
+//! A node may lag behind the control plane for any time, but it never returns to an older state. Once it has
+//! acknowledged a change, it knows all changes that were acknowledged before.
 
 use crate::Node;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub enum Protection {
 pub struct ProtectionSwitch {
     /// The number of toggles that were requested. The protection is on if it is odd.
     toggle_count: usize,
-    /// Whether the last of them is not acknowledged yet.
+    /// Whether the last toggle is not acknowledged yet.
     pub is_pending: bool,
     /// Whether a request has an unknown outcome. It may still take effect, so the switch is not toggled again.
     pub has_unknown_outcome: bool,
@@ -32,7 +32,7 @@ pub struct ProtectionSwitch {
 #[derive(Clone, Debug, Default)]
 pub struct ProtectionModel {
     pub switches: BTreeMap<Protection, ProtectionSwitch>,
-    /// For each request, the number of approvals that were sent, and of those that it has used.
+    /// For each request, the number of approvals that were sent, and the number that the request has used.
     pub approvals: BTreeMap<String, (u32, u32)>,
 }
 

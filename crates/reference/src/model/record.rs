@@ -49,7 +49,8 @@ impl HistoryStep<'_> {
         !matches!(self.entry.change, RecordChange::Patch(_)) || self.value(field).is_some()
     }
 
-    /// Returns whether the request sees it, it cannot be gone, and it saw all `others`, so none can have undone it.
+    /// Returns whether none of `others` can have undone this write: the request must see it, it cannot have been
+    /// removed, and all `others` came before it.
     fn supersedes<'a>(&self, mut others: impl Iterator<Item = &'a HistoryStep<'a>>) -> bool {
         self.must_be_seen && !self.may_be_removed && others.all(|other| self.write.predecessors.contains(other.id))
     }
@@ -153,7 +154,8 @@ impl<'a> RecordHistory<'a> {
 
     /// Returns the range of a counter. One without a value counts as zero.
     pub fn counter_range(&self, field: &str) -> RangeInclusive<i64> {
-        // A put leaves a counter alone that is hidden by a deletion, with the increments that the deletion had not seen.
+        // If a deletion hides a counter, a put without that field does not reset it: the increments that the deletion
+        // had not seen remain.
         let may_be_hidden = self.steps.iter().any(|step| step.is_delete() || step.may_be_removed);
         let resets = |step: &HistoryStep<'_>| {
             let is_clear = step.value(field).is_some() || !may_be_hidden;
@@ -164,7 +166,8 @@ impl<'a> RecordHistory<'a> {
         let sets = || live.iter().copied().filter(|step| step.replaces(field));
         let value = |step: &HistoryStep<'_>| step.value(field).and_then(Value::as_i64).unwrap_or(0);
         let may_start_at_zero = !sets().any(|step| step.must_be_seen) || sets().any(|step| step.may_be_removed);
-        // Regions that create a counter at the same time both count. Stock is set by the difference to what each saw.
+        // If two regions create a counter concurrently, both values count. Setting stock adds the difference to the
+        // value that each region saw.
         let is_unbounded = merge_rule(field) == MergeRule::Stock && sets().count() > 1;
         let mut min = if may_start_at_zero { 0 } else { sets().map(value).min().unwrap_or(0) };
         let mut max: i64 = sets().map(value).sum();
@@ -178,7 +181,7 @@ impl<'a> RecordHistory<'a> {
         if is_unbounded { i64::MIN..=i64::MAX } else { min..=max }
     }
 
-    /// Returns whether a `max` field may have a value; a `min` field with the sign -1.
+    /// Returns whether a `max` field may have the value `actual`. For a `min` field, `sign` is -1.
     fn may_be_extreme(&self, field: &str, actual: Option<i64>, sign: i64) -> bool {
         let live = self.live_steps(|step| step.is_delete());
         let deletes = || live.iter().copied().filter(|step| step.is_delete());
@@ -312,8 +315,8 @@ fn is_pending_in_region(erasure: &Erasure, write: &Write) -> bool {
     write.region.map_or(!erasure.pending_regions.is_empty(), |region| erasure.pending_regions.contains(&region))
 }
 
-/// Returns whether an erasure may remove a write. A region erases what it writes until it learns of the erasure, and
-/// with it the new record that such a write is merged into.
+/// Returns whether an erasure may remove a write. Writes that a region makes before it learns of the erasure are erased
+/// too, and so is a new record that such a write is merged into.
 fn may_erase(model: &TenantModel, erasure: &Erasure, write: &Write, writes: &[(&RecordWrite, &Write)]) -> bool {
     let Some(acknowledged_at) = model.writes[erasure.write].acknowledged_at else { return true };
     let is_open = erasure.deleted_at.is_none_or(|deleted| write.sent_at < deleted + model.clock_skew);

@@ -31,7 +31,7 @@ pub enum Lock {
 #[derive(Clone, Debug, Default)]
 pub struct RecordingVersion {
     pub bucket: Bucket,
-    /// The number from which its name and subject are derived: that of the first version with this name.
+    /// The number from which its name and subject are derived. It is the number of the first version with this name.
     pub name: usize,
     pub size: usize,
     pub region: usize,
@@ -55,7 +55,7 @@ pub struct RecordingVersion {
     pub removal_attempts: u64,
     /// The time at which a response proved its removal.
     pub removed_at: Option<Duration>,
-    /// Whether an erasure has certainly taken it. That survives every loss and restore.
+    /// Whether an erasure has certainly removed it. An erasure survives every loss and restore.
     pub is_erased: bool,
     /// Whether its name was to be deleted or erased. No further upload has that name.
     pub is_name_retired: bool,

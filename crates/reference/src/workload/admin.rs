@@ -98,7 +98,7 @@ impl Client {
             let node = self.random_node();
             let is_constraint = ["strong", "add_unique_indexes"].iter().any(|member| changes.get(member).is_some());
             let is_constraint = is_constraint || self.model().tables[table].role == TableRole::Stock;
-            // A change is made on the version that the node has, which is the newest one or is refused.
+            // A change is based on the node's version of the table, and is refused unless that is the newest version.
             if self
                 .describe_table(node, table)
                 .await

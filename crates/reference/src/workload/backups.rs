@@ -29,7 +29,8 @@ impl RunState {
         let is_backed_up = async || {
             let status = self.try_send(node, &status_call).await?.body;
             let is_later = status["last"]["moment_ms"].as_u64() >= requested["requested_ms"].as_u64();
-            // The files of recordings follow their backup. Those that went with a region or a restore stay missing.
+            // The files of recordings are copied after their backup. Files that were lost with a region or in a restore
+            // stay missing.
             let files = &status["recordings"];
             let may_miss = self.tenants.iter().any(|tenant| tenant.model.lock().loss_count > 0);
             let has_files = files["through"].as_u64() >= status["last"]["number"].as_u64();
@@ -112,7 +113,7 @@ impl Client {
 impl Workload {
     /// Backs up all regions of an idle cluster.
     pub async fn back_up(&self) {
-        // Wait until the time has passed that a fast clock may have given to earlier backups.
+        // A fast clock may have given earlier backups a future timestamp. Wait until that time has passed.
         tokio::time::sleep(self.run.settings.clock_skew).await;
         for region in self.run.serving_regions() {
             if let Err(error) = self.run.back_up(region).await {
@@ -147,7 +148,7 @@ impl Workload {
         run.protected.model.get_mut().rewind();
         run.report.get_mut().erased.clear();
         run.report.get_mut().purged.clear();
-        // Later points in time are of a history that the model does not keep.
+        // Later restore points belong to the undone history, which the model does not keep.
         run.restore_points.get_mut().retain(|point| point_ms.is_none_or(|point_ms| point.unix_ms <= point_ms));
         let windows = match run.restore_points.lock().last().filter(|_| point_ms.is_some()) {
             Some(point) => point.windows.clone(),

@@ -65,7 +65,7 @@ impl Baseline {
         self
     }
 
-    /// Returns the baseline for records that may have other fields than the table: those of a copy.
+    /// Returns the baseline for the records of a table's copy, whose fields may differ from the table's.
     #[must_use]
     pub fn for_copy(self) -> Self {
         Self { settled_version: None, region: None, ..self }

@@ -145,7 +145,8 @@ impl FeedConsumer {
                 let fields = match &entry.change {
                     RecordChange::Delete => vec![DELETED],
                     RecordChange::Put(fields) | RecordChange::Patch(fields) => {
-                        // An extreme that is not exceeded does not change.
+                        // A `max` or `min` field changes only if the new value exceeds the old one, so no change is
+                        // expected for it.
                         let changes_value = |(field, effect): &(&String, &FieldEffect)| {
                             (merge_rule(field) == MergeRule::Lww || matches!(effect, FieldEffect::Add(_)))
                                 && table.is_not_retired(field)

@@ -1,5 +1,5 @@
-//! Writes and checks the [idle tenant](super::run::Archive) of a mixed seed. No client writes it, so the workload knows
-//! its exact content.
+//! Writes and checks the [idle tenant](super::run::IdleTenant) of a mixed seed. No client writes it, so the workload
+//! knows its exact content.
 
 use super::run::{IDLE_TENANT, RunState, items};
 use super::setup;

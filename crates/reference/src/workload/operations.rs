@@ -170,7 +170,8 @@ impl Operator {
         self.apply_change(json!({"type": "rebalance"})).await.map(drop)
     }
 
-    /// Moves a tenant's partition to another group. Its current group shows only in the plans: that one has no steps.
+    /// Moves a tenant's partition to another group. The API does not show the current group, but a plan to move there
+    /// has no steps.
     async fn move_partition(&mut self) -> CheckResult {
         let group_count = self.view.group_count();
         let deadline = self.deadline();

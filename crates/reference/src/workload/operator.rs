@@ -122,8 +122,8 @@ impl Operator {
         }
     }
 
-    /// Gives the clients the nodes that one lists, and returns its epoch. A region of which none is listed keeps its
-    /// nodes, as it does for clients that have not refreshed their list.
+    /// Fetches the list of nodes from `node`, gives it to the clients, and returns its epoch. A region without listed
+    /// nodes keeps its old nodes, as it does for clients that have not refreshed their list.
     async fn refresh_nodes(&mut self, node: Node) -> Result<u64, String> {
         let list = self.try_send(node, Route::Nodes.call(&[])).await?;
         let epoch = list.body["epoch"].as_u64().unwrap_or(0);
@@ -295,7 +295,7 @@ impl Operator {
             if progress != self.view.describe_progress() {
                 progress = self.view.describe_progress();
                 self.log(&progress);
-                // A state that returns is no progress.
+                // Returning to an earlier state does not count as progress.
                 if seen.insert(progress.clone()) {
                     deadline = self.deadline().min(hard_deadline);
                 }

@@ -33,15 +33,15 @@ pub const SEARCHES: [(Filter, &str); 8] = {
 /// The records of a list, and their order.
 #[derive(Clone, Copy, Debug)]
 pub enum ListQuery {
-    /// Those whose keys begin with this, by key.
+    /// The records whose keys begin with this prefix, by key.
     Prefix(&'static str),
-    /// Those of a group, in any order.
+    /// The records of a group, in any order.
     Group(&'static str),
-    /// Those of this rank or a higher one, by rank; descending if the flag is set.
+    /// The records of this rank or a higher one, by rank; descending if the flag is set.
     Rank(i64, bool),
-    /// Those that match a filter, in this order; in any if it is empty.
+    /// The records that match a filter, in the given order; in any order if that is empty.
     Search(Filter, &'static str),
-    /// Those that match a filter, from this key on, by key.
+    /// The records that match a filter, from this key on, by key.
     FromKey(&'static str, Filter),
 }
 
@@ -230,7 +230,7 @@ impl Client {
                 None if may_expire_separately && !history.is_stable() => {}
                 None if is_position_fixed && query.must_and_may_match(key, &history).0 => {
                     error = Some((key.clone(), "is missing"));
-                    // No cursor or index has a part in a list of all keys.
+                    // A single page of all keys uses no cursor or index, so the record itself is missing.
                     check = if is_one_page && matches!(query, ListQuery::Prefix("")) { Check::Records } else { check };
                 }
                 Some(2..) if is_position_fixed => error = Some((key.clone(), "is listed twice")),
@@ -262,8 +262,8 @@ impl Client {
         for key in model.tables[table].records.keys() {
             let (must, may) =
                 query.must_and_may_match(key, &model.history(table, key, &baseline.visible, self.run.now()));
-            min = min + u64::from(must);
-            max = max + u64::from(may);
+            min += u64::from(must);
+            max += u64::from(may);
         }
         if baseline.is_checkable(&model) && !(min..=max).contains(&count) {
             let node = self.run.node_name(node);

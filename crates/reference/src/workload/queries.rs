@@ -164,8 +164,8 @@ impl Client {
         self.random.below(100) as i64
     }
 
-    /// Dry-runs a maximum for `random_rank`, and checks the records that violate it. Returns whether the node has examined
-    /// them.
+    /// Dry-runs a maximum for the field `rank`, and checks the records that violate it. Returns whether the node has
+    /// examined them.
     pub async fn dry_run(&mut self, node: Node, table: usize) -> bool {
         // The route takes no session.
         self.session = None;
@@ -190,7 +190,8 @@ impl Client {
         is_checked
     }
 
-    /// Checks that `source` has the key of each record that must match once, and none of one that cannot.
+    /// Checks that `keys` has each record that must match exactly once, and no record that cannot match. `source` names
+    /// the response in the violation.
     pub fn check_matching_keys(&self, check: Check, baseline: &Baseline, filter: Filter, keys: &[&str], source: &str) {
         let model = self.model();
         let model_keys = model.tables[baseline.table].records.keys().map(String::as_str);

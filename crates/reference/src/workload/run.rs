@@ -107,7 +107,7 @@ pub(super) struct IdleTenant {
     /// The token of its administrator, and the secret of its service account. Both are empty in other seeds.
     pub(super) admin_token: String,
     pub(super) agent_token: String,
-    /// The names of its records, each of which is that of a recording too, with the id of its file.
+    /// Maps each name to the id of its recording's file. The tenant has a record and a recording of each name.
     pub(super) files: BTreeMap<String, String>,
     /// The recordings under a legal hold.
     pub(super) held_recordings: BTreeSet<String>,

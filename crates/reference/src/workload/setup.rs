@@ -102,7 +102,7 @@ pub(super) async fn create_user(
     create_named_user(run, creator_token, tenant, (role, role)).await
 }
 
-/// Like [`create_user`], with another name in the login than that of the role.
+/// Like [`create_user`], but the login contains `name` instead of the role.
 pub(super) async fn create_named_user(
     run: &RunState,
     creator_token: &str,
@@ -129,7 +129,8 @@ pub(super) async fn create_named_user(
     token
 }
 
-/// Creates a tenant in all regions, and one in the first two at most, whose home is the last of those.
+/// Creates two tenants with their accounts. The first is in all regions. The second is in at most the first two
+/// regions, and the last of these is its home.
 pub async fn create_accounts(run: &mut RunState) -> Result<(), String> {
     let first_admin = run.first_admin.clone();
     let mut device = TotpDevice { secret: Some(first_admin.totp_secret.clone()), last_step: 0 };
@@ -209,7 +210,7 @@ pub fn unique_seat_indexes(swarm: &SwarmConfig) -> Value {
     json!([[column]])
 }
 
-/// Returns the description of the field `units_field`, with or without its minimum.
+/// Returns the description of the field `units`, with or without its minimum.
 pub fn units_field(has_minimum: bool) -> Value {
     let mut field = json!({"name": "units", "kind": "int", "merge": "counter"});
     if has_minimum {

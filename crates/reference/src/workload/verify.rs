@@ -228,7 +228,8 @@ impl Client {
         Ok(())
     }
 
-    /// Waits until all records have expired; if they do so at a time of their own, those whose time is within the run.
+    /// Waits until all records have expired. If each record has its own expiry time, waits only for those whose time is
+    /// within the run.
     async fn wait_for_expiry(&mut self, table: usize) -> CheckResult {
         let deadline = Instant::now() + self.run.settings.timeout;
         let run_start_ms = self.model().tables[table].run_start_ms;
@@ -301,7 +302,7 @@ impl Client {
                 }
             }
         }
-        // A later erasure of a record takes all that an earlier one takes.
+        // A later erasure of a record removes everything that an earlier erasure removes.
         let erased: BTreeMap<_, _> = erased.into_iter().map(|(table, key, tags)| ((table, key), tags)).collect();
         for region in self.tenant().regions().into_iter().filter(|_| !erased.is_empty()) {
             let node = self.run.first_node(region);

@@ -22,7 +22,8 @@ use transport::Peer;
 
 /// The time for which a holder waits for a new entry before it responds without one.
 pub const POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time for which a holder waits for entries that another replica has, or for those of its own reads.
+/// The time for which a holder waits for entries that another replica already has, or for the entries that audit its
+/// own reads.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for which a replica waits for everything that its group has committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,9 +40,10 @@ pub struct LogHead {
 /// The entries that a [`LogHead`] must cover. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Freshness {
-    /// Those that the replica has applied. Another node first writes the reads that it has served.
+    /// The entries that the replica has applied. A node that responds for another first writes the entries of the reads
+    /// that it has served.
     Applied,
-    /// All that the group has committed by now.
+    /// All entries that the group has committed by now.
     Committed,
 }
 

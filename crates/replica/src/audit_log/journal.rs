@@ -27,7 +27,7 @@ pub trait JournalStore: Send + std::marker::Sync + 'static {
 #[derive(Default)]
 struct JournalContents {
     records: Vec<Vec<u8>>,
-    /// The number of the first ones that are synced.
+    /// The number of records, from the oldest, that are synced.
     synced_count: usize,
 }
 

@@ -155,7 +155,8 @@ impl Node {
         self.deny_for_tenant(requester, requester.session.tenant(), resource, reason, problem).await
     }
 
-    /// Like [`Node::deny`], for a request on a tenant that the resource need not name, such as that of a new account.
+    /// Like [`Node::deny`], for a request on a tenant that the resource may not name, such as the tenant of a new
+    /// account.
     pub(crate) async fn deny_for_tenant(
         &self,
         requester: &Requester,

@@ -232,7 +232,7 @@ fn is_service_account(caller: &Caller) -> bool {
     caller.credential().is_some_and(|credential| credential.starts_with(prefix))
 }
 
-/// Returns the owner of a service account; `None` if the account is that of a person.
+/// Returns the owner of a service account; `None` if the account belongs to a person.
 pub fn service_account_owner(control: &ControlState, account: &Account) -> Option<UserId> {
     control.profile(account.id).service_account.as_ref().map(|service_account| service_account.owner)
 }

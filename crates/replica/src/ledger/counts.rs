@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The channel of exports. Those of sinks and backups begin with [`SINK_CHANNEL_PREFIX`] and [`BACKUP_CHANNEL_PREFIX`].
+/// The channel of exports. The channels of sinks and backups begin with [`SINK_CHANNEL_PREFIX`] and
+/// [`BACKUP_CHANNEL_PREFIX`].
 pub const EXPORT_CHANNEL: &str = "export";
 pub const SINK_CHANNEL_PREFIX: &str = "sink:";
 pub const BACKUP_CHANNEL_PREFIX: &str = "backup:";
@@ -16,7 +17,8 @@ pub const BACKUP_CHANNEL_PREFIX: &str = "backup:";
 pub struct Ledger {
     /// The sinks of this node, once its pipeline has started.
     pub sinks: Mutex<Option<Vec<SinkSummary>>>,
-    /// None is dropped: there is at most one a day for each tenant and each of its sinks and registered recipients.
+    /// The delivered amounts. No entry is dropped, because their number is bounded: at most one a day for each tenant
+    /// and each of its sinks and registered recipients.
     pub(super) deliveries: Mutex<BTreeMap<DeliveryKey, DeliveryAmount>>,
     pub(super) uses: Mutex<PendingUses>,
     /// The warnings by action and resource. There are at most two for each sink, and one for backups.

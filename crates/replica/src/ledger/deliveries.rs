@@ -59,7 +59,8 @@ impl Node {
         Box::pin(self.flush_deliveries()).await
     }
 
-    /// Returns a tenant's deliveries on some days: those that any node has stored, and the latest of this one.
+    /// Returns a tenant's deliveries on some days: the amounts that any node has stored, plus this node's amounts that
+    /// are not stored yet.
     pub fn deliveries(&self, tenant: TenantId, days: Range<u64>) -> ApiResult<BTreeMap<DeliveryKey, DeliveryAmount>> {
         let mut totals = BTreeMap::<DeliveryKey, DeliveryAmount>::new();
         if days.is_empty() {

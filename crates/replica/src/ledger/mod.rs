@@ -1,8 +1,9 @@
 //! The ledger of processing: the data that went to recipients (`deliveries`), and the purposes for which tables were
 //! used (`uses`).
 //!
-//! Sinks and backups only count in memory, while an export waits for its line. `flush` stores the counts in records of the
-//! platform, whose keys begin with the tenant's id. They have names and numbers, never a tenant's values.
+//! Sinks and backups only count in memory, while an export waits until its count is stored. `flush` stores the counts
+//! in records of the platform, whose keys begin with the tenant's id. These records have names and numbers, never a
+//! tenant's values.
 
 mod counts;
 mod deliveries;

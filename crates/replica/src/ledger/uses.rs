@@ -109,7 +109,8 @@ impl Node {
             && control.customers().all(|tenant| self.is_being_set_up(control, tenant))
     }
 
-    /// Returns the uses of a tenant's tables: those that any node has stored, and the latest of this one.
+    /// Returns the uses of a tenant's tables: the uses that any node has stored, plus this node's uses that are not
+    /// stored yet.
     pub fn table_uses(&self, tenant: TenantId) -> ApiResult<BTreeMap<TableUse, DayRange>> {
         let stored = self.json_records::<(TableUse, DayRange)>(PROCESSING, &tenant_prefix(tenant))?;
         let mut days_by_use: BTreeMap<TableUse, DayRange> = stored.into_iter().map(|(_, _, stored)| stored).collect();

@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The poll interval while some nodes have not responded yet, since the nodes of a cluster start together.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(250);
 const STARTUP_ROUNDS_MAX: u32 = 20;
-/// The number of nodes that one polls, so that the polls of a cluster do not grow with the square of its size.
+/// The number of peers that each node polls, so that the polls of a cluster do not grow with the square of its size.
 const PEERS_MAX: usize = 8;
 /// The local clock is used while it is this close to the agreed time. Two such clocks are within the allowed skew.
 const TOLERANCE_MS: u64 = SKEW_MS_MAX / 2;
@@ -183,8 +183,9 @@ impl ClusterClock {
         let mut clocks: Vec<u64> = peers.values().map(|(offset, _)| offset_to_wall_ms(*offset)).collect();
         clocks.push(self.local.wall_ms());
         let mut agreed = self.agreed_offset_ms.lock();
-        // `agreed_ms` is the median; of the two medians of an even number of clocks, the one nearer to `previous_ms`.
-        // A node that has just started has not agreed on a time yet, and takes that of the others.
+        // The agreed time is the median. An even number of clocks has two medians, and the one nearer to `previous_ms`
+        // is used. A node that has just started has no previous time, and uses the time that the other nodes have
+        // agreed on.
         let previous_ms = agreed.map(offset_to_wall_ms).or_else(|| median_clock_ms(peers_agreed, None));
         *agreed = median_clock_ms(clocks, previous_ms).map(|agreed| to_signed(agreed).saturating_sub(now_ms));
         drop(agreed);

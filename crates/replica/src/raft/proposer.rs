@@ -344,7 +344,8 @@ impl BatchSender {
             tokio::time::sleep(CONGESTION_PAUSE).await;
         }
         loop {
-            // The log index of the state on which the commands are evaluated: `settled` waits until all is applied.
+            // The log index of the state on which the commands are evaluated: `wait_log_applied` waits until the whole
+            // log is applied.
             let base = match self.defect.has(machine::defects::BASE_IGNORED) {
                 true => self.group.applied_index().unwrap_or(0),
                 _ => self.group.wait_log_applied().await.map_err(to_submit_error)?,

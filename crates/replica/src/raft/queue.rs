@@ -17,7 +17,7 @@ const LENGTH_MAX: usize = 16 * 1024;
 /// The source of an item. Each has a FIFO queue of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Requests of a tenant's users; those of the platform include the work of this node.
+    /// Requests of a tenant's users. The platform tenant's lane also carries this node's own work.
     Tenant(TenantId),
     /// Other nodes, which send a few batches at a time.
     Nodes,

@@ -20,7 +20,7 @@ use transport::Peer;
 
 /// The time in which a spent budget refills.
 const REFILL_PERIOD: Duration = Duration::from_secs(600);
-/// The budget without an entry: ten pages of the console at once, and one more each minute.
+/// The budget if the register has no entry for it: ten pages of the console at once, and one more each minute.
 const DEFAULT_RECORDS: u32 = 500;
 /// The highest budget of a person, so that no entry turns the safeguard off.
 const PERSON_RECORDS_MAX: u32 = 10 * DEFAULT_RECORDS;
@@ -125,8 +125,8 @@ impl Node {
     }
 }
 
-/// Returns the budget for reading fields together: the smallest of the fields' budgets, where each field has that of
-/// its best grant. A large budget for harmless fields thus does not apply to the others.
+/// Returns the budget for reading fields together. Each field has the largest budget among the grants that cover it,
+/// and the smallest of these applies. A large budget for harmless fields thus does not apply to the other fields.
 fn budget_size(
     control: &ControlState,
     user: UserId,

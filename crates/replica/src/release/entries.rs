@@ -1,7 +1,7 @@
 //! The release of audit log entries: the entries, field names and values that a session may see.
 //!
-//! Grants have the ids of tables and fields, and entries their names at the time. A limited auditor therefore sees a
-//! name only if everything that may have had it is granted.
+//! Grants refer to tables and fields by id, while entries contain the names that they had at the time. A limited
+//! auditor therefore sees a name only if every table or field that may have had that name is granted.
 
 use super::disclosure::DisclosedRecords;
 use super::gate::{ReleaseGate, TenantConsent, rights_changed_problem};
@@ -322,8 +322,8 @@ async fn apply_budget(gate: &ReleaseGate<'_>, entry: &mut AuditEntry, is_list: b
     Some(())
 }
 
-/// Audits a look at the leaves of a tile for their tenants. Verifying a log reads all its tiles, so a tenant gets one
-/// entry for a session as long as a table would stay open.
+/// Audits that a session read the leaves of a tile, for each tenant that they belong to. Verifying a log reads all its
+/// tiles, so each tenant gets only one entry per session for as long as a `table.open` entry is valid.
 pub async fn release_leaves(node: &Node, requester: &Requester, leaves: &[Vec<u8>]) -> ApiResult<()> {
     let control = node.control();
     let now = node.world.clock.monotonic();

@@ -23,7 +23,8 @@ pub fn mask_record<'a>(target: &AuthorizedTable, key: &str, record: &'a Record) 
         return Cow::Owned(Record::default());
     }
     let mut record = resolve_record(record, target.evolved_fields());
-    // The table decides, not the mask, which may still name a retired field. Entity tags of writes go by it too.
+    // Use the masked table instead of the mask, which may still name a retired field. The entity tags of writes are
+    // also based on the table.
     let is_visible = |id: &FieldId| target.table.field_by_id(*id).is_some();
     if !target.mask.allows_all() && !record.fields.keys().all(is_visible) {
         record.to_mut().fields.retain(|id, _| is_visible(id));

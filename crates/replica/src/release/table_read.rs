@@ -71,8 +71,8 @@ impl<'a> TableRead<'a> {
         Ok(())
     }
 
-    /// Returns whether the table has changed within [`SCHEMA_TIMEOUT`], or the control plane confirms that this node misses
-    /// no change. Without the latter, a field whose definition is lost would block its record for ever.
+    /// Returns whether the table has changed within [`SCHEMA_TIMEOUT`], or the control plane confirms that this node
+    /// misses no change. Without that confirmation, a field whose definition is lost would block its record for ever.
     async fn wait_for_schema(&self) -> bool {
         let AuthorizedTable { tenant, table, .. } = &self.target;
         let mut changes = self.node.control.machine.subscribe();

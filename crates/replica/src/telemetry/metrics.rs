@@ -50,7 +50,7 @@ pub struct Metrics {
     pub exposure_seconds: GaugeVec,
     pub link_state: IntGaugeVec,
     pub conflicts: IntCounterVec,
-    /// Writes that a tenant's enforced recovery point has held back, by the way in which it did.
+    /// Writes that were held back to keep a tenant's enforced recovery point, labelled by how they were held back.
     pub guarded_writes: IntCounterVec,
     /// Counters of the detector, by shard and kind.
     pub detection: IntCounterVec,
@@ -114,7 +114,7 @@ pub struct Metrics {
     pub transport: GaugeVec,
     /// The measures of the specification, by state; set on the node that assesses them.
     pub measures: IntGaugeVec,
-    /// Those of the satisfied measures that hold only in part.
+    /// The satisfied measures that hold only in part.
     pub measures_in_part: IntGaugeVec,
 }
 

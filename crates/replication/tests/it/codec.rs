@@ -69,7 +69,7 @@ fn invalid_operations_are_rejected() {
 }
 
 #[test]
-fn variants_keep_their_numbers() {
+fn source_kind_encoding_is_stable() {
     use model::codec::encode;
     use model::{MergeRule, Origin, PartitionId, RegionId, Value};
     use replication::{ChangeBody, ChangeContent, OpKind};
@@ -81,7 +81,7 @@ fn variants_keep_their_numbers() {
     assert_eq!(encode(&OpKind::Purge { until: Default::default(), observed: [].into() })[1], 2);
     let body = ChangeBody { request_id: None, trace: None, ops: vec![] };
     assert_eq!(encode(&(ChangeContent::Body(body), ChangeContent::Withheld(Digest::ZERO)))[..6], [1, 0, 0, 0, 0, 1]);
-    // `Pull` would show in the numbers of the others.
+    // `Pull` is not encoded here: moving it would change the variant numbers of the other messages.
     assert_eq!(
         encode(&(ReceiverMessage::GrantCredit { credit: 7 }, ReceiverMessage::Ack { durable: [].into() })),
         [1, 1, 7, 2, 0]

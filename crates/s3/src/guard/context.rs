@@ -34,8 +34,8 @@ impl S3RequestContext {
         Arc::clone(extensions.get::<Arc<Self>>().expect("the guard gives every request a context"))
     }
 
-    /// Lets the response begin with `200 OK` before its outcome is known. Only for copies and completions, whose
-    /// clients look for an error in the body.
+    /// Allows the response to begin with `200 OK` before its outcome is known. Only copies and completions may do so,
+    /// because their clients look for an error in the body.
     pub fn allow_keep_alive(&self) {
         self.is_keep_alive_allowed.store(true, Ordering::Relaxed);
     }

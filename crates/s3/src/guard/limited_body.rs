@@ -23,7 +23,8 @@ pub const CHUNK_BYTES_MAX: usize = 16 << 20;
 pub const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 /// The limit on the buffered bytes of all requests. A request that needs more gets `SlowDown`.
 pub const BUFFERED_BYTES_MAX: usize = 256 << 20;
-/// The unit in which a request reserves memory. The first is free, so that uploads cannot keep small requests out.
+/// The unit in which a request reserves memory. The first unit needs no reservation, so that uploads cannot lock out
+/// small requests.
 const RESERVATION_BYTES: usize = 64 << 10;
 /// The allowance for the framing of a chunk, and for the beginning of the next one in the same read.
 const SLACK_BYTES: usize = 1 << 20;
@@ -54,7 +55,8 @@ pub struct LimitedBody(Arc<Mutex<BodyState>>);
 struct BodyState {
     body: Body,
     stall_timeout: Duration,
-    /// Runs only while the client is waited for, so that a slow disk or a quota is no stall.
+    /// The stall timer. It runs only while the server waits for the client, so that a slow disk or a quota does not
+    /// count as a stall.
     timer: Pin<Box<Sleep>>,
     is_waiting: bool,
     memory_budget: Arc<Semaphore>,

@@ -84,7 +84,8 @@ const HEADERS: &[HandlingRule] = &[
     ("CopyObject", Refused("only UploadPartCopy copies a range"), "x-amz-copy-source-range"),
     ("CopyObject", Supported, "x-amz-metadata-directive x-amz-tagging-directive"),
     ("*", Ignored, "x-amz-metadata-directive x-amz-tagging-directive"),
-    // Conditions. A part changes no recording, and a whole response serves a client that would take less.
+    // Conditions. Uploading a part changes no recording, and a full response also serves a client that would accept
+    // `304 Not Modified`.
     (DELETE_OPERATIONS, Refused(REASON_CONDITIONAL_DELETE), "if-* x-amz-if-match-*"),
     ("GetObject HeadObject GetObjectAttributes", Supported, "if-match if-none-match"),
     ("GetObject HeadObject GetObjectAttributes", Supported, "if-modified-since if-unmodified-since"),
@@ -176,7 +177,7 @@ const PARAMETERS: &[HandlingRule] = &[
 const PUT_ACL_OPERATIONS: &str = "PutBucketAcl PutObjectAcl";
 const PUT_LIFECYCLE: &str = "PutBucketLifecycleConfiguration";
 
-/// Elements have their paths below the root. One that only holds others is not listed.
+/// XML elements are named by their paths below the root. An element that only contains other elements is not listed.
 const ELEMENTS: &[HandlingRule] = &[
     ("CreateBucket", Supported, "LocationConstraint"),
     ("CreateBucket", Refused("there are no directory buckets"), "Bucket Location"),

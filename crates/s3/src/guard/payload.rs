@@ -120,7 +120,7 @@ impl UploadBody {
     }
 }
 
-/// Verifies an XML body. `has_checksum` is false if the request's checksum is that of an object instead.
+/// Verifies an XML body. `has_checksum` is false if the request's checksum covers an object instead of this body.
 pub fn verify_document(headers: &HeaderMap, document: &[u8], has_checksum: bool) -> Result<()> {
     if declared_hash(headers).is_some_and(|hash| hash != Sha256::checksum(document)) {
         return Err(hash_mismatch_error());

@@ -1,8 +1,9 @@
 //! Normalises a verified request, and passes it on: each header becomes one line, even if it was repeated or sent in
 //! the query.
 //!
-//! `s3s` lets nobody change a request between verifying and parsing it. So one service only verifies, and has this as
-//! its only route. The other gets the request without its signature.
+//! `s3s` does not allow a request to be changed between verification and parsing, so there are two services. The first
+//! only verifies, and has this relay as its only route. The second parses the request, which no longer has its
+//! signature.
 
 use super::signature::{check_value, malformed_value};
 use crate::checksum::Algorithm;
@@ -120,8 +121,8 @@ fn join_repeated_headers(headers: &mut HeaderMap) -> Result<()> {
     Ok(())
 }
 
-/// Turns parameters into the headers that they stand for. The signature covers the whole query, so they replace those
-/// that it need not cover.
+/// Turns query parameters into the headers that they stand for. The signature covers the whole query, so a parameter
+/// replaces a header that the signature need not cover.
 fn hoist_query_headers(query: &[(String, String)], method: &Method, headers: &mut HeaderMap) -> Result<()> {
     let is_by_sdk = query.iter().any(|(name, _)| name.eq_ignore_ascii_case("x-amz-sdk-checksum-algorithm"));
     for (name, value) in query {

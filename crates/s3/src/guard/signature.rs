@@ -38,7 +38,8 @@ pub fn check(head: &mut Parts, now_ms: u64, link_minutes: u32, options: &crate::
         _ => return Err(EndpointError::new(Code::InvalidArgument, "a request must have only one signature")),
     };
     check_headers(&head.headers, signed_names)?;
-    // s3cmd signs for the region `US`, which `s3s` refuses. Like others, it retries with the one in this error.
+    // s3cmd signs for the region `US`, which `s3s` refuses. Like other clients, it retries with the region that this
+    // error names.
     let region = authorizations.first().and_then(|value| value.split(|byte| *byte == b'/').nth(2)).unwrap_or_default();
     if region.iter().any(|byte| byte.is_ascii_uppercase() || *byte == b'_') {
         let failure = EndpointError::new(
@@ -56,7 +57,7 @@ pub fn check(head: &mut Parts, now_ms: u64, link_minutes: u32, options: &crate::
     if is_link {
         head.extensions.insert(PresignedLink);
     }
-    // `s3s` sets up the check of this hash together with that of the signature.
+    // `s3s` sets up the check of this hash while it verifies the signature, so the header must be set before that.
     let is_hash =
         |(name, value): &&(String, String)| name.eq_ignore_ascii_case(CONTENT_HASH_HEADER) && value.len() == 64;
     if let Some((_, hash)) = query.0.iter().find(is_hash).filter(|_| is_link) {

@@ -8,8 +8,8 @@ use http::{HeaderMap, Uri};
 use quick_xml::events::Event;
 use s3s::S3ErrorCode as Code;
 
-/// The operations to which `s3s` routes a request with a subresource that it does not know. It would take a request to
-/// delete some new setting of a bucket for one to delete the bucket.
+/// The operations to which `s3s` routes a request with a subresource that it does not know. It would mistake a request
+/// to delete some new setting of a bucket for a request to delete the bucket.
 const FALLBACK_OPERATIONS: [&str; 7] =
     ["ListObjects", "CreateBucket", "DeleteBucket", "PutObject", "CopyObject", "DeleteObject", "GetObject"];
 
@@ -27,7 +27,7 @@ pub fn unknown_operation(name: &str) -> EndpointError {
 }
 
 impl OperationRules {
-    /// Checks the headers. Those of proxies and browsers pass, and a read also ignores those of Amazon that have no
+    /// Checks the headers. Headers of proxies and browsers pass. A read also ignores `x-amz-*` headers that have no
     /// rule.
     pub fn check_headers(&self, request_headers: &HeaderMap) -> Result<()> {
         // A script sends an empty condition if its variable is not set, and the change must not go ahead without it.
@@ -61,7 +61,8 @@ impl OperationRules {
         }
     }
 
-    /// Checks the query. The parameters that applications add to links pass; those of Amazon are checked as headers.
+    /// Checks the query. Parameters that applications add to links pass. Amazon's `x-amz-*` parameters are checked as
+    /// headers instead.
     pub fn check_query(&self, uri: &Uri) -> Result<()> {
         let is_fallback = FALLBACK_OPERATIONS.contains(&self.name);
         for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
@@ -87,7 +88,7 @@ impl OperationRules {
         let malformed_xml = |reason: &str| EndpointError::new(Code::MalformedXML, reason.to_owned());
         let mut reader = quick_xml::Reader::from_reader(document);
         reader.config_mut().expand_empty_elements = true;
-        // The paths of the open elements. That of the root is empty.
+        // The paths of the open elements. The root's path is empty.
         let mut open_paths = Vec::<String>::new();
         let mut text = String::new();
         loop {

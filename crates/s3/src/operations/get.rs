@@ -176,7 +176,7 @@ fn select_part(parts: &[PartRef], number: i32) -> Option<ByteSelection> {
     Some(ByteSelection::Part(part.id, start..start + part.size))
 }
 
-/// Sets the headers that say which bytes follow, and returns those.
+/// Sets the headers that describe the selected bytes, and returns their range.
 fn set_range_headers(response_headers: &mut HeaderMap, version: &Version, selection: ByteSelection) -> Range<u64> {
     let size = content(version).size;
     if matches!(selection, ByteSelection::Part(..)) {

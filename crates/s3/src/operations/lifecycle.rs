@@ -1,4 +1,4 @@
-//! Lifecycle rules. The retention period of a bucket shows as one more, which no request here changes.
+//! Lifecycle rules. The retention period of a bucket appears as an additional rule, which no S3 request can change.
 
 use super::endpoint::Endpoint;
 use crate::error::{EndpointError, Result};
@@ -94,7 +94,7 @@ fn retention_rule(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule>
     })
 }
 
-/// The guard has refused the other members.
+/// Parses the supported members of a rule. The guard has already refused all others.
 fn parse_rule((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
     let filter = rule.filter.unwrap_or_default();
     let expiration = rule.expiration.unwrap_or_default();

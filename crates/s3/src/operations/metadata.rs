@@ -74,7 +74,7 @@ pub fn parse_hold(text: &str) -> Option<bool> {
     [true, false].into_iter().find(|is_held| hold_name(*is_held) == text)
 }
 
-/// Returns whether the user's metadata in `requested` adds nothing to that in `existing`.
+/// Returns whether `existing` already has all of the user metadata in `requested`.
 pub fn includes_user_metadata(existing: &Metadata, requested: &Metadata) -> bool {
     requested.subjects().all(|subject| existing.subjects().any(|existing| existing == subject))
         && requested
@@ -83,8 +83,8 @@ pub fn includes_user_metadata(existing: &Metadata, requested: &Metadata) -> bool
             .all(|(name, value)| name == Metadata::SUBJECT || existing.user.get(name) == Some(value))
 }
 
-/// Returns whether the standard headers in `requested` add nothing to those in `existing`. Tools send a guessed
-/// `Content-Type` with each copy, and browsers a `Cache-Control` that is about the request, so those are ignored.
+/// Returns whether `existing` already has all of the standard headers in `requested`. Two are ignored: the guessed
+/// `Content-Type` that tools send with each copy, and a `Cache-Control` that browsers send about the request itself.
 pub fn includes_headers(existing: &Metadata, requested: &Metadata) -> bool {
     let is_incidental = |name: &str, value: &str| {
         name == "content-type" || (name == "cache-control" && ["no-cache", "max-age=0"].contains(&value))

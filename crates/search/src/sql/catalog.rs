@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 use std::sync::Arc;
 
 const DEFINITIONS: &str = include_str!("catalog.sql");
-/// The OID of the first user table. Each table's OID is followed by those of its key's index and constraint.
+/// The OID of the first user table. The two OIDs after a table's OID belong to its key's index and constraint.
 const FIRST_OID: u32 = 16_384;
 const OIDS_PER_TABLE: u32 = 3;
 /// The system tables whose OIDs tools look up.

@@ -46,7 +46,8 @@ pub(super) fn decorrelate(
     Ok((plan, domain.join_conditions(&domain.column_exprs(), &keys)))
 }
 
-/// Does the same for `EXISTS`. If only its `WHERE` refers to `outer`, that is the condition, and needs no domain.
+/// Like [`decorrelate`], for `EXISTS`. If only the subquery's `WHERE` refers to `outer`, that clause becomes the join
+/// condition, and no domain is needed.
 pub(super) fn decorrelate_exists(
     subquery: LogicalPlan,
     outer: &LogicalPlan,
@@ -107,7 +108,8 @@ impl<'a> OuterDomain<'a> {
         Ok((plan?, keys))
     }
 
-    /// If each column of the domain must equal one of the input, those serve as keys, and the domain is not read.
+    /// If the filter equates each domain column with an input column, those input columns serve as keys, and the domain
+    /// is not read.
     fn push_into_filter(&self, filter: &Filter) -> Result<KeyedPlan> {
         let conditions = split_conjunction(&filter.predicate);
         let find_equal_column = |name: &str, condition: &Expr| match condition {

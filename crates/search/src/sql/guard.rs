@@ -6,7 +6,8 @@ use super::term::{SqlType, case};
 use datafusion::common::tree_node::TreeNode as _;
 use datafusion::logical_expr::{Expr, lit};
 
-/// Joins conditions with `AND`. Those without calls come first, and stay visible to the statistics of files.
+/// Joins conditions with `AND`. Conditions without function calls come first, so that file statistics can still prune
+/// by them.
 pub(crate) fn conjunction(conditions: impl IntoIterator<Item = Expr>) -> Expr {
     let has_call = |condition: &Expr| condition.exists(|part| Ok(Kernel::match_call(part).is_some())).unwrap_or(true);
     let (mut with_calls, without_calls): (Vec<_>, Vec<_>) = conditions.into_iter().partition(has_call);

@@ -1,5 +1,5 @@
-//! The names and types of a result's columns. Clients rely on those of the HTTP API, so only the PostgreSQL port has
-//! PostgreSQL's.
+//! The names and types of a result's columns. Clients of the HTTP API rely on its existing names and types, so only the
+//! PostgreSQL port uses PostgreSQL's.
 
 use super::bind::Relation;
 use super::environment::QueryEnvironment;

@@ -24,7 +24,8 @@ const STEPS_MAX: usize = 5_000;
 
 #[derive(Debug)]
 pub(super) struct RecursiveTable {
-    /// Both have the table's columns. Any further ones are the keys by which duplicates are dropped.
+    /// `seed` and `step` both start with the table's columns. Any further columns are the keys by which duplicates are
+    /// dropped.
     seed: LogicalPlan,
     step: LogicalPlan,
     schema: SchemaRef,

@@ -6,7 +6,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Case, Expr, ident, lit};
 use model::sql::types;
 
-/// The number of digits that a numeric has after the point: those of a product of two fields.
+/// The number of digits that a numeric has after the point. It is enough for the product of two decimal fields.
 pub(crate) const NUMERIC_SCALE: u8 = 36;
 /// The key in the metadata of a column of lists or maps.
 pub(crate) const JSON_METADATA: &str = "json";
@@ -39,7 +39,8 @@ pub(crate) enum SqlType {
     /// `NULL` or a quoted constant, which takes the type that its context needs.
     Unknown,
     Bool,
-    /// Has 64 bits too. Unlike that of `BigInt`, its sum is not a numeric, and so truncates in a division.
+    /// Stored in 64 bits, like `BigInt`. A sum of `BigInt` values is a numeric, but a sum of `Int` values is an
+    /// integer, so dividing it truncates.
     Int,
     BigInt,
     Numeric,

@@ -130,7 +130,7 @@ fn result_matches(result: &QueryOutput, case: &QueryCase) -> bool {
     all_rows_match && expected.is_empty()
 }
 
-/// Runs the queries of some seeds, and passes on those that agree.
+/// Runs the generated queries of some seeds, and calls `on_match` for each query whose result agrees with PostgreSQL's.
 fn compare_generated(first_seed: u64, seed_count: u64, on_match: impl FnMut(&Query, &Arc<dyn TableSource>)) {
     assert!(
         compare_with_postgresql(
@@ -262,7 +262,7 @@ fn binder_uses_no_rest_patterns() {
 }
 
 mod slow {
-    /// `HOLDFAST_SQL_SEEDS=FIRST,COUNT` runs others.
+    /// Set `HOLDFAST_SQL_SEEDS=FIRST,COUNT` to run other seeds.
     #[test]
     #[ignore = "slow"]
     fn many_generated_queries_agree_with_postgresql() {

@@ -1,6 +1,6 @@
 //! The records of blocks, in the platform's table `BLOCKS` under the key `TENANT ID/ADDRESS/ID`.
 //!
-//! The id is that of the alert or request.
+//! `ID` is the id of the alert or request that set the block.
 //!
 //! Invariant: the expiry is a field of its own in which the smallest value wins, and lifting sets it to the current
 //! time. So a region that sets the same block concurrently cannot undo the lifting.
@@ -49,7 +49,8 @@ impl Block {
         BlockView { address: self.address.to_string(), tenant, until_ms: self.until_ms, alert, by, why }
     }
 
-    /// Returns its name in the audit log. A tenant's address is only among the values, which its erasure removes.
+    /// Returns the block's resource name for the audit log. For a tenant, the name omits the address: it appears only
+    /// in the entry's values, which are removed when the tenant is erased.
     pub fn resource(&self) -> String {
         match self.tenant {
             TenantId::PLATFORM => format!("blocks/{}/{}", self.address, self.id),
@@ -108,7 +109,8 @@ pub(super) fn load_all(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<B
     Ok(blocks)
 }
 
-/// Returns the blocks that have not ended, by address. Those of tenants that must not be in this region are left out.
+/// Returns the blocks that have not ended, sorted by address. Leaves out the blocks of tenants whose data is not
+/// allowed in this region.
 pub(super) fn load_active(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
     let mut blocks = load_all(node, tenant)?;
     let control = node.control();
@@ -119,8 +121,8 @@ pub(super) fn load_active(node: &Node, tenant: Option<TenantId>) -> ApiResult<Ve
     Ok(blocks)
 }
 
-/// Returns the blocks of an incident's addresses, each with its start time, on the lists of the platform and of the
-/// tenants that it names. Those that have ended lately are among them.
+/// Returns the blocks of an incident's addresses, each with its start time. Searches the lists of the platform and of
+/// the incident's tenants. Includes blocks that have ended recently.
 pub(crate) fn load_for_incident(node: &Node, incident: &incidents::Incident) -> ApiResult<Vec<(u64, BlockView)>> {
     let has_entity = |kind, name: &str| incident.entities.contains(&Entity { kind, name: name.into() });
     let control = node.control();

@@ -22,7 +22,8 @@ pub(super) fn target_tenant(alert: &Alert) -> Option<&str> {
     unique(listed.chain(entity_names(&alert.entities, EntityKind::Tenant)))
 }
 
-/// Returns the address by which an alert is grouped, or else the only one, if each of its events has it.
+/// Returns the address in an alert's group key. Otherwise returns the alert's only address, provided that every event
+/// has it.
 pub(super) fn target_address(alert: &Alert) -> Option<IpAddr> {
     let grouped = fields_for_kind(EntityKind::Address).filter_map(|field| parse_ip(alert.group_key.get(field)?));
     unique(grouped).or_else(|| {

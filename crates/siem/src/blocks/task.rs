@@ -1,7 +1,7 @@
 //! The leased task that sets the blocks of this region's alerts, and deletes blocks that have ended.
 //!
-//! It stores no position, so it writes nothing while there are no blocks. Only recent alerts block: a node that takes
-//! over reads those again, and the stored blocks tell which are done.
+//! The task stores no position, so it writes nothing while there are no blocks. Only recent alerts cause blocks. A node
+//! that takes over reads the recent alerts again, and skips the ones whose blocks are already stored.
 
 use super::Blocks;
 use super::records::{self, BLOCKS_MAX, Block, BlockCause};
@@ -158,7 +158,7 @@ impl Blocks {
         Some((Block { tenant, address, id: alert.id.to_string(), until_ms, cause }, last_ms))
     }
 
-    /// Stores blocks, except for addresses that are blocked, or were until after the last event of the alert.
+    /// Stores blocks. Skips an address that already has a block which lasts at least until the alert's last event.
     async fn store_blocks(&self, lease: &mut LeaseHandle, candidates: Vec<(Block, u64)>) -> Result<(), BlockTaskError> {
         let node = &*self.node;
         let now_ms = self.node.world.clock.wall_ms();
@@ -191,8 +191,8 @@ impl Blocks {
         Ok(())
     }
 
-    /// Lifts the blocks of addresses that have become exempt, and deletes old blocks and those of erased tenants. Their
-    /// saved searches go too: they are the only other records that the platform stores for a tenant's analysts.
+    /// Lifts the blocks of addresses that have become exempt, and deletes old blocks. Also deletes the blocks and the
+    /// saved searches of erased tenants; the platform stores no other records for a tenant's analysts.
     async fn sweep(&self, lease: &mut LeaseHandle) -> Result<(), BlockTaskError> {
         let node = &*self.node;
         let now_ms = self.node.world.clock.wall_ms();

@@ -31,7 +31,7 @@ const STORED_ID_PREFIX: &[u8] = b"a";
 pub(super) struct ReplayDeduplicator {
     /// The id and semantic hash of each rule that raised one of those alerts.
     rule_hashes: BTreeSet<(Arc<str>, SemanticHash)>,
-    /// The id of each dropped alert, mapped to that of its stored duplicate.
+    /// Maps the id of each dropped alert to the id of its stored duplicate.
     stored_ids: BTreeMap<AlertId, AlertId>,
     /// The rows for the next checkpoint, so that the next leaseholder can continue the replay.
     pending_rows: Vec<RowUpdate>,

@@ -52,8 +52,8 @@ impl Detection {
         Ok(RuleExceptionList { exceptions: filters.into_iter().map(exception_view).collect(), next })
     }
 
-    /// Describes a rule that this node has loaded, by its id or name. A tenant gets those that apply to it, and those
-    /// of the platform that share their alerts.
+    /// Describes a rule that this node has loaded, by its id or name. A tenant can see the rules that apply to it, and
+    /// the platform's rules whose alerts are shared with tenants.
     pub(super) fn rule_detail(&self, tenant: Option<&str>, id: &str) -> ApiResult<RuleDetail> {
         let loaded = self.rules.borrow().clone();
         let tenant_rules = tenant.map(|tenant| loaded.rules.for_tenant(tenant));

@@ -37,7 +37,7 @@ pub(crate) struct StoredShardStatus {
     pub(crate) shadows: Vec<(Arc<str>, u64)>,
     /// The number of spans of late events that wait for reprocessing.
     pub(crate) late_spans: u64,
-    /// The size of the detector's state: `keys` and `remembered` of [`DetectorCounts`].
+    /// The size of the detector's state: `keys` and `dedup_ids` of [`DetectorCounts`].
     pub(crate) keys: u64,
     pub(crate) remembered: u64,
     /// All counters since the node took over the shard.

@@ -76,7 +76,8 @@ pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
 pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<RecordTransaction> {
     let draft = platform_draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
     let set = vec![(JSON_FIELD, MergeRule::Lww, Value::Text(json_within_limit(alert)?))];
-    // A region's sinks get only what it stores itself, so it does that even if another region was faster.
+    // A region notifies its sinks only of alerts that it has stored itself, so it stores this alert even if another
+    // region stored it first.
     let must_overwrite = is_control_plane_alert(node, alert) && !is_stored_by_this_region(node, alert);
     let condition = if must_overwrite { WriteCondition::Always } else { WriteCondition::Absent };
     Some(platform_upsert(platform::ALERTS, alert.id.to_string(), condition, set, draft))

@@ -317,8 +317,9 @@ impl StoredAlert {
     }
 }
 
-/// Returns the tenant that may see an alert of the platform with this number of events. The rule must share it, and no
-/// event can be another tenant's: there is only one, or the rule groups by tenant.
+/// Returns the tenant that may see an alert of the platform with this number of events. The rule must be marked as
+/// shared, and all events must belong to that tenant. That is certain only if the alert has a single event, or the rule
+/// groups by tenant.
 pub(super) fn shared_with(alert: &Alert, events: u64) -> Option<&str> {
     let tenant = match alert.group_key.get(TENANT_FIELD) {
         Some(group) => group.as_str(),
@@ -348,7 +349,8 @@ pub fn load_alerts(node: &Node, is_wanted: impl Fn(&StoredAlert) -> bool) -> Api
 pub struct IncidentCache {
     pub(super) node: Arc<Node>,
     pub(super) state: tokio::sync::Mutex<CacheState>,
-    /// Admits one list of all stored incidents at a time, since each has them in memory.
+    /// Allows only one request at a time to rebuild all stored incidents, because each rebuild holds all of them in
+    /// memory.
     rebuild_lock: tokio::sync::Mutex<()>,
 }
 
@@ -427,7 +429,8 @@ impl IncidentCache {
     }
 
     /// Applies a user's command to the incidents, and stores the resulting changes atomically. Concurrent changes of
-    /// other nodes are merged when they are read, but of those that name the same version, the log takes only one.
+    /// other nodes are merged when they are read. If several commands expect the same version, the log accepts only
+    /// one.
     pub(crate) async fn apply(&self, input: &IncidentInput, draft: &AuditDraft) -> ApiResult<Vec<IncidentEffect>> {
         let mut state = self.state.lock().await;
         // If this function is interrupted or fails from here on, the cache remains empty and is read again.

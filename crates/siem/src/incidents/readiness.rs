@@ -18,7 +18,8 @@ const WAITING_MS_MAX: u64 = MINUTE_MS;
 
 /// The observation that lists the ids of the tenants for which a required rule is silent. No tenant reads it.
 pub const SILENCED_OBSERVATION: &str = "silenced-tenants";
-/// The number of ids that fit into it. More fail the check for all tenants.
+/// The number of tenant ids that fit into that observation. If more tenants are affected, the check fails for all
+/// tenants.
 const SILENCED_MAX: usize = 80;
 
 /// The result of a check: the evidence if it has passed, or else the reason why it has failed.

@@ -109,7 +109,7 @@ pub(super) fn collapse_similar(index: &IncidentIndex, incidents: Vec<IncidentSum
                 }
                 row.first_ms = row.first_ms.min(summary.first_ms);
                 row.last_ms = row.last_ms.max(summary.last_ms);
-                row.alert_count = row.alert_count + summary.alert_count;
+                row.alert_count += summary.alert_count;
                 row.risk = row.risk.max(summary.risk);
                 row.due_ms = row.due_ms.into_iter().chain(summary.due_ms).min();
             }

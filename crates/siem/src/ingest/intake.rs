@@ -53,14 +53,15 @@ pub struct Intake {
     folder: PathBuf,
     files: FileCipher,
     text: TopologyText,
-    /// The topology of the file. If that has an `error`, its last good copy, or else one without components.
+    /// The topology from the file. If the file has an `error`, this is the last good copy, or else an empty topology.
     loaded: Arc<LoadedTopology>,
     error: Option<String>,
     topologies: watch::Sender<Topology>,
 }
 
 impl Intake {
-    /// Reads the lists and the topology, and opens its sinks. Keeps `addresses` at the list of the settings. Blocks.
+    /// Reads the lists and the topology, and opens its sinks. Updates `addresses` whenever the configured address list
+    /// changes. Blocks.
     pub fn load(
         config: &DetectionConfig,
         (data, files): (&Path, &FileCipher),
@@ -96,7 +97,8 @@ impl Intake {
         self.topologies.subscribe()
     }
 
-    /// Starts the pipeline, and keeps `outlets` at its sinks. Fails only if its folder cannot be used.
+    /// Starts the pipeline, and updates `notification_sinks` whenever its sinks change. Fails only if its folder cannot
+    /// be used.
     pub async fn start(self, ingestion: &Arc<Ingestion>, outlets: &NotificationSinks) -> anyhow::Result<RunningIntake> {
         let Self { loader, folder, files, text, loaded, error: fault, topologies } = self;
         let node = &ingestion.node;
@@ -306,7 +308,7 @@ impl RunningIntake {
         }
         self.is_complete = !loaded.text.is_empty();
         self.publish(Arc::clone(&loaded));
-        // A node without any topology leaves the copies alone: they may serve again.
+        // A node without any topology does not overwrite the last good copies, because they may be needed again.
         if self.is_complete {
             self.abandoned = self.pipeline.abandoned_events().unwrap_or_default();
             let _ = self.spawn_with_loader(move |loader| loader.save_last_good(&loaded)).await;
@@ -324,7 +326,7 @@ impl RunningIntake {
     fn publish(&mut self, loaded: Arc<LoadedTopology>) {
         self.log.set_topologies(&[&loaded.topology]);
         *self.ingestion.node.ledger.sinks.lock() = Some(loaded.sink_summaries());
-        // The node looks at its leased tasks again when the outlets are replaced.
+        // The node looks at its leased tasks again when the notification sinks are replaced.
         *self.ingestion.tasks.lock() = loaded.reads_audit.then(|| Arc::clone(&self.audit_reader)).into_iter().collect();
         self.outlets.replace(loaded.outbound.clone());
         let Topology { sources, sinks, .. } = &loaded.topology;
@@ -335,7 +337,7 @@ impl RunningIntake {
         self.current = loaded;
     }
 
-    /// Returns the verdict on each file, by its name in the audit log.
+    /// Returns the load status of each file, by its name in the audit log.
     fn verdicts(&self) -> BTreeMap<String, LoadStatus> {
         let version =
             self.last_tried.as_ref().map(|text| LoadStatus::hash_content(text.as_bytes())).unwrap_or_default();

@@ -22,7 +22,7 @@ use replica::ledger::SinkSummary;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The name of the topology's copy. Those of lists start with their paths, and end with their settings.
+/// The name of the topology's last good copy. The copy of a list is named by the list's path and settings.
 const TOPOLOGY_COPY_NAME: &str = "topology";
 
 /// One version of the topology, ready to run. The default has no components.

@@ -73,8 +73,8 @@ pub fn is_local(node: &Node, stream: &str) -> bool {
     audit_group(stream).is_none_or(|group| node.holds(group))
 }
 
-/// Returns all streams that detection reads: [`names`], and match records if this region correlates across regions.
-/// Those of former regions are among them, because some may be unread.
+/// Returns all streams that detection reads: [`names`], and the streams of match records if this region correlates
+/// across regions. The match records of former regions are included, because some may be unread.
 pub fn detection_names(node: &Node) -> Vec<String> {
     let mut streams = names(node);
     if correlates_across_regions(node) {
@@ -87,8 +87,9 @@ pub fn detection_names(node: &Node) -> Vec<String> {
     streams
 }
 
-/// Returns the streams of a region's match records: one for each incarnation, since each numbers its changes from 1. A
-/// region that starts over gets a new one. The configured one has the region's name; others add their number.
+/// Returns the streams of a region's match records: one for each incarnation, since each incarnation numbers its
+/// changes from 1. A region that starts over gets a new incarnation. The stream of the configured incarnation is named
+/// after the region; the others append the incarnation number.
 fn match_streams(node: &Node, name: &str, configured: Origin) -> Vec<String> {
     let vector = node.home_group().machine.vector(platform_partition(node));
     let later = vector.iter().map(|(origin, _)| origin).filter(|origin| origin.region == configured.region);
@@ -107,8 +108,9 @@ pub(crate) fn has_match_records(node: &Node) -> bool {
     node.known_topology.with(|topology| topology.cluster.regions.len() > 1)
 }
 
-/// Returns whether this region evaluates correlations across regions: the first that serves does. A region that takes
-/// over reads all match records that it still has, which rebuilds the windows. Repeated alerts are stored only once.
+/// Returns whether this region evaluates correlations across regions, which is the job of the first serving region. A
+/// region that takes over reads all match records that it still has, which rebuilds the windows. Repeated alerts are
+/// stored only once.
 fn correlates_across_regions(node: &Node) -> bool {
     has_match_records(node) && node.serving_regions().first() == Some(&node.region.id)
 }

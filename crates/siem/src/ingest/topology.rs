@@ -44,7 +44,7 @@ pub fn load_checked(config: &DetectionConfig) -> anyhow::Result<Topology> {
     Ok(topology)
 }
 
-/// Like [`topology`], and also tries the list of addresses.
+/// Like [`load_checked`], and also tries to open the list of addresses.
 pub fn check(config: &DetectionConfig) -> anyhow::Result<Topology> {
     let topology = load_checked(config)?;
     config.addresses.as_deref().map(CountryLookup::open).transpose().context("detection.addresses")?;

@@ -257,7 +257,8 @@ impl RuleSource {
     /// Returns the text of a rule's runbook: a file beside the rule, or one that comes with Holdfast.
     pub fn runbook(&self, header: &RuleHeader) -> Option<String> {
         let name = header.runbook.as_deref()?;
-        // A runbook of the same name belongs to the rule that has taken the name.
+        // If a custom rule has taken a built-in rule's name, a runbook of that name in the folder belongs to the custom
+        // rule.
         let folder = self.folder().filter(|_| !header.reference.id.starts_with(BUILT_IN_PREFIX));
         let custom = folder.and_then(|folder| read_runbook_file(folder, &header.file, name));
         let built_in = || RUNBOOKS.iter().find(|(built_in_name, _)| self.with_pack && *built_in_name == name);

@@ -20,8 +20,8 @@ impl Call for DescribeArchiveCall {
     type Response = Option<ArchiveCoverage>;
 }
 
-/// The response format of the previous release, whose nodes drop their archives in favour of a node with the same
-/// limits. The default matches no node's limits, so none does.
+/// The response format of the previous release. A node of that release drops its archive if another node reports the
+/// same limits. The default value matches no node's limits, so no node drops its archive.
 #[derive(Default, Serialize, Deserialize)]
 struct ArchiveCoverage {
     epoch: u64,

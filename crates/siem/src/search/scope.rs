@@ -20,7 +20,7 @@ pub(super) struct SearchScope {
     pub(super) tenants: Tenants,
     /// The audit log entries that the session may read.
     pub(super) audit: AuditScope,
-    /// The name of the searched tenant, or [`ALL`].
+    /// The name of the searched tenant, or [`ALL_TENANTS`].
     pub(super) name: String,
     /// The number of strict tenants that a search of all leaves out.
     excluded_tenants: usize,
@@ -81,7 +81,7 @@ impl SearchScope {
     }
 }
 
-/// Checks that a session of the platform may search the events of a tenant, or of [`ALL`].
+/// Checks that a session of the platform may search the events of a tenant, or of [`ALL_TENANTS`].
 async fn permit_platform(node: &Node, requester: &Requester, name: &str) -> ApiResult<()> {
     let control = node.control();
     let resource = format!("tenants/{name}/events");

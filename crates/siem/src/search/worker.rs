@@ -110,7 +110,8 @@ impl ArchiveWorker {
         shared.into_iter().chain(self.local().map(|local| next(&local))).min().unwrap_or(0)
     }
 
-    /// Returns the settings of the region's archive. Those of other nodes count as the writer has last stored them.
+    /// Returns the settings of the region's archive. For other nodes, it uses the settings that the writer has stored
+    /// last.
     pub(super) fn shared_config(&self, node: &Node) -> io::Result<ArchiveConfig> {
         let mut stored =
             recordings::archive::read_settings::<Option<ArchiveConfig>>(&*node.home_group().machine.read_store())?;
@@ -150,7 +151,7 @@ impl ArchiveWorker {
         self.local().map_or_else(|| self.shared_policy(node), |local| Ok(self.local_policy(node, &local)))
     }
 
-    /// Returns whether less than a tenth of `max_bytes` is left, so that events may go before they expire.
+    /// Returns whether less than a tenth of `max_bytes` is left, so that events may be deleted before they expire.
     pub fn is_nearly_full(&self, node: &Node) -> bool {
         let is_near = |policy: RetentionPolicy| {
             self.archive().counted_bytes(&policy).saturating_add(self.config.max_bytes / 10) > policy.size_bytes_max

@@ -138,7 +138,7 @@ struct ArchiveWriter<'a> {
 
 impl Drop for ArchiveWriter<'_> {
     fn drop(&mut self) {
-        // The next leaseholder reports its own.
+        // From now on the next leaseholder reports write errors.
         *self.worker.write_error.lock() = None;
     }
 }
@@ -280,7 +280,8 @@ impl ArchiveWriter<'_> {
         Ok(self.worker.record_write_result(self.node, Ok(())))
     }
 
-    /// Takes one step with the archive of a node. After an error, that waits for the next maintenance.
+    /// Performs one step of the takeover of a node's archive. After an error, the takeover pauses until the next
+    /// maintenance run.
     async fn takeover_step(&mut self, from: NodeId) -> Result<(), LeaseLost> {
         let node = self.node;
         let archive = &self.worker.catalog.archive;

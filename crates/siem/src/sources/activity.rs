@@ -10,7 +10,8 @@ const DAY_MINUTES: u32 = 24 * 60;
 const ACTIVE_MINUTES_MIN: u32 = 15;
 /// The minutes for which a silence or a delay must last at least.
 const GRACE_MINUTES: u32 = 10;
-/// A pause counts as silence from this multiple of the usual pause, so that a weekend does not once nights are known.
+/// A pause counts as silence once it lasts this many times the usual pause. So for a sender that is known to pause
+/// every night, a weekend is no silence.
 const PAUSE_FACTOR: u32 = 5;
 /// The minutes for which a pause, and a steady sender, are remembered at least.
 const HISTORY_MINUTES: u32 = 14 * DAY_MINUTES;
@@ -97,7 +98,8 @@ impl SenderActivity {
         self.pauses[0].max(self.pauses[1])
     }
 
-    /// A sender that pauses is known only after it has been through a night.
+    /// Returns whether the sender's rhythm is known. For a sender that pauses, that takes a whole day, so that a night
+    /// is included.
     fn is_steady(&self) -> bool {
         self.active_minutes >= ACTIVE_MINUTES_MIN
             && (self.usual_pause() <= 1 || self.age_minutes - self.idle_minutes >= DAY_MINUTES)

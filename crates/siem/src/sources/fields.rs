@@ -10,7 +10,7 @@ const NAMES_MAX: usize = 2_000;
 const NAME_BYTES_MAX: usize = 256;
 /// A field has stopped if it is absent from this many times as many events in a row as ever before.
 const GAP_FACTOR: u64 = 10;
-/// The name that stands for all names in [`detection::to_shard_report::EventCatalog`].
+/// The name that stands for all field names in an `EventCatalog`.
 const WILDCARD: &str = "*";
 
 #[derive(Default)]
@@ -79,7 +79,7 @@ impl FieldTracker {
         stopped
     }
 
-    /// Forgets the names that have not come for a day. Returns whether any event has.
+    /// Forgets the names that have not arrived for a day. Returns whether any event has arrived within that day.
     pub fn expire(&mut self, now_ms: u64) -> bool {
         self.names.retain(|_, field| field.last_ms + DAY_MS > now_ms);
         self.overflow_ms = self.overflow_ms.filter(|at_ms| at_ms + DAY_MS > now_ms);

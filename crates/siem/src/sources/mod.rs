@@ -2,7 +2,7 @@
 //!
 //! Start at [`Sources::count`]. Each node keeps `counts` of the events that it receives, in memory and without their
 //! values. [`report`] collects the counts of the region, and [`watch`] notices when a source of this node degrades. One
-//! node of the [`region`] audits that, and detects senders that fall silent or lag (`activity`).
+//! node of the [`region`] audits these degradations, and detects senders that fall silent or lag (`activity`).
 
 mod activity;
 mod counts;

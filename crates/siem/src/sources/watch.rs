@@ -19,7 +19,8 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The most fields that an entry names.
 const FIELDS_NAMED_MAX: usize = 8;
-/// The number of checks in a row after which unread input is a fault (two minutes), and one again (a day).
+/// The number of consecutive checks after which unread input is reported as a fault (two minutes), and after which the
+/// report is repeated (a day).
 const UNREAD_CHECKS: u64 = 12;
 const REMINDER_CHECKS: u64 = 8_640;
 

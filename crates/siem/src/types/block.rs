@@ -11,7 +11,7 @@ pub struct NewBlock {
     /// One IPv4 or IPv6 address.
     pub address: String,
     /// The time at which the block ends, in Unix milliseconds; at most 30 days ahead.
-    #[serde(deserialize_with = "api_address::number::timestamp")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
     /// The reason.
     #[schema(min_length = 1, max_length = 256)]

@@ -164,7 +164,7 @@ pub struct Undo {
 #[schema(as = Suppress)]
 pub struct MuteIncident {
     /// The time at which the mute ends, in Unix milliseconds; at most seven days ahead.
-    #[serde(deserialize_with = "api_address::number::timestamp")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]
@@ -214,10 +214,10 @@ pub struct StartDeadline {
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
     /// The time at which the incident became known, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub aware_ms: Option<u64>,
     /// The contractual limit in hours; never more than the law allows.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     pub limit_hours: Option<u64>,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]
@@ -235,7 +235,7 @@ pub struct MeetDeadline {
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
     /// The time of the report, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub at_ms: Option<u64>,
     /// The recipient's reference number.
     #[schema(min_length = 1, max_length = 2048)]
@@ -293,7 +293,7 @@ pub struct NewMute {
     /// The tenant to whose alerts the mute is restricted; all tenants if absent.
     pub tenant: Option<String>,
     /// The time at which the mute ends, in Unix milliseconds; at most seven days ahead.
-    #[serde(deserialize_with = "api_address::number::timestamp")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]

@@ -16,10 +16,10 @@ pub struct EventSearch {
     /// `*` for all; each tenant sees the search in its audit log.
     pub tenant: Option<String>,
     /// The time of the first events to search, in Unix milliseconds; a day before `to_ms` if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub from_ms: Option<u64>,
     /// The exclusive end of the searched time span, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub to_ms: Option<u64>,
     /// Search terms such as `user:ann severity>=3 "session opened"`. Returns the newest matching events.
     #[schema(max_length = 16384)]
@@ -33,16 +33,16 @@ pub struct EventSearch {
     pub dialect: Option<Dialect>,
     /// Counts the events that match `query` in intervals of this length instead of returning them. The rows have the
     /// `start_ms` and the `count` of each interval with events, oldest first.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[schema(minimum = 1)]
     pub interval_ms: Option<u64>,
     /// The highest number of rows to return: 1 to 10000, default 1000.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[schema(minimum = 1, maximum = 10000)]
     pub limit: Option<usize>,
     /// The time to wait for the result, in milliseconds: at most 20000, default 5000. After that, the response refers
     /// to a job.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     pub wait_ms: Option<u64>,
 }
 
@@ -53,10 +53,10 @@ pub struct EventHunt {
     /// The tenant whose events to use, as for a search.
     pub tenant: Option<String>,
     /// The start of the time span, as for a search. An alert is found if its last event is in the span.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub from_ms: Option<u64>,
     /// The end of the time span, as for a search.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub to_ms: Option<u64>,
     /// Sigma rules as YAML; the rules of the responding node if absent.
     #[schema(max_length = 1048576)]
@@ -71,7 +71,7 @@ pub struct EventHunt {
     #[schema(max_items = 1000)]
     pub only: Vec<String>,
     /// The time to wait for the result, as for a search.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     pub wait_ms: Option<u64>,
 }
 

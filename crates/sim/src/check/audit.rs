@@ -75,9 +75,9 @@ const READ_DURABLE_WITHIN_US: u64 = 500_000;
 /// The time within which a crashed node restarts.
 const RESTART_WITHIN_US: u64 = 10_000_000;
 
-/// Returns whether the entry of a read may be missing: a node crashed right after it, power was cut then or before the
-/// restart, and the log has a `table.open` entry of its user in that region. `openers` has the regions and logins of
-/// those entries.
+/// Returns whether the audit entry of a read may be missing: a node crashed right after the read, power was cut before
+/// the node restarted, and the log has a `table.open` entry for the same user in that region. `table_openers` has the
+/// region and login of each `table.open` entry.
 fn may_be_lost(op: &ClientOp, evidence: &RunEvidence, openers: &BTreeSet<(usize, String)>) -> bool {
     let is_followed_by = |faults: &[(usize, u64)], within_us| {
         let times = op.invoked_us..=op.returned_us.saturating_add(within_us);
@@ -156,8 +156,8 @@ pub fn everything_is_recorded_once(evidence: &RunEvidence, violations: &mut Viol
             violations.push(format!("audit: {action} of {resource:?} is logged {count} times for request {request}"));
         }
     }
-    // Each acknowledged operation has its entries. Reads that go through the Raft log have their own, not combined
-    // ones.
+    // Each acknowledged operation has its entries. A read that goes through the Raft log has its own entry instead of a
+    // combined one.
     let has_own_entry =
         |op: &ClientOp| op.request.is_some_and(|(request, _)| entries.contains_key(&format!("{request:032x}")));
     let (combined, others): (Vec<&ClientOp>, Vec<&ClientOp>) = evidence

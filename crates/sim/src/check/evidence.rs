@@ -23,7 +23,7 @@ pub struct TenantTableIds {
     pub calls: TableId,
 }
 
-/// The state of a region, read from one of its nodes. All of its nodes hold the same.
+/// The state of a region, read from one of its nodes. All of its nodes hold the same state.
 pub struct RegionState {
     pub region: usize,
     pub node: Arc<Node>,
@@ -41,7 +41,7 @@ pub struct RunEvidence {
     pub regions: Vec<RegionState>,
     /// The region and the time of each power cut, in virtual microseconds.
     pub power_cuts: Vec<(usize, u64)>,
-    /// The same for each crash of a node.
+    /// The region and the time of each node crash, in virtual microseconds.
     pub crashes: Vec<(usize, u64)>,
 }
 

@@ -25,7 +25,7 @@ pub fn find_unready_table(node: &Node) -> Option<String> {
     })
 }
 
-/// Compares the stored entries of all indexes with those of the records.
+/// Compares the stored entries of all indexes with the entries computed from the records.
 // Invariant (clients): Indexes have exactly the entries of the records, in every replica.
 pub fn indexes_match_records(world: &SimWorld, violations: &mut Violations) {
     for node in world.running_nodes() {
@@ -40,7 +40,8 @@ pub fn indexes_match_records(world: &SimWorld, violations: &mut Violations) {
             for (tenant, table) in
                 control.table_details.keys().filter(|(tenant, _)| node.tenant_group_id(*tenant) == *group)
             {
-                // `derived` has the table's indexes and its changed fields; `seen` gives a record as readers see it.
+                // `table_state` has the table's indexes and its changed fields; `resolve_record` returns a record as
+                // readers see it.
                 let derived = data.machine.table_state(*tenant, *table).unwrap_or_default();
                 let prefix = keys::record(*tenant, *table, "");
                 for (key, row) in records.iter().filter(|(key, _)| key.starts_with(&prefix)) {

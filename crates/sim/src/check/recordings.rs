@@ -81,7 +81,8 @@ pub fn files_stay_in_their_regions(world: &SimWorld) -> Option<String> {
     })
 }
 
-/// Checks the same for the keys of tenants. Names are values like any other, which `residency` looks for.
+/// Checks that no node has an encryption key of a tenant that its region may not store. The names of recordings are
+/// ordinary values, which the `residency` check covers.
 // Invariant (recordings): Only a tenant's regions have the keys of its recordings.
 fn keys_stay_in_their_regions(world: &SimWorld) -> Option<String> {
     for node in world.running_nodes() {
@@ -163,8 +164,8 @@ fn every_holder_has_its_copy(world: &SimWorld, files: &FilesByNode) -> Option<St
     None
 }
 
-/// Checks that the files of these versions are gone, and those of erased tenants. Any other file without a row may
-/// stay for a day: its node cannot tell a purge that it has missed from a row that has not arrived.
+/// Checks that the files of purged versions and of erased tenants are gone. Any other file without a row may stay for a
+/// day, because its node cannot distinguish a missed purge from a row that has not arrived yet.
 // Invariant (recordings): A purge in a healthy cluster removes all files of the version.
 fn no_purged_file_is_left(world: &SimWorld, files: &FilesByNode, purged: &[String]) -> Option<String> {
     let control = world.newest_node()?.control();

@@ -61,7 +61,8 @@ impl ResidencyChecker {
         }
     }
 
-    /// Checks that no node of another region stores a tenant's values. One that it has left keeps its audit log.
+    /// Checks that no node outside a tenant's regions stores the tenant's values. A region that the tenant has left may
+    /// keep them in its audit log.
     // Invariant (erasure): A region that a tenant has left keeps its values only in the audit log.
     pub fn nothing_stays_behind(&self, world: &SimWorld, violations: &mut Violations) {
         for (node, tenant) in world.running_nodes().flat_map(|node| TENANTS.map(|tenant| (node.clone(), tenant.name))) {

@@ -120,7 +120,7 @@ fn tenant_records(node: &replica::Node, tenant: TenantId) -> BTreeMap<Vec<u8>, R
     let is_destroyed =
         |key: &[u8]| node.control().is_destroyed(DiscardedData::Table(tenant, keys::parse_record(key).1));
     let records = tenant_rows.map(|(key, row)| (key, decode::<Record>(&row).unwrap_or_default()));
-    // The same goes for the totals of counters in destroyed tables.
+    // Regions also purge the counter totals of destroyed tables at different times.
     let records = records.filter(|(key, record)| record.exists() || !is_destroyed(key));
     let records = records.map(|(key, record)| (key, Record { tombstone: None, ..record }));
     records.filter(|(_, record)| !record.fields.is_empty()).collect()

@@ -53,7 +53,7 @@ impl Nemesis {
         self.snapshots.clear();
     }
 
-    /// Nothing may be lost, although another node is missing the same entries.
+    /// Rolls one node back to its snapshot. Nothing may be lost, even though another node lacks the same entries.
     async fn roll_node_back(&mut self, world: &mut SimWorld, node: NodeId) {
         let mut peers = world.node_ids_in(world.region_of(node));
         peers.retain(|other| *other != node);
@@ -91,7 +91,8 @@ impl Nemesis {
         let mut has_stopped = false;
         if is_cut_off {
             has_stopped = stops_within(world, self.random.millis(4_000, 9_000)).await;
-            // The backup that was under way at the snapshot may have nothing new. Each later one has that one's entry.
+            // The backup that was under way at the snapshot may contain nothing new. Each later backup contains that
+            // backup's entry.
             if !has_stopped && last_backup > self.backups_at_snapshot[region] + 2 {
                 world
                     .trace

@@ -17,7 +17,7 @@ const SEAL_CRASHES_PER_CHANGE: u64 = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultTarget {
     Nothing,
-    /// The faults of the seed, and sometimes the others.
+    /// The seed's ordinary faults, and sometimes also the faults of `Seals` and `Learners`.
     Anything,
     /// A leader crashes as soon as it has sealed a partition.
     Seals,
@@ -81,7 +81,7 @@ impl TopologyNemesis {
         self.seal_crashes_left.is_some()
     }
 
-    /// Ends the current faults, and prepares these.
+    /// Ends the current faults, and prepares `faults` for the next change.
     pub async fn allow(&mut self, world: &mut SimWorld, faults: AllowedFaults) {
         self.stop(world).await;
         self.seal_crashes_left = None;

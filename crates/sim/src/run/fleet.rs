@@ -104,7 +104,7 @@ impl MachineProvider for FleetClient {
     ) -> Result<(), String> {
         self.send(FleetCommand::StopRegion(region)).await;
         on_loss();
-        self.send(FleetCommand::ReplaceRegion { region, from_backup: restores }).await;
+        self.send(FleetCommand::ReplaceRegion { region, from_backup }).await;
         Ok(())
     }
 }

@@ -20,13 +20,14 @@ pub enum WorkloadKind {
     Model,
     /// Requests and events, whose entries in change logs, audit logs and the event log are counted.
     Logs,
-    /// The same with many more events. This many nodes that hold leases are killed, and no other faults occur.
+    /// Like `Logs`, with many more events. This many nodes that hold leases are killed, and no other faults occur.
     KillLeaseholders(u64),
     /// Writes the data of two data subjects, and erases one of them on request.
     Subjects,
     /// The workload of the reference model, while the topology changes.
     Topology(TopologyScenario),
-    /// The same while the cluster grows to this many regions of this many nodes. The idle cluster is then measured.
+    /// The workload of the reference model, while the cluster grows to this many regions of this many nodes. The idle
+    /// cluster is then measured.
     Scale { regions: usize, nodes: usize },
 }
 

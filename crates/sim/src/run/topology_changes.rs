@@ -28,7 +28,8 @@ pub(super) fn cluster_shape(options: &RunOptions, scenario: TopologyScenario) ->
         // The first node that joins.
         shape.without_destination = Some(::model::NodeId::new(nodes + 1));
     }
-    // A copy fetches one piece in each round trip, and these clients insert faster than the smallest pieces carry.
+    // A copy fetches one chunk in each round trip, and these clients insert data faster than the smallest chunks can
+    // carry it.
     if options.swarm().has(reference::Feature::Queries) || options.seed >= FIRST_MIXED_SEED {
         shape.sizes.chunk_bytes *= 8;
     }

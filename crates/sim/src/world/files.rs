@@ -15,7 +15,7 @@ pub(super) fn object_storage_policy() -> OffloadPolicy {
 }
 
 impl SimWorld {
-    /// Gives a node the object store of its region, if the seed has those.
+    /// Gives a node the object store of its region, if the seed uses object stores.
     pub(super) fn connect_object_store(&mut self, topic: &Recordings) {
         if reference::uses_object_store(self.seed) {
             let new_store = || Arc::new(SimulatedObjectStore::new(Arc::clone(&self.trace)));
@@ -34,7 +34,8 @@ impl SimWorld {
         slots.map(|entry| entry.name).collect()
     }
 
-    /// Returns a machine's files with their bytes. A stub has those of its object, if there is one.
+    /// Returns a machine's files with their bytes. For a stub, it returns the bytes of the object in the object store,
+    /// if there is one.
     pub fn blob_contents(&self, id: NodeId) -> Vec<(BlobName, Vec<u8>)> {
         let mut files = self.machines[&id].blobs.contents();
         for (name, bytes) in files.iter_mut().filter(|(_, bytes)| bytes.is_empty()) {

@@ -1,7 +1,7 @@
 //! Destroys the cluster, and restores each region from its backups as `docs/operate/backups.md` describes.
 //!
-//! Invariant: the region that starts the restored control group is one whose backups know everything that those of the
-//! other regions know.
+//! Invariant: the region that starts the restored control group has backups that know everything that the other
+//! regions' backups know.
 
 use super::{SimWorld, audit_key};
 use crate::clock::EPOCH_MS;

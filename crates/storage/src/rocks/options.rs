@@ -99,7 +99,8 @@ const LARGE_BLOCK_BYTES: usize = 64 << 10;
 /// The size of level 1, except in [`RECORDS_KEYSPACE`], where an extra level would slow reads down. It is small because a
 /// compaction of a few flushes may rewrite all of it: logs grow at the end of each partition.
 const FIRST_LEVEL_BYTES: u64 = 32 << 20;
-/// The size of that level's files, and the factor by which it grows with later levels, so that there are few files.
+/// The size of the files in level 1, and the factor by which that size grows with each later level, so that there are
+/// few files.
 pub(super) const FIRST_LEVEL_FILE_BYTES: u64 = 8 << 20;
 const FILE_SIZE_MULTIPLIER: i32 = 4;
 /// The level of Zstandard. The default of 3 takes half of the time of a compaction.

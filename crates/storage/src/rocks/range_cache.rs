@@ -65,7 +65,7 @@ impl Projection {
 
 pub(super) struct RangeCache {
     capacity_bytes: usize,
-    /// The least recently used one is first.
+    /// The projections, least recently used first.
     projections: Mutex<Vec<Projection>>,
 }
 
@@ -125,7 +125,8 @@ impl RangeCache {
             projection.remove_overlapping(range.start, range.end);
             let size_bytes =
                 ENTRY_OVERHEAD_BYTES + range.start.len() + range.end.len() + if is_current { value_bytes } else { 0 };
-            // A scan that exceeds the cache keeps its first ranges. Otherwise each would be gone before its next use.
+            // A scan that exceeds the cache keeps its first ranges. Otherwise each range would be evicted before its
+            // next use.
             if let Some(remaining_bytes) = self.capacity_bytes.checked_sub(projection.size_bytes + size_bytes) {
                 while projections.len() >= PROJECTIONS_MAX
                     || projections.iter().map(|other| other.size_bytes).sum::<usize>() > remaining_bytes

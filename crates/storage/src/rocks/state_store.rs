@@ -47,7 +47,8 @@ impl RocksStateStore {
         disk::create_directory(&directory)?;
         let existing = generation::recover_current(&directory, &part)?;
         let number = existing.unwrap_or(1);
-        // A generation is one database directory. It is removed on drop unless kept: a new one, once it is current.
+        // A generation is one database directory. The guard removes it on drop unless it is kept, and a new generation
+        // is kept only once it is current.
         let guard = DirectoryGuard::new(generation::directory_path(&directory, number));
         if existing.is_some() {
             guard.keep();

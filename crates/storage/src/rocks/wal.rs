@@ -28,7 +28,8 @@ const SECTOR_BYTES: usize = 512;
 /// Minimum run of zeros at the edge of a page that counts as unwritten; a shorter run may be data, and counts
 /// only at the ends of a record.
 const ZEROS_MIN: usize = 16;
-/// The same minimum at the start of a record, where fewer zeros may be the beginning of a header.
+/// The minimum run of zeros that counts as unwritten at the start of a record, where fewer zeros may be the beginning
+/// of a header.
 const HEADER_ZEROS_MIN: usize = 4;
 
 const FULL: u8 = 1;
@@ -96,8 +97,8 @@ pub(super) fn repair(directory: &Path, cipher: &FileCipher) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether a file without a key must have had one. Its first page was synced before the first record, so a crash
-/// cannot explain that it is gone. A file from before the encryption begins with a record.
+/// Returns whether a file has lost its key page. That page was synced before the first record, so a crash cannot
+/// explain its loss. A file that was written before encryption was enabled begins with a record instead.
 fn is_key_page_missing(stored: &[u8]) -> bool {
     stored.len() > stream_file::KEY_PAGE_BYTES && WalRecord::parse_at(stored, 0).is_none()
 }

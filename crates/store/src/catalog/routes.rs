@@ -167,7 +167,7 @@ async fn drop_table(topic: State<Catalog>, requester: Requester, path: TablePath
 #[serde(deny_unknown_fields)]
 struct RestoreQuery {
     /// The time at which it was dropped, as the list of tables has it. Default: the last time.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     dropped_ms: Option<u64>,
 }
 

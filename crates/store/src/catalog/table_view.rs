@@ -4,8 +4,9 @@ use crate::types::{FieldSpec, IndexView, TableSource, TableView};
 use machine::control::ControlState;
 use model::{Column, Field, Index, Table, TenantId, Value};
 
-/// Returns the view of a table. An index on a field that `table` lacks (hidden by a field mask) appears as one on the
-/// fields before that one, which is how it serves lists, unless it is multi-valued.
+/// Returns the view of a table. If an index has a field that `table` lacks (hidden by a field mask), it is shown as an
+/// index on the fields before the hidden field, because that is how it serves lists. A multi-valued index with a hidden
+/// field is left out.
 pub fn describe_table(
     control: &ControlState,
     tenant: TenantId,

@@ -153,7 +153,8 @@ async fn require_no_other_exporter(
     Ok(())
 }
 
-/// Makes one attempt to move a partition, if it has to move. After a failure, `recover` decides a sealed one.
+/// Makes one attempt to move a partition, if it has to move. If the attempt fails after the partition was sealed,
+/// `recover` finishes or aborts the move.
 async fn try_move(
     node: &Node,
     data: &DataGroup,

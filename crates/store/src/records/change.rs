@@ -245,8 +245,9 @@ impl Records {
         })
     }
 
-    /// Returns the constraints of a table, also those on fields that the session may not see. `floors` are the counters
-    /// that must not fall below zero. Records expire after the table's retention period, unless a legal hold applies.
+    /// Returns the constraints of a table, including constraints on fields that the session may not see. `stock_fields`
+    /// are the counters that must not fall below zero. Records expire after the table's retention period, unless a
+    /// legal hold applies.
     fn known_table(&self, target: &AuthorizedTable) -> TableConstraints {
         let tenant = target.tenant.id;
         let table = target.table.id;
@@ -299,7 +300,7 @@ fn hidden_required_fields<'a>(
     let Some(details) = target.details.as_deref().filter(|details| !details.rules.is_empty()) else {
         return Vec::new();
     };
-    // The target's mask may be that of a read, in a transaction that also writes the table.
+    // The target's mask may be for reading, in a transaction that also writes the table.
     let Ok(writable) = capability.check_table(Action::RecordWrite, target.table.id) else { return Vec::new() };
     let fields =
         target.tenant.tables.iter().filter(|table| table.id == target.table.id).flat_map(|table| &table.fields);

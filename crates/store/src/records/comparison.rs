@@ -1,7 +1,7 @@
 //! Counts the records that a transaction creates, changes and leaves unchanged.
 //!
-//! That a value is unchanged reveals the value. So only fields that the session may read are compared, the response has
-//! totals and no per-record results, and a dry run is audited as a read.
+//! Reporting a value as unchanged reveals the stored value. So only fields that the session may read are compared, the
+//! response has totals and no per-record results, and a dry run is audited as a read.
 
 use super::Records;
 use crate::retention::search::{IdentifyingFields, terms};

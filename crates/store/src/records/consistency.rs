@@ -24,7 +24,7 @@ impl Records {
         token.sign(&keys).map_err(|error| internal_problem("a consistency token could not be made", &error))
     }
 
-    /// Returns the version vector in a consistency token, or the join of those in several.
+    /// Returns the version vector in a consistency token. If the text has several tokens, their vectors are joined.
     pub(super) fn parse_token(&self, tenant: TenantId, token: &str) -> ApiResult<VersionVector> {
         let keys = self.node.session_keys().ok_or_else(starting_problem)?;
         let mut seen = VersionVector::new();

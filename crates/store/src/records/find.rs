@@ -57,7 +57,7 @@ impl IndexSelector<'_> {
         }
     }
 
-    /// Returns [`Self::range`] for a count, which reads no record if the bounds guarantee all conditions.
+    /// Returns [`Self::simple_range`] for a count, which reads no record if the bounds guarantee all conditions.
     pub fn range_for_count(&self) -> ApiResult<Option<IndexRange>> {
         let selected = self.simple_range(None)?.zip(self.query.simple_tests());
         Ok(selected.map(|((range, index), tests)| simple::drop_covered_conditions(index, &tests, range)))

@@ -75,7 +75,8 @@ impl Records {
         let mut unrestricted = clone_target(target);
         let restricted = std::mem::take(&mut unrestricted.restricted);
         let count = move || -> io::Result<Option<u64>> {
-            // A count with a filter would reveal the values of restricted records. One without says what is stored.
+            // A filtered count leaves out restricted records, because it would reveal their values. An unfiltered count
+            // includes every stored record.
             let mut withheld = 0;
             for key in restricted.keys().into_iter().filter(|_| query.filter != Filter::EVERYTHING) {
                 let record = reader.record(tenant_id, table, key)?.map(|(record, _)| record);

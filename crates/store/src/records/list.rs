@@ -141,7 +141,7 @@ impl Records {
         select: RecordSelection,
         audit_entry: ReadAuditEntry,
     ) -> ApiResult<FetchedRecords> {
-        // A node that is behind the one of the previous page may not know the feature version yet.
+        // If this node lags behind the node that served the previous page, it may not know the feature version yet.
         let is_supported =
             request.resume_key.is_some() || self.node.control().feature_version >= since::FULL_TEXT_ORDER;
         let select = match selector.text_order(request.resume_key).filter(|_| is_supported) {

@@ -16,7 +16,8 @@ use replica::Node;
 use replica::problems::submit_problem;
 
 impl Records {
-    /// Returns the stored result of an earlier attempt, or else `problem`. An empty write with its key finds it.
+    /// Returns the stored result of an earlier attempt, or else `problem`. The result is looked up by proposing an
+    /// empty write with the same idempotency key.
     pub(super) async fn replay_or_fail(
         &self,
         problem: Problem,

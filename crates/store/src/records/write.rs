@@ -44,9 +44,9 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The additional data that a caller wants with the result of a transaction.
 enum ResultDetail {
     None,
-    /// The resulting records. The audit draft is that of their read.
+    /// The resulting records. The audit draft records that they were read.
     Records(Box<AuditDraft>),
-    /// The differences. See [`Compare::dry_run`] for the drafts.
+    /// The differences. See [`DiffCommand::dry_run`] for the drafts.
     Differences(Option<Vec<AuditDraft>>),
 }
 

@@ -229,7 +229,7 @@ pub(crate) async fn confirm_home(node: &Node, tenant: &Tenant) -> Result<(), Sub
     if is_still_home(node, tenant) { Ok(()) } else { Err(SubmitError::Moved) }
 }
 
-/// Returns the epoch of a tenant's regions, or `None` if they are not those of `tenant` any more.
+/// Returns the epoch of a tenant's regions, or `None` if its current regions differ from the regions in `tenant`.
 fn residence_epoch(control: &ControlState, tenant: &Tenant) -> Option<u64> {
     let is_same =
         control.tenants.get(&tenant.id).is_none_or(|current| current.allowed_regions == tenant.allowed_regions);
@@ -241,7 +241,7 @@ fn residence_epoch(control: &ControlState, tenant: &Tenant) -> Option<u64> {
 #[error("the tenant's regions have changed")]
 pub struct StaleTenantError;
 
-/// Returns the value of [`Write::residence`], which is `None` before the cluster's adoption.
+/// Returns the value of [`WriteCommand::residence`], which is `None` before the cluster's adoption.
 pub fn known_residence(
     node: &Node,
     tenant: &Tenant,

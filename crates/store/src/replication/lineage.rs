@@ -199,8 +199,8 @@ fn compare_with_heads(node: &Node, data: &DataGroup, heads: &PeerHeads) -> Histo
         // Changes of earlier incarnations are pulled like those of another region.
         (*origin == local_origin || result == HistoryRelation::Diverged).then_some(result)
     });
-    // A rolled-back region that had no changes of its own may still have lost others' changes, and its fences with
-    // them. One with a new incarnation is expected to miss what it had confirmed before.
+    // A rolled-back region that had no changes of its own may still have lost changes of other regions, and its fences
+    // with them. A region with a new incarnation is expected to lack changes that it had confirmed before.
     let is_missing = |(partition, origin, sequence): &(PartitionId, Origin, u64)| {
         local_origin.incarnation == 0
             && !data.machine.has_defect(machine::defects::CHAINS_UNCOMPARED)

@@ -76,7 +76,7 @@ pub(super) struct Puller {
     last_alarms: BTreeMap<(audit::Action, Origin), Instant>,
     /// The sequence number of the last of this region's own changes that the peer has, by partition.
     peer_heads: BTreeMap<PartitionId, u64>,
-    /// The time since which the peer has more of them than this region.
+    /// The time since which the peer has had more of this region's own changes than this region has.
     behind_since: Option<Instant>,
 }
 

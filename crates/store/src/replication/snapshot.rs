@@ -84,7 +84,7 @@ struct PieceRequest {
 /// An option that follows a request. New variants go last.
 #[derive(Serialize, Deserialize)]
 enum RequestOption {
-    /// The response ends with a [`Summary`].
+    /// The response ends with a [`ChunkSummary`].
     Summary,
     /// Instead of a piece, the response names the [ends](inherit) of the receiver's incarnations before this one.
     Ends(u16),
@@ -257,7 +257,8 @@ fn has_reached(node: &Node, group: GroupId, partition: PartitionId, transfer: &S
 }
 
 /// Commits a piece together with the progress of its transfer. While clients use the group,
-/// [`run_throttled`](replica::wait::throttled) pauses afterwards, so that the transfer takes at most a quarter of its time.
+/// [`run_throttled`](replica::wait::run_throttled) pauses afterwards, so that the transfer takes at most a quarter of
+/// its time.
 async fn join_piece(
     node: &Node,
     group: GroupId,

@@ -75,9 +75,9 @@ pub(super) async fn purge(
             if past_feed == 0 {
                 continue;
             }
-            // Purges up to `last`: changes past the feed's period that all regions have, or past the other one if those
-            // that lack them are away.
-            // The platform's changes also stay for the period of events, and until the SIEM has read them.
+            // Purges up to `last`. A change is purged if it is older than the `Changes` period and all regions have it,
+            // or if it is older than the `MissingChanges` period and the regions that lack it are away. The platform's
+            // changes also stay for the `Events` period, and until the SIEM has read them.
             let mut last = past_feed.max(past_limit);
             for (region, acknowledged) in replicated_sequences(node, &progress, partition, origin) {
                 let is_away =

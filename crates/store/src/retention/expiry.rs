@@ -88,7 +88,8 @@ impl<'a> ExpiryRound<'a> {
     }
 }
 
-/// Leaves out restricted records. A destroyed table has only copies of them: a restriction keeps the one that it names.
+/// Leaves out restricted records, unless the table is destroyed. Such a table has only copies of restricted records,
+/// and a restriction protects only the record that it names.
 pub(super) fn deletable_keys<'a>(
     node: &Node,
     tenant: TenantId,

@@ -19,10 +19,13 @@ use std::time::Duration;
 
 /// The interval at which the clock is checked. A purge runs when the hour or this node's leadership has changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The time for which a notification may wait for its sink, and a match record for the same one of another region.
+/// The time for which a notification may wait for its sink, and a match record may wait for another region's record of
+/// the same match.
 const SENT_RETENTION_MS: u64 = 30 * DAY_MS;
 
-/// The tables, with their labels in the metric.
+/// The tables, with their labels in the `rows` metric. `SESSIONS` is listed only so that its rows are counted:
+/// `is_expired` never expires them, because `iam::accounts::open_sessions` deletes each one, and audits the end of its
+/// session.
 const PURGED_TABLES: [(TableId, &str); 7] = [
     (platform::REVOCATIONS, "revocations"),
     (platform::SESSIONS, "sessions"),
@@ -33,7 +36,7 @@ const PURGED_TABLES: [(TableId, &str); 7] = [
     (platform::MATCH_RECORDS, "match_records"),
 ];
 
-/// Runs until the node stops. The leader of the control group purges grants, and that of each home group purges
+/// Runs until the node stops. The leader of the control group purges grants, and the leader of each home group purges
 /// records.
 pub async fn run(node: Arc<Node>) {
     let mut last_run = None;
@@ -48,7 +51,7 @@ pub async fn run(node: Arc<Node>) {
             PURGED_TABLES.iter().for_each(|(_, label)| drop(node.metrics.rows.remove_label_values(&[label])));
         }
         if leadership.contains(&true) {
-            // Only a majority confirms the time, and that no hold or grant is unknown here.
+            // Purges only after a majority has confirmed the time, and that this node knows every legal hold and grant.
             let Some(now_ms) = node.confirmed_now_ms().await else { continue };
             if let Err(problem) = purge_once(&node, leadership, now_ms).await {
                 tracing::warn!(%problem, "ended data of the platform could not be purged; retrying in an hour");

@@ -166,7 +166,8 @@ impl SweepState {
                 record.fields.values().all(|state| matches!(state, FieldState::Counter { .. }))
                     && is_destroyed(node, DiscardedData::Table(tenant, table))
             };
-            // Forgettable: only a tombstone is left, which `stable` covers and which is older than `expiry_cutoff`.
+            // A record can be purged if only a tombstone is left, which `stable` covers and which is older than
+            // `cutoff`.
             if is_tombstone_purgeable(&record, stable, cutoff) && !is_erased(tenant, table, key) {
                 deletions.entry(partition).or_default().push(row.clone());
             } else if record.exists()

@@ -43,7 +43,7 @@ pub struct Patch {
     #[schema(value_type = BTreeMap<String, Value>)]
     pub set: Fields,
     /// The counters to increment, with the amounts.
-    #[serde(default, deserialize_with = "api_address::number::integer_map")]
+    #[serde(default, deserialize_with = "api::number::integer_map")]
     pub increment: BTreeMap<String, i64>,
     /// Whether to create the record if it does not exist. It then gets the defaults of the other fields, and its
     /// counters begin at zero.

@@ -33,11 +33,7 @@ pub struct SqlQuery {
     #[schema(value_type = Option<SqlDialect>)]
     pub dialect: Option<Dialect>,
     /// The time after which the query is refused, in milliseconds: up to 25,000, default 20,000.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(minimum = 1, maximum = 25000)]
     pub timeout_ms: Option<u64>,
 }

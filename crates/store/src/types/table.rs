@@ -30,7 +30,7 @@ pub struct NewTable {
     #[serde(default)]
     pub strong: bool,
     /// The number of days for which earlier versions of records are kept.
-    #[serde(default, deserialize_with = "api_address::number::integer")]
+    #[serde(default, deserialize_with = "api::number::integer")]
     #[schema(maximum = 3650)]
     pub history_days: u16,
     /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
@@ -83,7 +83,7 @@ pub struct TableChanges {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strong: Option<bool>,
     /// The number of days for which earlier versions of records are kept; 0 for none.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api_address::number::optional_integer")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 3650)]
     pub history_days: Option<u16>,
     /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
@@ -134,18 +134,10 @@ pub struct FieldSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maximum: Option<Value>,
     /// The least number of characters of a text, of bytes, of items of a list or of members of a map.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     pub min_length: Option<u32>,
     /// The greatest number of them.
-    #[serde(
-        default,
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "api_address::number::optional_integer"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     pub max_length: Option<u32>,
     /// A regular expression that a whole text must match.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -15,7 +15,7 @@ pub struct NewTenant {
     #[serde(default)]
     pub allowed_regions: Vec<String>,
     /// The continuity class, from 0 (real time) to 3 (supporting).
-    #[serde(default, deserialize_with = "api_address::number::integer")]
+    #[serde(default, deserialize_with = "api::number::integer")]
     #[schema(maximum = 3)]
     pub continuity_class: u8,
 }
@@ -27,15 +27,15 @@ pub struct NewTenant {
 #[schema(example = json!({"requests_per_second": 500}))]
 pub struct Quota {
     /// The number of requests in a second; no limit if absent.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api_address::number::optional_integer")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(minimum = 1, maximum = 1_000_000)]
     pub requests_per_second: Option<u32>,
     /// The size of requests and responses in a second, in bytes; no limit if absent.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api_address::number::optional_integer")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(minimum = 1_000, maximum = 1_000_000_000_000_u64)]
     pub bytes_per_second: Option<u64>,
     /// The size of all recordings, in bytes; no limit if absent. It counts for all nodes, and uploads beyond it get 409.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api_address::number::optional_integer")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     pub stored_bytes: Option<u64>,
 }
 

@@ -10,7 +10,8 @@ use model::duration::DAY_MS;
 use model::topology::{ChangeKind, FinishedChange, HEALING_AUTHOR, Outage, REPLICATION_FACTOR};
 use model::{NodeId, Topology};
 
-/// One in this many nodes may fail at a time. More suggest a fault of the network or of a rack, which copying worsens.
+/// At most one in this many nodes may be treated as dead at a time. More failures suggest a fault of the network or of
+/// a rack, which copying data would make worse.
 const NODES_PER_FAILURE: usize = 4;
 
 /// Returns the other active nodes of a node's region.

@@ -71,8 +71,8 @@ impl OnlyCopyCheck<'_> {
         None
     }
 
-    /// Requests a backup of a region and waits for it. It does so only once nothing else is awaited, which an earlier
-    /// backup would lack.
+    /// Requests a backup of a region and waits for it. The request is made only once the change waits for nothing else,
+    /// because an earlier backup would lack the data that is still being copied.
     async fn require_backup(&mut self, region: RegionId, name: String, tenant: TenantId, absent_files: u64) {
         let topology = self.facts.topology;
         let region_name = self.facts.topology.region_name(region);

@@ -104,8 +104,8 @@ pub(super) async fn fetch_cuts(
     Ok(positions.iter().map(|(survivor, vectors)| (*survivor, originating_in(vectors, region))).collect())
 }
 
-/// Returns requests for the headers that not all survivors have, or else for the last one, each with a region that has
-/// them.
+/// Returns requests for the headers that some survivors lack, or for the last header if all survivors have the same
+/// changes. Each request is paired with a region that has those headers.
 fn tail_requests(cuts: &Cuts) -> Vec<(RegionId, TailRequest)> {
     let mut tails = Vec::new();
     for (partition, vector) in join_vectors(cuts.values()) {

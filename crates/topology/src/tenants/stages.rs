@@ -248,9 +248,9 @@ impl TenantMover<'_> {
         )
     }
 
-    /// Waits until the `target_regions` have these changes, and returns their reports. All other regions need the
-    /// headers of changes from a leaving region: that drops their content, and a region that is filled later could not
-    /// continue without them.
+    /// Waits until the `target_regions` have these changes, and returns their reports. All other regions must have the
+    /// headers of the changes from a leaving region. That region drops the changes' content, and a region that copies
+    /// the tenant later could not continue without the headers.
     async fn await_changes(
         &self,
         target_regions: &[RegionId],
@@ -321,8 +321,8 @@ impl TenantMover<'_> {
         }
     }
 
-    /// Names the erasures of records that a region has yet to carry out. Behind its barrier, a leaving one could not.
-    /// Later ones are not waited for, because they may never cease.
+    /// Names the erasures of records that a region has yet to carry out. A leaving region could not do that once its
+    /// barrier is raised. Erasures that began after the move are not waited for, because new ones may keep coming.
     fn unfenced_erasures(&self) -> Vec<String> {
         let began_ms = self.facts.topology.running.as_ref().map(|running| running.started_ms);
         let open = self.facts.control.erasures.iter().filter(|(_, erasure)| {

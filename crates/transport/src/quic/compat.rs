@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const CLOCK_TAG: &str = "What time is it, and which edition do you read?";
-/// In the old form, its request and response are the fifth variants of those of `rejoin`.
+/// In the old form, this call's request and response are the fifth variants of the request and response of `rejoin`.
 const HEALTH_CALL: &str = "health";
 const HEALTH_VARIANT: u8 = 4;
 /// In the old form, its response is plain JSON.

@@ -12,7 +12,8 @@ use tokio::sync::watch;
 
 /// The time that a dial waits for a lookup before it uses the cached addresses.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
-/// The same timeout if nothing is cached. The dial then fails, and a later one finds the result.
+/// The time that a dial waits for a lookup if nothing is cached. The dial then fails, and a later dial finds the
+/// result.
 const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Resolver = Arc<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;

@@ -23,7 +23,7 @@ impl QuicLink {
     /// Tries handshakes without a certificate, and with certificates of a throwaway authority. `roots_pem` has the
     /// cluster's authority. Returns the kinds of peers that TLS let through, so an empty list if the link is sound.
     ///
-    /// The reason why an attempt was inconclusive.
+    /// The error is the reason why an attempt was inconclusive.
     pub async fn test_untrusted_peers(
         &self,
         roots_pem: &str,

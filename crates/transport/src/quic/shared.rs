@@ -43,7 +43,8 @@ pub(super) struct LinkState {
     pub(super) slots: Mutex<BTreeMap<NodeId, Arc<PeerSlot>>>,
     pub(super) dns: DnsCache,
     pub(super) handler: OnceLock<Arc<dyn LinkHandler>>,
-    /// The runtime for connections. That of the caller that dials may have a low priority.
+    /// The runtime for connections. The runtime of the caller that dials is not used, because it may have a low
+    /// priority.
     pub(super) runtime: Handle,
     /// The runtime for bulk connections, if they have their own.
     pub(super) bulk_runtime: OnceLock<Handle>,

@@ -73,7 +73,7 @@ pub async fn check_upgrade_and_restore() {
     restored.assert_no_panic();
 }
 
-/// Restores the backups as that release left them, and those of us by its handover.
+/// Restores the backups that the release left. The backups of region `us` are restored through its handover file.
 pub async fn check_released_backups() {
     let by_handover = |cluster: &mut TestCluster| {
         restore_all(cluster, &["--identity", &cluster.path("once.key"), "--handover", &cluster.path("us.handover")]);

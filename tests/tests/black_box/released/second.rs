@@ -56,7 +56,8 @@ pub async fn check_released_backups() {
 
 async fn assert_intact(cluster: &TestCluster, age: ClusterAge, has_archive: bool) {
     let mut expected: SecondReleaseState = serde_json::from_str(&read_release_file(RELEASE, "expected.json")).unwrap();
-    // Dead letters are a node's own, as the archive was in that release.
+    // Dead letters are stored only on their node, as the archive was in that release, so a restore does not bring them
+    // back.
     expected.reads.retain(|read| has_archive || !read.path.contains("dead-letters"));
     let tokens = expected.accounts.tokens(cluster, &expected.reads).await;
     assert_reads_match(cluster, &expected.reads, &tokens, age).await;
@@ -107,7 +108,7 @@ async fn check_archive_migration(cluster: &TestCluster, regions: &[Client; 2], e
     }
 }
 
-/// Checks that a disabled account, that of a leaver and that of a deleted tenant stay closed.
+/// Checks that a disabled account, a leaver's account and an account of a deleted tenant still cannot log in.
 async fn check_closed_accounts(cluster: &TestCluster, accounts: &Accounts) {
     for login in ["dis-marklogin", "leaver", "gina"] {
         let attempt = json!({"login": login, "password": accounts.password(login)});

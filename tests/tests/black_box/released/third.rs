@@ -103,7 +103,7 @@ pub async fn check_upgrade_and_restore() {
     assert_intact_after_restore(&restored, expected).await;
 }
 
-/// Restores the backups as that release left them, and those of us by its handover.
+/// Restores the backups that the release left. The backups of region `us` are restored through its handover file.
 pub async fn check_released_backups() {
     let by_handover = |cluster: &TestCluster| {
         let config = cluster.config_path("us-1");

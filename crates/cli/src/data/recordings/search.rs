@@ -50,7 +50,7 @@ impl RecordingSearch {
     }
 }
 
-/// Returns whether the session may not list a bucket. One that is not granted seems not to exist.
+/// Returns whether the session may not list a bucket. The API reports a bucket that is not granted as not found.
 pub fn is_refused(error: &anyhow::Error) -> bool {
     matches!(error_kind(error), Some(Kind::Forbidden | Kind::NotFound))
 }

@@ -15,7 +15,8 @@ use store::types::FieldSpec as Field;
 
 /// The column with the keys in an export.
 pub(super) const KEY_COLUMN: &str = "key";
-/// Its name if a field is named `key`. The name of a field begins with a letter.
+/// The name of the key column if the table has a field named `key`. It cannot collide, because field names begin with a
+/// letter.
 pub(super) const ALT_KEY_COLUMN: &str = "_key";
 /// The words with which spreadsheets begin a last row of sums.
 const TOTAL_LABELS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "gesamt"];
@@ -273,7 +274,7 @@ pub(super) fn csv_cell(value: &Json, kind: FieldKind, is_guarded: bool) -> Strin
         Json::String(text) if is_guarded && kind == FieldKind::Text => escape_formulas(text).into_owned(),
         Json::String(text) => text.clone(),
         other => match other.to_string() {
-            // An escape keeps the value for every reader of JSON, and an apostrophe would not.
+            // A JSON escape leaves the value unchanged for every JSON parser, whereas an apostrophe would change it.
             json if is_guarded && kind.is_nested() && escape_formulas(&json) != json => json.replace(';', "\\u003b"),
             json => json,
         },

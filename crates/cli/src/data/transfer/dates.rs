@@ -79,8 +79,9 @@ fn split_zone(text: &str) -> (&str, &str) {
     }
 }
 
-/// Rewrites such a date as `YYYY-MM-DD`, followed by `HH:MM:SS` if it has a time. Any other text is returned unchanged.
-/// `dotted_order` is the order of dates with dots, and `order` that of the others. Short years count from `years_from` on.
+/// Rewrites a localised date as `YYYY-MM-DD`, followed by `HH:MM:SS` if it has a time. Any other text is returned
+/// unchanged. `dotted_order` applies to dates with dots, and `order` to all others. Two-digit years count from
+/// `years_from` on.
 pub(super) fn to_iso(
     text: &str,
     order: Option<DateOrder>,

@@ -80,7 +80,7 @@ pub struct ImportRecordsArgs {
     #[arg(long)]
     skip_unknown: bool,
     /// Show how the file and its first rows are read, check all rows against the table, and write no record.
-    #[arg(long, conflicts_with = "resume_removal")]
+    #[arg(long, conflicts_with = "resume")]
     dry_run: bool,
     /// The encoding of a text file, such as windows-1250. Default: Unicode, or Windows-1252 if that is plausible.
     #[arg(long, value_name = "NAME")]
@@ -282,7 +282,7 @@ async fn predict_loss(
     Ok(counts.describe_loss(written, &scan.fields_at_risk()))
 }
 
-/// Sends the rows of a file. The batches come back in order, so all rows before the `next_line` of one are done.
+/// Sends the rows of a file. The batches come back in order, so all rows before a batch's `next_line` are done.
 fn send_rows<'a>(
     sender: &'a BatchSender<'a>,
     reader: &'a RowReader<'a>,
@@ -365,7 +365,8 @@ impl RefusalLog {
         let Some(path) = path else { return Ok(Self { file: None }) };
         let path_text = || path.display().to_string();
         let file = File::options().create(true).append(true).open(path).with_context(path_text)?;
-        // Truncated to the saved length, since later lines are written again. A shorter file is another one: restart.
+        // Truncate the file to the saved length, since later lines are written again. If it is shorter than that, it is
+        // a different file, so start from the beginning.
         if file.metadata().with_context(path_text)?.len() < progress.refused_bytes {
             progress.refused_bytes = 0;
         }

@@ -79,7 +79,8 @@ impl LegacyExport {
 
 /// Decides whether to read a file as a legacy export, and returns warnings if the guess changes a value.
 ///
-/// It is one if its header and all of its rows have exactly that form, and a cell is written as in no later export.
+/// A file is a legacy export if its header and all of its rows have exactly the legacy form, and at least one cell is
+/// written in a way that no later export uses.
 pub(super) fn detect(
     input: &InputFile,
     key: &str,
@@ -142,7 +143,8 @@ fn collect_evidence(
             return Ok(None);
         }
     }
-    // Fields that were added since come last. A single first field says too little.
+    // Fields that were added after the export come last in the table. A match of only the first field is too little
+    // evidence.
     let has_all_fields =
         columns.len() >= fields.len().min(2) && columns.iter().zip(fields).all(|(a, b)| a.name == b.name);
     Ok(Some((evidence, has_all_fields)))

@@ -331,7 +331,8 @@ impl<'a> ColumnLayout<'a> {
                 Some(column) if let Some(export) = self.legacy_export => {
                     line.set(*column, export.parse_cell(text, is_quoted, self.kind(*column)));
                 }
-                // The comma of `4,4E+11` needs its quotes anyway, so only those of the key can say that it is meant.
+                // A cell such as `4,4E+11` is quoted anyway because of its comma, so only quotes around the key can
+                // mark it as intended.
                 Some(column)
                     if text.contains(',') && is_suspect(&text) && (!is_verbatim || *column == ColumnRole::Key) =>
                 {

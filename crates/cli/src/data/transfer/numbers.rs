@@ -33,7 +33,7 @@ const MINUS_SIGNS: [char; 3] = ['−', '–', '－'];
 const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
 /// Removes thousands separators, and makes the decimal mark a point. Any other text is returned unchanged. `mark` is
-/// that of the column; without it, `1,234` and `1.234` are errors.
+/// the column's decimal mark; without it, `1,234` and `1.234` are errors.
 pub(super) fn normalise(text: &str, mark: Option<DecimalMark>) -> Result<String, String> {
     match (parse_with_mark(text, DecimalMark::Comma), parse_with_mark(text, DecimalMark::Point), mark) {
         (Some(comma), Some(point), None) if comma != point => Err(format!(
@@ -45,7 +45,7 @@ pub(super) fn normalise(text: &str, mark: Option<DecimalMark>) -> Result<String,
     }
 }
 
-/// Returns the decimal mark of a text that is a number with only one of the two.
+/// Returns the decimal mark of a text if the text parses as a number with only one of the two marks.
 pub(super) fn detect_mark(text: &str) -> Option<DecimalMark> {
     match (parse_with_mark(text, DecimalMark::Comma), parse_with_mark(text, DecimalMark::Point)) {
         (Some(_), None) => Some(DecimalMark::Comma),
@@ -73,7 +73,8 @@ pub(super) fn is_shortened(text: &str) -> bool {
     })
 }
 
-/// The same for a text or a key. Only the notation of spreadsheets and pandas counts, since `1E5` may be a name.
+/// Like [`is_shortened`], for a text or a key. Only the notation of spreadsheets and pandas counts, since `1E5` may be
+/// a name.
 pub(super) fn is_shortened_text(text: &str) -> bool {
     (text.contains("E+") || text.contains("e+"))
         && parse_scientific(text).is_some_and(|(places, exponent)| places <= exponent && exponent >= 6)

@@ -17,7 +17,7 @@ pub(super) struct ImportScan<'a> {
     pub(super) row_count: u64,
     /// The lines with a duplicate key, each with the first line that has it.
     duplicate_keys: HashMap<u64, u64>,
-    /// The same for duplicate values in `unique_indexes`.
+    /// The lines with duplicate values in one of `unique_indexes`, each with the first line that has these values.
     duplicate_values: HashMap<u64, u64>,
     unique_indexes: Vec<&'a IndexView>,
     /// For each field, whether a row lacks it, and whether one has a null.
@@ -75,7 +75,8 @@ impl<'a> ImportScan<'a> {
         Err(vec![Refusal { line: row.line, column: column.to_owned(), reason }])
     }
 
-    /// Returns the fields whose stored value some row removes or resets. Nothing removes that of a `max` or `min`.
+    /// Returns the fields whose stored value some row removes or resets. Fields with the merge rule `max` or `min`
+    /// never lose their value.
     pub(super) fn fields_at_risk(&self) -> Vec<&'a str> {
         let fields = self.reader.layout.fields.iter().zip(&self.gaps);
         let replaces = self.reader.mode == ImportMode::Replace;

@@ -129,7 +129,8 @@ impl<'a> BatchSender<'a> {
         Ok(ImportCounts::from_comparison(comparison, |index| Some(rows.get(index)?.key.clone())))
     }
 
-    /// Writes rows as earlier releases allow. They take no patch without a field, so a bare key has to be looked up.
+    /// Writes rows in a way that nodes of earlier releases accept. They reject a patch without a field, so a bare key
+    /// has to be looked up.
     async fn write(&self, rows: &[ValidRow]) -> Result<ImportCounts> {
         if self.is_dry_run {
             return Ok(ImportCounts::default());
@@ -165,14 +166,15 @@ impl<'a> BatchSender<'a> {
         let key = &row.key;
         let mut fields = row.fields.clone();
         for field in self.self_references() {
-            // A dry run has not stored the earlier row. A reference of a record to itself holds as well.
+            // A dry run has not stored the earlier row that this one refers to. Let the record refer to itself instead,
+            // which passes the check too.
             let is_pending =
                 |value: &&mut Value| value.as_str().is_some_and(|target| self.created.borrow().contains(target));
             if let Some(value) = fields.get_mut(&field.name).filter(is_pending) {
                 *value = json!(key);
             }
         }
-        // A bare key says nothing about fields, so a record that exists keeps its own.
+        // A bare key says nothing about fields, so an existing record keeps its values.
         if self.merges || fields.is_empty() {
             json!({"op": "patch", "table": table, "key": key, "set": fields, "create": true})
         } else {

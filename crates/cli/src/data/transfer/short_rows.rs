@@ -1,6 +1,6 @@
 //! Distinguishes a CSV row that only omits its empty trailing cells from one that has lost a cell.
 
-/// The kinds of values, as bits. A column collects those of its cells.
+/// The kinds of values, as bits. The kinds of a column are the union of the kinds of its cells.
 const NUMBER: u8 = 1;
 const ADDRESS: u8 = 2;
 const WORDS: u8 = 4;

@@ -163,8 +163,8 @@ impl ColumnEvidence {
         }
     }
 
-    /// Whether a column without evidence for a mark may use that of the file: only if its numbers then keep their
-    /// fractions. Evidence from other columns never turns `47.376` into thousands.
+    /// Whether a column without evidence for a decimal mark may use the file's mark. It may only if its numbers then
+    /// keep their fractions: evidence from other columns never turns `47.376` into thousands.
     fn allows_mark(&self, kind: FieldKind, mark: DecimalMark) -> bool {
         kind != FieldKind::Int && self.marks.is_empty() && single(&self.ambiguous_marks) == Some(mark)
     }

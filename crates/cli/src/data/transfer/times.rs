@@ -42,9 +42,9 @@ pub enum DurationUnit {
 /// The evidence that the numbers of a column give about their unit.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TimeUnitEvidence {
-    /// Whether one is a plausible time only in milliseconds.
+    /// Whether some number is a plausible time only in milliseconds.
     has_milliseconds: bool,
-    /// Whether one is a time of these decades in another unit.
+    /// Whether some number is a present-day time in another unit.
     has_other_unit: bool,
     has_ambiguous: bool,
 }

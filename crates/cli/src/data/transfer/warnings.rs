@@ -32,11 +32,11 @@ pub(super) struct ColumnWarnings {
     /// Short whole numbers that end in `.0`. They are versions or grades if the column `has_fractions`.
     short_floats: Option<Occurrences>,
     has_fractions: bool,
-    /// Long ones, which lose that ending.
+    /// Long whole numbers that end in `.0`. The import removes that ending.
     long_floats: Option<Occurrences>,
     /// Texts of digits without a leading zero, by their length.
     unpadded: BTreeMap<usize, Option<Occurrences>>,
-    /// The lengths of those with one.
+    /// The lengths of the texts of digits that have a leading zero.
     padded: BTreeSet<usize>,
 }
 

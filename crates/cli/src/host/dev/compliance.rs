@@ -99,7 +99,7 @@ fn without_us_lines(text: &str) -> String {
     text.lines().filter(|line| !is_us_entry(line)).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Returns the company's evidence without that about its people and its plan, which `holdfast dev` lacks.
+/// Returns the company's evidence without the rows about its people and its plan, which `holdfast dev` lacks.
 fn sample_evidence(company: &str) -> String {
     let applies = |line: &&str| !["person,", "plan,"].iter().any(|kind| line.starts_with(kind));
     without_us_lines(company).lines().filter(applies).flat_map(|line| [line, "\n"]).collect()

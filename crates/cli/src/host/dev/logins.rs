@@ -87,7 +87,7 @@ impl DevLogins {
         renew_login(client, login, password, token, Some(totp)).await.context(login.clone())?;
         let people = [agent, auditor].into_iter().flatten().map(|person| (&person.login, &mut person.password, None));
         let people = people.chain([(&admin.login, &mut admin.password, Some(admin.totp.as_str()))]);
-        // Not at each start, because a login uses a one-time code up.
+        // These users log in only if the developer's session has ended, because each login uses up a one-time code.
         for (login, password, totp) in people.filter(|_| has_session_ended) {
             if let Err(error) = renew_login(client, login, password, &mut String::new(), totp).await {
                 eprintln!("holdfast: {login} cannot log in with the saved password: {error:#}");

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 pub(super) const BUCKET: &str = "recordings";
 pub(super) const NAME: &str = "dev-recorder";
-/// A start replaces a secret that has less time left.
+/// At startup, a secret that expires sooner than this is replaced.
 const SECRET_REMAINING_MS_MIN: u64 = 30 * DAY_MS;
 /// The time for which a ready node with the folder of an earlier release may still be raising its feature version.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,7 +30,8 @@ pub(super) fn configure_listener(config: &mut Config, last_port: u16) {
     });
 }
 
-/// Creates the service account and the bucket unless they exist. `secret` is that of the last start, and is updated.
+/// Creates the service account and the bucket unless they exist. `secret` holds the secret from the last start, and is
+/// updated.
 pub(super) async fn set_up(admin: &Client, tenant: &str, secret: &mut Option<String>) -> Result<S3Credentials> {
     let deadline = Instant::now() + UPGRADE_TIMEOUT;
     let is_upgrading = |error: &anyhow::Error| {

@@ -153,7 +153,7 @@ impl ClusterWriter<'_> {
         write_text(&folder.join("api.pem"), &api.certificate_pem)?;
         write_secret(&folder.join("api.key"), &api.key_pem)?;
         write_secret(&folder.join("audit.key"), &audit_key.to_base64())?;
-        // Each node has its own, so that a stolen one opens no other disk.
+        // Each node has its own root key, so that a stolen key opens no other disk.
         let (write_path, node_path) =
             self.root_key_paths(member).unwrap_or_else(|| (folder.join(ROOT_KEY), ROOT_KEY.into()));
         write_secret(&write_path, &Secret::generate(&SystemEntropy).to_base64())?;

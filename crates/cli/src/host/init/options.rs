@@ -68,7 +68,7 @@ pub struct InitArgs {
     #[arg(long)]
     pub(super) rules: Option<PathBuf>,
     /// Do not detect anything.
-    #[arg(long, conflicts_with = "drop_rules")]
+    #[arg(long, conflicts_with = "rules")]
     pub(super) no_rules: bool,
     /// Begin in strict mode: access needs a second person, people need a second factor, and listeners and sinks need
     /// TLS and authentication.

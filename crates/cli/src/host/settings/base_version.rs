@@ -8,7 +8,7 @@ use std::{fs, io};
 /// The file in the folder. It has the number of the version, and the time at which that was stored.
 pub const FILE: &str = ".version";
 
-/// Returns the version of a folder, or `None` if it is of none, or of another cluster.
+/// Returns the base version of a folder, or `None` if the folder has no version file or comes from another cluster.
 pub(super) fn read(folder: &Path, status: &SettingsStatus) -> Result<Option<u64>> {
     let path = folder.join(FILE);
     let text = match fs::read_to_string(&path) {

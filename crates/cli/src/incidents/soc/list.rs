@@ -107,7 +107,7 @@ fn fit_columns(list: &[IncidentSummary], width: u16, now_ms: u64) -> Vec<(&'stat
         let minimum = column.width.min(*width);
         let extra = spare.min(*width - minimum);
         *width = minimum + extra;
-        spare = spare - extra;
+        spare -= extra;
     }
     let position = |title: &str| COLUMNS.iter().position(|column| column.title == title);
     visible.sort_by_key(|(column, _)| position(column.title));

@@ -1,7 +1,7 @@
 //! The state of the terminal view, and its changes when a key is pressed. It sends no requests and draws nothing.
 //!
-//! [`SocState::handle_key`] gives a key to the first active mode: text `input`, a y/n prompt (`unconfirmed`), the help
-//! screen, or else the list or the `open` incident. The caller executes the returned [`KeyEffect`].
+//! [`SocState::handle_key`] gives a key to the first active mode: text `input`, a y/n prompt (`unconfirmed_action`),
+//! the help screen, or else the list or the `open` incident. The caller executes the returned [`KeyEffect`].
 
 use crate::connection::with_query;
 use crate::terminal::show::{now_ms, parse_span, short_id, to_text};
@@ -211,7 +211,8 @@ impl SocState {
         KeyEffect::Refresh
     }
 
-    /// Handles a key. The last argument of [`Self::act`] says whether the action is conditional on the entity tag.
+    /// Handles a key. The last argument of [`Self::build_action`] says whether the action is conditional on the entity
+    /// tag.
     pub fn handle_key(&mut self, key: KeyEvent) -> KeyEffect {
         if key.modifiers.contains(KeyModifiers::CONTROL) && matches!(key.code, KeyCode::Char('c' | 'd')) {
             return KeyEffect::Quit;
@@ -317,7 +318,7 @@ impl SocState {
         }
     }
 
-    /// Returns an action on the subject, or asks for confirmation if its row has several incidents. With
+    /// Returns an action on the target incident, or asks for confirmation if its row has several incidents. With
     /// `is_conditional`, the incident must still have the entity tag that the user saw, if it was fetched in full.
     fn act(&mut self, verb: &'static str, body: Value, is_conditional: bool) -> KeyEffect {
         let Some(target) = self.target.take().or_else(|| self.current_target()) else { return KeyEffect::Nothing };

@@ -77,7 +77,7 @@ pub fn plan_import(
     if errors.is_empty() { Ok((plan.changes, plan.counts)) } else { Err(errors) }
 }
 
-/// Gives evidence without a date that of its file, or else marks it.
+/// Gives undated evidence the default date of its file. If there is no default, marks the evidence as undated.
 fn apply_default_date(evidence: &mut RegisterEvidenceInput, default_ms: Option<u64>) {
     evidence.dated_ms = evidence.dated_ms.or(default_ms);
     if evidence.dated_ms.is_none() {

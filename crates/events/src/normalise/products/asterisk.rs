@@ -1,6 +1,6 @@
 //! Asterisk's security log, its `NOTICE` lines about refused requests, and the same events as JSON.
 //!
-//! Asterisk does not escape a caller's text, so each address is searched from the end of the line that the caller
+//! Asterisk does not escape a caller's text, so each address is searched from whichever end of the line the caller
 //! cannot influence.
 
 mod call_records;
@@ -29,7 +29,7 @@ const NOTICES: [(&str, &str, &str, AuthVerdict); 21] = [
     ("Call from peer '%u' rejected due to usage limit", "", "SessionLimit", AuthVerdict::Signalling),
     ("SIP ACL: Rejecting '%a'", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
     ("SIP Peer ACL: Rejecting '%a'", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
-    // The address may be that of the header Contact.
+    // The address in this message may come from the Contact header.
     ("Incoming SIP message from %s did not pass ACL test", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
     ("Registration denied because of contact ACL", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
     ("Peer '%u' is trying to register, but not configured", "", "", AuthVerdict::Duplicate(FORBIDDEN)),

@@ -47,7 +47,7 @@ pub(super) fn parse_object(draft: &mut EventDraft) -> bool {
         "sofia::register" => AuthVerdict::Success,
         "verto::login" if field_text(draft, &["verto_success"]) == "1" => AuthVerdict::Success,
         "sofia::register_failure" | "verto::login" => AuthVerdict::Failure(FAILED),
-        // One of those above follows an attempt that decides something.
+        // If an attempt succeeds or fails, one of the events above follows it.
         "sofia::register_attempt" | "sofia::pre_register" => AuthVerdict::Routine,
         "sofia::unregister" | "sofia::expire" | "sofia::wrong_call_state" => AuthVerdict::Signalling,
         _ => return call_records::parse_object(draft),
@@ -98,7 +98,7 @@ fn parse_request(message: &str) -> Option<(SipRequest<'_>, AuthVerdict)> {
         let (method, rest) = rest.split_once(") on sofia profile '")?;
         let (name, address) = rest.split_once("' for [")?.1.rsplit_once("] from ip ")?;
         let verdict = if result == "failure" { AuthVerdict::Failure(FAILED) } else { AuthVerdict::Routine };
-        // The name is that of the To header, which is the sender's own only in a registration.
+        // The name comes from the To header, which identifies the sender only in a registration.
         let user = if method == "REGISTER" { name } else { "" };
         let to = if method == "INVITE" { name.split('@').next()? } else { "" };
         return Some((SipRequest { method, user, to, address, ..SipRequest::default() }, verdict));

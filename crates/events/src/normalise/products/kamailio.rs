@@ -138,7 +138,7 @@ fn auth_verdict(code: &str) -> Option<AuthVerdict> {
         1.. => AuthVerdict::Success,
         -2 => AuthVerdict::Failure(WRONG_PASSWORD),
         -3 => AuthVerdict::Failure(UNKNOWN_USER),
-        // The credentials are those of another user than the request names.
+        // The credentials belong to a different user than the request names.
         -8 => AuthVerdict::Failure(FORBIDDEN),
         // No password was compared: credentials are missing, the nonce is stale or used, or the database is down.
         _ => AuthVerdict::Routine,

@@ -1,6 +1,6 @@
 //! Access logs of web servers: the common and combined formats, and the JSON of nginx and Caddy.
 //!
-//! The address is that of the connection, never one from a header.
+//! The client's address always comes from the connection, never from a header.
 
 mod error_log;
 mod request;

@@ -160,8 +160,8 @@ impl Executor<'_> {
             for row in self.view.rows(keys::CHANGE, Bound::Excluded(&from), Bound::Included(&to), CHUNK_ROWS_MAX) {
                 let (_, row) = row?;
                 let change: Change = decode_row(&row)?;
-                count = count + 1;
-                size_bytes = size_bytes + row.len();
+                count += 1;
+                size_bytes += row.len();
                 let is_tenants = change.header.tenant == tenant;
                 if size_bytes > MISSED_BYTES_MAX || is_tenants && change.body().is_none() {
                     return Ok(None);

@@ -14,11 +14,12 @@ use transport::certificate::{CertificateInfo, authority_cluster, is_trusted_by, 
 
 /// The remaining validity below which the node warns of a certificate that an operator renews.
 const WARN_MANUAL_MS: u64 = 60 * DAY_MS;
-/// The same for an authority, which every client has to replace.
+/// The warning threshold for an authority, which every client has to replace.
 const WARN_AUTHORITY_MS: u64 = 180 * DAY_MS;
-/// The same for a certificate that the node renews. The renewal has then been failing for a day.
+/// The warning threshold for a certificate that the node renews. The renewal has then been failing for a day.
 const WARN_OVERDUE_MS: u64 = 14 * DAY_MS;
-/// The same for one that an ACME client renews, which it does at this time. The status waits for [`WARN_OVERDUE_MS`].
+/// The warning threshold for a certificate that an ACME client renews; such clients renew at about this time. The
+/// status reports the certificate only from [`WARN_OVERDUE_MS`] on.
 const WARN_ACME_MS: u64 = 30 * DAY_MS;
 const CRITICAL_MS: u64 = 3 * DAY_MS;
 /// The lifetime up to which a certificate of another CA is assumed to be renewed by an ACME client.
@@ -186,11 +187,13 @@ const fn level_for(remaining_ms: u64) -> StatusLevel {
 /// The effect of a missing signature of the offline authority on clients that trust only that authority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OfflineTrustGap {
-    /// They accept the node until this time.
+    /// The clients accept the node until this time.
     AcceptedUntil(u64),
-    /// They refuse the node since its last certificate of the offline authority, with this expiry, was replaced.
+    /// The clients refuse the node, because its last certificate from the offline authority was replaced. Holds the
+    /// expiry of that certificate.
     RefusedSince(u64),
-    /// They refuse a node that never had such a certificate, or has another address now.
+    /// The clients refuse the node, because it never had a certificate from the offline authority, or its address has
+    /// changed.
     Refused,
 }
 

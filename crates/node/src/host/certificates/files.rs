@@ -1,4 +1,4 @@
-//! Finds the certificates and authorities in use: those of the configuration, of the data folder, and of the topology.
+//! Finds the certificates and authorities in use. They come from the configuration, the data folder and the topology.
 
 use crate::config::{self, Config, TlsConfig};
 use model::topology::{CertificateIssuer, CertificateUse, RootCertificate, Trust};
@@ -37,7 +37,7 @@ impl CertificateFiles {
         self.renewed_dir.join(usage_name(usage)).with_extension("pem")
     }
 
-    /// Returns the certificate to use: the renewed one, unless the configured one is later or has another key.
+    /// Returns the renewed certificate, unless the configured certificate is newer or has a different key.
     pub fn read_certificate(&self, usage: CertificateUse) -> anyhow::Result<String> {
         let configured = config::read_file(self.configured_paths(usage).0)?;
         let is_preferred = |renewed: &String| {

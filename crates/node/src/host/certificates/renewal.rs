@@ -25,10 +25,11 @@ use transport::{IssuedCertificate, QuicLink};
 
 /// The remaining validity at which a certificate of the online authority is renewed: half.
 const RENEW_BEFORE_MS: u64 = 15 * DAY_MS;
-/// The same for a certificate of the offline authority. Until then it stays, because a node that has lost its disk
-/// trusts only the authorities in its configuration.
+/// The remaining validity at which a certificate of the offline authority is renewed. It is kept until then, because a
+/// node that has lost its disk trusts only the authorities in its configuration.
 const RENEW_OFFLINE_BEFORE_MS: u64 = 45 * DAY_MS;
-/// The same for the API while the online authority is not cross-signed, because clients may not trust it.
+/// The remaining validity at which the API's offline certificate is renewed if the online authority is not
+/// cross-signed. It is so short because clients may not trust the online authority.
 const LAST_RESORT_MS: u64 = DAY_MS;
 const USES: [CertificateUse; 2] = [CertificateUse::Link, CertificateUse::Api];
 

@@ -69,7 +69,7 @@ impl ApiCertificate {
         self.configured.load().as_deref().is_some_and(|configured| configured == &**certificate)
     }
 
-    /// Returns the certificate in use, if `certificate` is that of the configuration.
+    /// Returns the certificate in use, if `certificate` is the configured certificate.
     pub(super) fn successor(&self, certificate: &CertificateDer<'_>) -> Option<Arc<CertifiedKey>> {
         self.is_configured(certificate).then(|| self.current())
     }

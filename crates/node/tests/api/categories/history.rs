@@ -195,7 +195,8 @@ impl TableHistory {
         Some(())
     }
 
-    /// Edits a table's categories: gives the chosen fields theirs, and removes the names that it has no more.
+    /// Edits a table's categories: classifies the chosen fields, and removes the entries of fields that the table no
+    /// longer has.
     async fn classify(&mut self, name: &str, is_chosen: impl Fn(&Field) -> bool) {
         let table = self.table(name).unwrap();
         let mut entry = self.categories(name).await;
@@ -212,7 +213,8 @@ impl TableHistory {
             }
         }
         self.send_change(format!("PUT /v1/registers/categories/{name}"), json!({"title": "t", "fields": entry})).await;
-        // A field is of the category `*` on a node that knows it and not this entry.
+        // A node that knows a new field but not yet this entry gives the field the default category `*`, so wait for
+        // all nodes.
         self.heal().await;
     }
 

@@ -72,7 +72,8 @@ impl Route {
         tag == "records" || tag == "tables" || self.path.ends_with("}/erasures")
     }
 
-    /// Returns the number of requests that a caller sends to the route, which has this number among all.
+    /// Returns the number of requests that a caller sends to the route. `index` is the route's position in
+    /// [`Self::all`].
     pub fn request_count(&self, index: usize, caller: &str) -> usize {
         let is_excepted = EXCEPTIONS.iter().any(|(prefix, only_caller, _)| {
             self.path.starts_with(prefix) && only_caller.is_none_or(|login| login == caller)

@@ -210,7 +210,7 @@ impl Store {
                 // Entity tags and the ids of changes have a sequence number, which hidden changes advance too.
                 ("etag", _) => json!(value.is_null()),
                 ("id", _) if is_change => Value::Null,
-                // So does a generated key.
+                // A generated key contains that sequence number too.
                 ("key" | "keys", _) => mask_generated_keys(value),
                 // The time that it takes to build an index depends on the size of the table.
                 ("ready", _) => Value::Null,
@@ -224,7 +224,8 @@ impl Store {
             };
             (name, value)
         };
-        // An administrator who erases a key learns whether it had a record, or a mistyped one would pass for erased.
+        // An administrator who erases a key learns whether it had a record. Otherwise a mistyped key would appear to be
+        // erased.
         members.into_iter().filter(|(name, _)| name != "absent").map(member).collect()
     }
 }

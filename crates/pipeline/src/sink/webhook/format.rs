@@ -73,7 +73,8 @@ impl WebhookFormat {
                 let resolve = |key| json!({ "routing_key": routing_key, "event_action": "resolve", "dedup_key": key });
                 let ended = ended_keys(&details).map(|key| resolve(key).to_string());
                 let event = pagerduty_event(notification, routing_key);
-                // A sink that gets the notification only for the keys that it ends must not trigger its incident.
+                // A sink may get this notification only so that it resolves other keys. It must then not trigger the
+                // incident itself.
                 let is_wanted =
                     is_notable(&details) && (event["event_action"] != "trigger" || filter.matches(notification));
                 let is_sent = is_wanted || ended_keys(&details).next().is_none();
@@ -178,7 +179,8 @@ fn pagerduty_event(notification: &Notification, routing_key: &str) -> Value {
     event
 }
 
-/// Returns an event, and the same for each step of the escalation if it acknowledges or resolves an incident.
+/// Returns the event as JSON. If it acknowledges or resolves an incident, a copy follows for the key of each escalation
+/// step that was paged.
 fn repeat_for_steps(notification: &Notification, mut event: Value) -> Vec<String> {
     let mut events = vec![event.to_string()];
     if event["event_action"] != "trigger" {
@@ -192,7 +194,8 @@ fn repeat_for_steps(notification: &Notification, mut event: Value) -> Vec<String
     events
 }
 
-/// Returns the other pages that a page stands for. In PagerDuty each incident is acknowledged and resolved by itself.
+/// Returns the other pages that were combined into this one. Each needs its own event, because PagerDuty acknowledges
+/// and resolves each incident separately.
 fn combined_pages(notification: &Notification) -> Vec<Notification> {
     let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
     let others = details["also"].as_array().filter(|_| notification.topic == Topic::Page).into_iter().flatten();
@@ -232,8 +235,8 @@ fn shorten_key(key: String) -> String {
     if key.len() > DEDUP_KEY_BYTES_MAX { blake3::hash(key.as_bytes()).to_hex().to_string() } else { key }
 }
 
-/// Returns the key of a page's step. PagerDuty wakes nobody for a key that is open, so only the very first step has
-/// the key of its incident.
+/// Returns PagerDuty's key for the escalation step of a page. PagerDuty does not notify anybody again for a key that is
+/// still open, so only the very first step uses the incident's key.
 fn step_key(page: &Value) -> Option<String> {
     let incident = page["incident"].as_str()?;
     let cause = &page["cause"];
@@ -244,8 +247,8 @@ fn step_key(page: &Value) -> Option<String> {
     })
 }
 
-/// Returns PagerDuty's key: one for all changes of an incident, one for all pages of a step or of a deadline's mark,
-/// and for anything else the notification's own.
+/// Returns PagerDuty's deduplication key. All changes of an incident share a key, as do all pages of an escalation
+/// step, and all reminders of a deadline's mark. Any other notification uses its own key.
 pub fn dedup_key(notification: &Notification) -> String {
     let shared = match notification.topic {
         Topic::Incident => notification.key.split('/').nth(1).map(|id| format!("incident/{id}")),
@@ -268,7 +271,7 @@ fn affected_tenants(notification: &Notification, details: &Value) -> String {
     if names.is_empty() { notification.tenant.clone() } else { truncate_line(&names.join(", "), TENANTS_BYTES_MAX) }
 }
 
-/// Returns the text of the last event that an alert or incident lists. A rule's title says only the kind of thing.
+/// Returns the text of the last event that an alert or incident lists. It adds the specifics that a rule's title lacks.
 fn event_text(details: &Value) -> Option<&str> {
     let events = details["evidences"].as_array().or_else(|| details["unmapped"]["events"].as_array())?;
     events.last()?["data"]["text"].as_str().filter(|text| !text.trim().is_empty())

@@ -1,7 +1,7 @@
 //! Conversion of table rows into badge events.
 //!
-//! Pure. The table begins with the first row that contains all configured column names. Rows above it are ignored, and
-//! it also determines the delimiter. Every later row becomes an event or an error with its line and column.
+//! Pure. The header is the first row that contains all configured column names; it also determines the delimiter. Rows
+//! above it are ignored. Every later row becomes an event or an error with its line and column.
 
 use crate::source::file;
 use crate::time_parser::TimeParser;
@@ -53,7 +53,7 @@ impl RowParser {
 
     /// Finds the header and the delimiter at the beginning of a file.
     ///
-    /// The column that is missing from the first row, if no row contains all of them.
+    /// If no row contains all configured columns, the error names a column that the first row lacks.
     pub(super) fn find_header(&self, beginning: &[u8]) -> Result<TableHeader, RejectReason> {
         let result =
             header::find(beginning, self.delimiter, |row, delimiter, line| self.parse_header(row, delimiter, line));

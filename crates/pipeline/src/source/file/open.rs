@@ -79,7 +79,8 @@ impl OpenFile {
             && read_at(&self.file, self.cursor.offset, self.pending_lines.len())? == self.pending_lines[..])
     }
 
-    /// Returns the next of the stored ends of joined records. In UTF-16, part of a character may remain before one.
+    /// Returns the next stored end offset of a joined record. In UTF-16, an end up to three bytes ahead counts as
+    /// passed, because those bytes may be an incomplete character.
     pub(super) fn next_end(&self, ends: &BTreeSet<u64>) -> Option<u64> {
         let remainder = if Encoding::detect(&self.head) == Encoding::Bytes { 0 } else { 3 };
         ends.range(self.cursor.offset + remainder + 1..).next().copied()

@@ -12,8 +12,9 @@
 //! whole record is returned again as another one. A last record of joined lines also ends then. That end is stored
 //! first, because the record would otherwise be read again, after a crash, with more lines under the same position.
 //!
-//! Each scan takes a bounded part of a pass over the patterns. The unread files that a pass has found are opened oldest
-//! first, in the place of files that are read to their end. Those are `closed`, and opened again if they change.
+//! A pass visits all paths that match the patterns, and each scan does a bounded part of one pass. The unread files
+//! that a pass has found are opened oldest first. To make room, files that are read to their end are closed and
+//! remembered in `closed`; they are opened again if they change.
 
 use super::checkpoint::{ContentDigest, FileCheckpoint, FileCursor, FileEntry};
 use super::closed::{ClosedFile, ClosedFileIndex};
@@ -91,9 +92,11 @@ pub(crate) struct FileTailer {
     /// The number of the file that was read last. Files are read round robin.
     last_file: u64,
     closed: ClosedFileIndex,
-    /// The pass in progress. The next two fields are the last complete pass, and the number of complete passes.
+    /// The pass in progress.
     walk: Option<(PatternWalk, ScanPass)>,
+    /// The findings of the last complete pass.
     last_pass: ScanPass,
+    /// The number of complete passes.
     pass_count: u64,
     /// Whether the source has never run before.
     is_new: bool,
@@ -201,7 +204,7 @@ impl FileTailer {
                 Some(WalkStep::Continue) => {}
                 None => {
                     self.last_pass = pass;
-                    self.pass_count = self.pass_count + 1;
+                    self.pass_count += 1;
                     return self.closed.sweep(now);
                 }
             }
@@ -242,8 +245,8 @@ impl FileTailer {
         }
         if let Some((open, entry)) = self.open_files.get_mut(&number).zip(self.checkpoint.files.get_mut(&number)) {
             entry.size = metadata.len();
-            // Dates the size from the last write. Otherwise each file without a final newline would stay open for
-            // seconds.
+            // Counts the size as unchanged since the last write, not since now. Otherwise each file without a final
+            // newline would stay open for seconds.
             if has_closed_files {
                 open.size_since =
                     (entry.size, now.saturating_sub(self.scanned_at.saturating_sub(modified_at(&metadata))));
@@ -254,7 +257,7 @@ impl FileTailer {
         Ok(())
     }
 
-    /// Closes files that are read to their end, if others wait. Those that were written last stay open if they can.
+    /// Closes fully read files if other files wait to be opened. The most recently written files stay open if possible.
     fn make_room(&mut self) -> io::Result<()> {
         if self.open_files.len() < FILES_MAX || self.last_pass.waiting.is_empty() {
             return Ok(());

@@ -92,8 +92,9 @@ impl OtlpIntake {
         Ok(ExportLogsServiceResponse { partial_success })
     }
 
-    /// Converts a body into one JSON line for each log record. Reserves the estimated memory, at most half of a peer's
-    /// budget, before decoding, and then keeps only that of the lines. Also returns the batcher to use.
+    /// Converts a body into one JSON line for each log record. Before decoding, reserves the estimated memory, which
+    /// may be at most half of a peer's budget. Afterwards, shrinks the reservation to the size of the lines. Also
+    /// returns the batcher to use.
     pub(super) fn decode_lines(
         &self,
         format: OtlpEncoding,

@@ -60,7 +60,7 @@ pub(in super::super) struct MeteredBody {
     body: Incoming,
     remaining: usize,
     limit: usize,
-    /// The deadline for the next frame. It is never later than that of the whole body.
+    /// The deadline for the next frame. It is never later than `body_deadline`.
     frame_deadline: Pin<Box<Sleep>>,
     body_deadline: Instant,
     reservation: Arc<Mutex<Reservation>>,

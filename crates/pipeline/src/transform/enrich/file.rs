@@ -143,7 +143,7 @@ impl ListFile {
         }
     }
 
-    /// Reads the file now. [`Self::verdict`] has the result.
+    /// Reads the file now. [`Self::load_status`] has the result.
     pub fn reload(&self) {
         let _ = self.load();
     }

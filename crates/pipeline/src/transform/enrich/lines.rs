@@ -1,5 +1,5 @@
-//! Lists of lines as their publishers write them: one value a line, or CSV with a header, with one in a comment, or
-//! without any.
+//! Parses line-based lists as their publishers write them: one value a line, or CSV. A CSV header may be an ordinary
+//! row, be inside a comment, or be missing.
 
 use super::index::{ListIndex, ListIndexBuilder};
 use super::ranges;
@@ -297,7 +297,7 @@ fn strip_comment(line: &str) -> &str {
     line[..start.unwrap_or(line.len())].trim()
 }
 
-/// Returns the value of a line that has one.
+/// Returns the value of a line in a list with one value a line.
 fn single_value<'a>(line: &'a str, settings: &ListSettings) -> &'a str {
     let line = strip_comment(line).trim_matches('"');
     let mut words = line.split_whitespace();

@@ -49,7 +49,7 @@ impl MaxMindDatabase {
         Ok(())
     }
 
-    /// Returns the number of nodes in the search tree, which is about that of the networks.
+    /// Returns the number of nodes in the search tree, which is roughly the number of networks.
     pub(super) fn node_count(&self) -> u32 {
         self.0.metadata().node_count
     }
@@ -75,7 +75,8 @@ impl MaxMindDatabase {
     }
 }
 
-/// Keeps the English of the translated names, and the first of several subdivisions. The decoder limits the depth.
+/// Flattens a record into dotted names. Keeps only the English translation of names, and only the first of several
+/// subdivisions. The decoder limits the depth.
 fn flatten(name: String, value: Value, row: &mut ListRow) {
     match value {
         Value::Object(members) => {

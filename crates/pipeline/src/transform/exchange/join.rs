@@ -1,7 +1,25 @@
-//! Joins the records of a call by the ids of their channels, in any order.
+//! Joins the records that a telephone exchange writes for one call, in any order, so that rules count each call once
+//! and see who caused it.
 //!
-//! Each record reports the facts about its call that rules have not seen yet, and one that adds nothing becomes a leg.
-//! An outbound call is one channel that was dialled.
+//! A *channel* is one connection of the exchange: to a phone, to a *trunk* (a line to the public network), or to the
+//! exchange itself (`Local/…`, used for forwarding). An *extension* is a phone's internal number. A record names a
+//! calling channel and usually a called one, the *callee*, so one call can have many records. An *outbound call* is a
+//! channel that was dialled to the public network. A *leg* is a record with the category [`LEG_CATEGORY`], which rules
+//! about calls ignore.
+//!
+//! For example, somebody calls extension 101, which rings its phone and also forwards to a number in Cuba, which
+//! answers. Asterisk writes three records:
+//!
+//! 1. `trunk-1` calls `phone-101`, for the number 101, unanswered.
+//! 2. `trunk-1` calls `Local/x`, for the number 101, answered.
+//! 3. `Local/x` calls `trunk-3`, for the number in Cuba, answered.
+//!
+//! [`CallTracker::observe`] stores a [`CallChannel`] for each channel. Their `parent` links lead from `trunk-3` through
+//! `Local/x` to `trunk-1`, which stores 101 as the responsible extension. [`CallTracker::apply_join`] then rewrites
+//! each record to say only what rules have not seen yet. In one batch, record 1 adds nothing and becomes a leg, record
+//! 2 reports the inbound call, and record 3 reports the outbound call with the user 101. If record 3 comes in an
+//! earlier batch, it reports the outbound call without a user, and record 2 reports that call again with the user and
+//! `call.is_restated`. A record that only lengthens a reported call has the added seconds and `call.is_continued`.
 //!
 //! Invariant: No record is held back to wait for another, so a crash loses none. A record that its sender repeats gets
 //! the same changes again, as long as it is remembered.
@@ -24,9 +42,11 @@ pub(super) const JOINED_FIELD: &str = "call.is_joined";
 const GENERATION_ENTRIES_MAX: usize = 20_000;
 /// The size limit of the fields `call.*` of a record that is joined.
 const CALL_BYTES_MAX: usize = 2_048;
-/// The gap after which an id means another channel. Asterisk counts from 0 at each start.
+/// The idle time after which a channel id counts as a new channel. Asterisk numbers channels from 0 again at each
+/// start.
 const ID_REUSE_GAP_MS: u64 = 60_000;
-/// The fields that only the record which dialled a channel has.
+/// The fields that describe an outbound call. Only the record that dialled the call has them, so they are stored with
+/// the dialled channel.
 const DIALLED_FIELDS: [&str; 12] = [
     "call.id",
     "call.to",
@@ -58,44 +78,60 @@ impl<T: Default> RecentMap<T> {
     }
 }
 
+/// The facts that the records so far have revealed about one channel. Channels refer to each other by the hashes of
+/// their ids.
 #[derive(Default, Serialize, Deserialize)]
 struct CallChannel {
-    /// The earliest start in its own records, and the latest end in any.
+    /// The earliest start time in this channel's own records.
     start_ms: Option<u64>,
+    /// The latest end time in any record that names this channel.
     end_ms: u64,
-    /// The latest end in the records that called it and have been passed on.
+    /// The latest end time in the records that call this channel and have already been passed on.
     passed_ms: u64,
-    /// The channel that called it, and the outbound one that waits for a record of this one.
+    /// The channel that called or created this one.
     parent: Option<u64>,
+    /// An outbound channel that has no user yet, and whose chain of parents ends at this channel. A later record that
+    /// names this channel may supply the user.
     waiting: Option<u64>,
-    /// Whether a record of its own has come, and whether one says that somebody answered.
+    /// Whether one of this channel's own records has arrived: a record that has it as the caller and is not a callee's
+    /// record.
     is_known: bool,
+    /// Whether one of this channel's own records says that the call was answered.
     is_answered: bool,
-    /// The extension that is responsible for what it calls, with the rank of that evidence.
+    /// The rank of the best evidence so far, and the extension that this evidence makes responsible for the calls from
+    /// this channel. From lowest to highest rank: the record's user, the called extension, the forwarding extension,
+    /// the extension that answered.
     cause: (u8, String),
+    /// The first `user.domain` in a record that has this channel as the caller.
     domain: String,
-    /// The fields [`DIALLED_FIELDS`], if it is an outbound call.
+    /// The values of [`DIALLED_FIELDS`], if this channel is an outbound call.
     dialled: Option<Fields>,
-    /// The times of its start, answer and end, over all records in which it was answered.
+    /// The earliest start, the earliest answer and the latest end, over all records in which this channel was called
+    /// and answered.
     talk_ms: Option<[u64; 3]>,
-    /// The state last reported to rules: the seconds unless it was unanswered, and whether it had a user.
+    /// The last report to rules about this channel: the seconds of talk (`None` if unanswered), and whether it named a
+    /// user.
     #[serde(rename = "told")]
     reported: Option<(Option<u64>, bool)>,
 }
 
+/// The recent channels and records of one source or transform.
 #[derive(Default, Serialize, Deserialize)]
 pub struct CallTracker {
     channels: RecentMap<CallChannel>,
-    /// The changes that each record got. One that its sender repeats after a failure must get them again.
+    /// The field changes of each record, by the record's hash. If a sender repeats a record after a failure, it gets
+    /// the same changes again.
     results: RecentMap<Option<Fields>>,
 }
 
-/// The channels of a record.
+/// The channels that a record names, as hashes of tenant, host and id. `channel` is the caller, and `parent` is the
+/// channel that created the caller.
 struct ChannelIds {
     channel: u64,
     callee: Option<u64>,
     parent: Option<u64>,
-    /// Whether it is the record of a called channel, which does not know its caller.
+    /// Whether the exchange wrote this record for the called channel. Such a record has the caller's id, but no facts
+    /// about the caller.
     is_callee_record: bool,
     is_outbound: bool,
 }
@@ -134,7 +170,7 @@ impl ChannelIds {
 }
 
 impl CallTracker {
-    /// Updates the channels with a record. Called for all records of a batch before [`Self::complete`].
+    /// Updates the channels with a record. Called for all records of a batch before [`Self::apply_join`].
     pub fn observe(&mut self, record: &Record) {
         let (Some(ids), fields) = (ChannelIds::from_record(record), record.fields()) else { return };
         let [start_ms, end_ms, seconds] = ["call.start_ms", "time", "call.seconds"].map(|name| u64_field(fields, name));
@@ -181,7 +217,8 @@ impl CallTracker {
             );
         }
         if ids.is_outbound && (called.dialled.is_none() || !ids.is_callee_record) {
-            // The calling number of a channel that the exchange made is that of whoever called first.
+            // A channel that the exchange created carries the number of the original caller, so its `user.name` is not
+            // kept.
             let names = DIALLED_FIELDS
                 .into_iter()
                 .filter(|name| *name != "user.name" || !ids.is_callee_record && !is_relayed(fields));
@@ -206,7 +243,9 @@ impl CallTracker {
         *self.results.get_or_default(key) = Some(changes);
     }
 
-    /// Returns the changes to a record's fields. A null value removes its field.
+    /// Returns the changes to a record's fields. A null value removes its field. The record reports the first of these
+    /// that is new to rules: the outbound call that it dialled, an outbound call that waited for it, or its own inbound
+    /// or internal call. Otherwise it becomes a leg.
     fn field_changes(&mut self, ids: &ChannelIds, fields: &Fields) -> Fields {
         let own_channel = self.channels.get_or_default(ids.channel);
         let is_repeated = ids.is_callee_record
@@ -245,7 +284,8 @@ impl CallTracker {
             && text_or_empty(fields, "call.direction") != "outbound"
         {
             own_channel.reported = Some((is_answered.then_some(0), true));
-            // The record of a mailbox begins when the phone has stopped ringing.
+            // Uses the channel's earliest start, because a voicemail record begins only when the phone has stopped
+            // ringing.
             return own_channel
                 .start_ms
                 .into_iter()
@@ -255,7 +295,9 @@ impl CallTracker {
         leg_changes
     }
 
-    /// Returns what rules do not know yet about a channel, if it is an outbound call.
+    /// Returns the changes that report the outbound call on the channel `id`, and remembers it as reported. Returns
+    /// `None` if the channel is not an outbound call, if its caller's own record has not arrived, or if there is
+    /// nothing new.
     fn outbound_changes(&mut self, id: u64) -> Option<Fields> {
         let mut dialled = self.channels.get_or_default(id).dialled.clone()?;
         let mut root = id;
@@ -280,14 +322,14 @@ impl CallTracker {
         let seconds = talk_ms.map(|[_, answer_ms, end_ms]| (end_ms - answer_ms) / 1_000);
         let reported = self.channels.get_or_default(id).reported.replace((seconds, has_user));
         let is_restated = has_user && reported.is_some_and(|(_, had_user)| !had_user);
-        // The legs of one call end a moment apart.
+        // The records of one call end slightly apart, so up to two more seconds do not count as longer.
         let is_longer =
             |reported_seconds: Option<u64>| seconds > reported_seconds.map(|reported_seconds| reported_seconds + 2);
         (is_restated || reported.is_none_or(|(reported_seconds, _)| is_longer(reported_seconds))).then_some(())?;
         let reported_seconds = reported.and_then(|(seconds, _)| seconds).filter(|_| !is_restated);
         let mut changes = json!({"logsource.category": "call", "call.direction": "outbound", "call.caller": null, "call.is_restated": is_restated.then_some(true), "call.is_continued": reported_seconds.map(|_| true)});
         DIALLED_FIELDS.into_iter().for_each(|name| changes[name] = dialled.remove(name).unwrap_or_default());
-        // The cost of the dialling record is reported once. Otherwise a record keeps its own.
+        // The dialling record's cost goes into the first report only. In all other cases a record keeps its own cost.
         if reported.is_some() || changes["call.cost"].is_null() {
             changes.as_object_mut()?.remove("call.cost");
         }

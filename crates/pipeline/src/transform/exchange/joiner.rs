@@ -11,19 +11,21 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-/// Every record of a call has one of these: a line of CSV or SQL the first two, and an object the others.
+/// Every call record contains one of these byte strings: a CSV or SQL line one of the first two, and a JSON object one
+/// of the last two.
 static CALL_RECORD_MARKERS: LazyLock<[Finder<'static>; 4]> =
     LazyLock::new(|| ["\",\"", "\", \"", "illsec", "illableSeconds"].map(Finder::new));
 
 /// The name under which a stop saves the calls.
 const SAVED_STATE_NAME: &str = "calls";
 
-/// The channels of recent calls, by source or transform, since two exchanges use the same names for theirs.
+/// One tracker of recent calls for each source or transform, because two exchanges may use the same channel names.
 #[derive(Default)]
 pub struct CallJoiner(Mutex<BTreeMap<String, Arc<Mutex<CallTracker>>>>);
 
 impl CallJoiner {
-    /// Continues the calls that [`Self::save`] has left. Deletes the copy, since it is outdated after a crash. Blocks.
+    /// Loads the calls that [`Self::save`] has stored. Deletes the stored copy, which would be outdated after a crash.
+    /// Blocks.
     pub(crate) fn load(store: &LastGoodStore) -> Self {
         let saved =
             store.read(SAVED_STATE_NAME).map(|json| serde_json::from_slice::<BTreeMap<String, CallTracker>>(&json));

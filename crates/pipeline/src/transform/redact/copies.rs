@@ -81,7 +81,8 @@ pub(super) fn has_json_message(fields: &Fields) -> bool {
     messages.any(|text| text.trim_start().trim_start_matches("@cee:").trim_start().starts_with('{'))
 }
 
-/// Returns whether a field may hold a copy. Those that classify the event never do, whatever a sender calls itself.
+/// Returns whether a field may hold a copy of a redacted value. Fields that classify the event never count as copies,
+/// whatever a sender calls itself.
 pub(super) fn may_hold_copy(name: &str, has_derived: bool) -> bool {
     let classifies =
         name.starts_with("logsource.") || name.starts_with("metadata.") || [PARSER_FIELD, "status"].contains(&name);

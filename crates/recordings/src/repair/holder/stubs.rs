@@ -25,7 +25,7 @@ impl BlobHolder {
         run_blocking(move || work(&*files)).await.map_err(io::Error::other)?
     }
 
-    /// Replaces those of these files that exist. Their objects must have been verified.
+    /// Replaces each named file with a stub, if the file exists. The objects must have been verified.
     pub(in crate::repair) async fn replace_with_stubs(&self, names: Vec<BlobName>) -> io::Result<()> {
         let replace =
             |files: &dyn Files, name| files.open(name)?.map_or(Ok(()), |file| files.put_stub(name, file.size()));

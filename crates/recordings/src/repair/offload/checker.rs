@@ -27,7 +27,7 @@ const CHECK_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(120).
 /// The shortest interval, also after a check that has left something to do.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The objects in the order of their slots. A page may have those of many.
+/// A listing of the objects in the order of their slots. One page may span several slots.
 struct ObjectListing<'a> {
     storage: &'a ObjectStorage,
     page: VecDeque<BlobInfo>,
@@ -135,7 +135,7 @@ impl BlobOffloader {
         Ok(is_done)
     }
 
-    /// Makes a stub for a blob of which all holders have lost theirs.
+    /// Creates a stub for a blob whose stub every holder has lost.
     async fn recover_stub(&self, storage: &ObjectStorage, name: BlobName, blob: Blob) -> io::Result<()> {
         let has_copy = self.reconciler.has_copy_in_region(RepairTask::new(name, blob.clone(), true)).await;
         // An interrupted move may have left an object that was never read back.

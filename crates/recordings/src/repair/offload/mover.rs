@@ -26,7 +26,7 @@ const INTERVAL_PER_FILE: Duration = Duration::from_millis(1);
 const PASS_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3_600);
 /// The time after which a due blob without a second copy is reported. Backups and replication take a while.
 const GRACE_PERIOD_MS: u64 = HOUR_MS;
-/// The same for a file of the archive, which waits for the next full backup.
+/// The grace period for a file of the archive, which waits for the next full backup.
 const ARCHIVE_GRACE_PERIOD_MS: u64 = 8 * 24 * HOUR_MS;
 
 #[derive(Default)]

@@ -33,7 +33,7 @@ impl Client {
         }
     }
 
-    /// Uploads under a new name, or under that of an earlier upload.
+    /// Uploads under a new name, or under the name of an earlier upload.
     pub(super) async fn upload_random(&mut self) {
         let buckets = self.model().recordings.buckets.clone();
         let earlier = self.random_version().filter(|_| self.random.chance(30)).map(|number| self.version(number));

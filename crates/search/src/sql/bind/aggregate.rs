@@ -98,8 +98,8 @@ impl Binder<'_> {
         Ok(self.defer(PendingColumn::Aggregate(Expr::AggregateFunction(aggregate))))
     }
 
-    /// Returns whether all columns of a call, in its subqueries too, are those of enclosing queries. PostgreSQL
-    /// then groups the rows of such a query.
+    /// Returns whether a call, including its subqueries, uses only columns of enclosing queries. PostgreSQL would then
+    /// aggregate in the enclosing query.
     fn uses_only_outer_columns<'e>(&'e self, mut exprs: Vec<&'e Expr>) -> Result<bool> {
         let mut has_outer = false;
         let mut names = Vec::new();

@@ -1,4 +1,4 @@
-//! Binds function calls. Functions that handle nulls or take any number of arguments are built here, not in `bind_scalar_call`.
+//! Binds function calls. Functions that handle nulls or take any number of arguments are built here, not in `scalar`.
 
 use super::array::{build_array, concatenate};
 use super::{Binder, PendingColumn, simple_name};

@@ -72,7 +72,8 @@ impl Binder<'_> {
         self.scalars.input_text(element, kind)
     }
 
-    /// Returns `x = ANY (array)` without a join, if equal values of both have equal texts.
+    /// Builds `x = ANY (array)` without a join. Returns `None` unless the value and the elements can be compared by
+    /// their text forms.
     pub(super) fn array_contains(&self, array: &Term, value: &Term) -> Result<Option<Expr>> {
         let kinds = (array.element_kind(), value.postgresql_kind());
         if kinds != (SqlType::Text, SqlType::Text) && !(kinds.0.is_integer() && kinds.1.is_integer()) {

@@ -255,7 +255,8 @@ impl Binder<'_> {
         Ok(join_balanced(Operator::Or, rows.iter().map(|row| self.compare_rows(left, op, row)).collect::<Result<_>>()?))
     }
 
-    /// True if the comparison is true for a row, else null if it is null for one.
+    /// Builds a condition that is true if the comparison is true for any row, and otherwise null if it is null for any
+    /// row.
     fn compare_any_row(&mut self, left: &[Term], op: Operator, rows: Relation) -> Result<Expr> {
         let right: Vec<Term> = rows.attributes.into_iter().map(|term| term.term).collect();
         let comparison = self.compare_rows(left, op, &right)?;

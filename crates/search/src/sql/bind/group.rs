@@ -57,7 +57,7 @@ impl Binder<'_> {
         Ok((has_having || !parts.is_empty() || self.scope.pending.values().any(is_aggregate)).then_some(grouping))
     }
 
-    /// Returns whether a table has such a column, and only aggregates can use it.
+    /// Returns whether `name` is a table's column that is not grouped, so that only aggregates can use it.
     pub(super) fn is_ungrouped(&self, grouping: &GroupingSets, name: &str) -> bool {
         let Ok(Some(column)) = find_attribute(&self.scope.attributes, None, name) else { return false };
         if self.dependent_fields(grouping).any(|other| other.expr == column.term.expr) {
@@ -204,7 +204,7 @@ impl Binder<'_> {
         Ok(grouped)
     }
 
-    /// Returns a row for each distinct combination of the keys, and the columns that have these.
+    /// Returns a plan with one row for each distinct combination of the keys, and the columns that hold the keys.
     pub(super) fn plan_distinct(
         &self,
         plan: LogicalPlan,

@@ -60,7 +60,7 @@ pub(super) struct Attribute {
     /// The SQL text of the expression, if it has no alias.
     pub(super) expr_text: Option<String>,
     pub(super) term: Term,
-    /// Whether `USING` has merged it with another, so that only its table's name reaches it.
+    /// Whether `USING` has merged this column with another. It can then be referenced only with its table's name.
     is_merged: bool,
 }
 
@@ -88,7 +88,7 @@ impl Attribute {
 #[derive(Default)]
 struct NameScope {
     attributes: Vec<Attribute>,
-    /// The columns of the result. Later clauses may use those whose names no table has.
+    /// The columns of the result. Later clauses may refer to one by name if no table has a column of that name.
     aliases: Vec<Attribute>,
     /// The aliases that take precedence over the tables' columns while `ORDER BY` is bound.
     shadowing_aliases: Vec<Attribute>,
@@ -96,7 +96,7 @@ struct NameScope {
     /// The columns that are pending here, by their names.
     pending: BTreeMap<String, PendingColumn>,
     is_in_where: bool,
-    /// The subqueries by their texts, so that one which `GROUP BY` repeats is the same expression.
+    /// The bound subqueries by their SQL text, so that a subquery that `GROUP BY` repeats yields the same expression.
     subqueries: BTreeMap<String, Relation>,
 }
 

@@ -116,7 +116,8 @@ impl Binder<'_> {
         Ok(ident(name))
     }
 
-    /// Adds all calls with the partition and order of this one together, so that they break ties alike.
+    /// Adds, in one operator, all window calls with the same partition and order as `first`, so that they break ties
+    /// alike.
     fn add_windows(&self, input: &mut ClauseInput, first: &Expr) -> Result<()> {
         let window_keys = |call: &Expr| match call {
             Expr::WindowFunction(call) => Some((call.params.partition_by.clone(), call.params.order_by.clone())),
@@ -156,7 +157,7 @@ impl Binder<'_> {
     }
 }
 
-/// Adds the column `mark_join`, which says whether a row has a match in the subquery.
+/// Adds the column `mark`, which says whether a row has a match in the subquery.
 fn mark_join(rows: LogicalPlan, subquery: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
     if !conditions.is_empty() {
         return plan::join(rows, JoinType::LeftMark, subquery, conditions);

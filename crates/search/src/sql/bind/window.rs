@@ -19,7 +19,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 impl Binder<'_> {
-    /// Returns `None` for other functions, aggregates too.
+    /// Binds a call of a window function. Returns `None` for any other function, including aggregates.
     pub(super) fn bind_window_function(&mut self, call: &FunctionCall<'_>) -> Result<Option<Term>> {
         let name = call.name;
         let scalars = self.scalars;

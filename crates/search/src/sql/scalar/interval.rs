@@ -97,7 +97,7 @@ impl IntervalValue {
         }
     }
 
-    /// Scales each part. Fractions of months become days, and those of days become time.
+    /// Scales each part. Fractions of months become days, and fractions of days become time.
     fn scaled(self, scale: impl Fn(f64) -> f64) -> Self {
         let round_to_micros = |number: f64| (number * 1e6).round_ties_even() / 1e6;
         let months = scale(self.months as f64);

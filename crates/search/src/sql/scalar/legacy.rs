@@ -1,5 +1,5 @@
-//! The functions and casts that differ in the legacy dialect. These overloads take the place of those with the same
-//! name and parameters.
+//! The functions and casts that differ in the legacy dialect. Each replaces the standard overload with the same name
+//! and parameters.
 
 use super::interval::{self, DAY_US, HOUR_US, IntervalValue, MINUTE_US, SECOND_US, UNKNOWN_UNIT};
 use super::kernel::overloads;

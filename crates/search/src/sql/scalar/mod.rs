@@ -83,7 +83,7 @@ impl ScalarBuilder {
             candidates().filter_map(|candidate| Some((call_cost(&kinds, candidate)?, candidate))).collect();
         viable.sort_by_key(|(cost, _)| *cost);
         let mut first_error = None;
-        // A quoted constant may fit only a later one, as in `at - '1 day'`.
+        // A quoted constant may convert only for a later overload, as in `at - '1 day'`.
         for (_, overload) in viable {
             let converted =
                 arguments.iter().zip(overload.parameters).map(|(candidate, kind)| self.cast(candidate.clone(), *kind));
@@ -201,7 +201,8 @@ impl ScalarBuilder {
             .iter()
             .find(|term| term.kind == kind && matches!(term.style.form, OutputForm::Decimal | OutputForm::Json))
             .map(|term| term.style.form);
-        // A label such as 'total' makes texts of numbers. A number that is out of range does not.
+        // If numbers are mixed with a label such as 'total', all become texts. A number that is out of range is an
+        // error instead.
         let mut numbers = terms.iter().filter_map(|term| term.as_text()?.parse().ok());
         let has_label = kind.is_number() && numbers.all(f64::is_finite);
         let terms = convert(kind).or_else(|error| if has_label { convert(SqlType::Text) } else { Err(error) })?;

@@ -20,7 +20,8 @@ const AMOUNT_OUT_OF_RANGE: &str =
 static POWERS_OF_TEN: LazyLock<[i256; 77]> =
     LazyLock::new(|| std::array::from_fn(|n| i256::from(10).wrapping_pow(n as u32)));
 const ONE: i256 = i256::from_i128(10_i128.pow(NUMERIC_SCALE as u32));
-/// The bound of a numeric, which has up to 39 integer digits, and that of a summand, so that billions can be added.
+/// The bound of a numeric, which has up to 39 integer digits. The bound of a summand is lower, so that billions can be
+/// added.
 const NUMERIC_MAX: i256 = i256::from_parts(0, 1 << 123);
 const SUMMAND_MAX: i256 = i256::from_parts(0, 1 << 94);
 

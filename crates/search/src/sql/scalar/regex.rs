@@ -20,7 +20,7 @@ const CACHED_PATTERNS_MAX: usize = 64;
 const INVALID_REGEX: &str = "a regular expression is invalid, or has look-around or back references: write it without";
 const UNKNOWN_CLASS: &str = "a regular expression has an unknown [:class:], or [.x.] or [=x=]: list the characters";
 const UNKNOWN_FLAG: &str = "the flags of a regular expression are g, i, c, m, n, s and x";
-/// The classes of POSIX whose members are not only those of ASCII.
+/// The POSIX character classes that also contain non-ASCII characters.
 const UNICODE_CLASSES: [(&str, &str); 9] = [
     ("alpha", r"\pL"),
     ("alnum", r"\pL\d"),
@@ -113,7 +113,7 @@ impl Regex {
         Some(matched.start..self.match_end(&self.pattern, input).ok().flatten().unwrap_or(matched.end))
     }
 
-    /// Returns the text of a match, and then that of each group.
+    /// Returns the text of the whole match, followed by the text of each group.
     pub(super) fn groups<'t>(&self, text: &'t str, matched: Range<usize>) -> ScalarResult<Vec<Option<&'t str>>> {
         let Some(tree) = &self.ast else {
             let mut captures = self.leftmost_first.create_captures();

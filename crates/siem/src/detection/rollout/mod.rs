@@ -294,7 +294,8 @@ impl Rollouts {
         self.step_all(now_ms, |_| Some(Input::Tick));
     }
 
-    /// Counts events that were read, and passes each group its alerts: those in shadow, or those among `effects`.
+    /// Counts the events that were read, and reports alert counts to each group. For a group in shadow they come from
+    /// the shadow detector, and otherwise from `effects`.
     pub(crate) fn observe(&mut self, now_ms: u64, events: usize, effects: &[Effect]) {
         if let Some(shadow) = &mut self.shadow_detector {
             shadow.detector.flush(now_ms, &mut Vec::new());
@@ -353,7 +354,8 @@ impl Rollouts {
         }
     }
 
-    /// Queues changes for [`Self::take_degradations`], merging consecutive ones of a kind, and rebuilds the active rules.
+    /// Queues changes for [`Self::take_changes`], merging consecutive changes of the same kind, and rebuilds the active
+    /// rules.
     fn record_changes(&mut self, changes: Vec<PhaseChange>) {
         let is_reported = |change: &PhaseChange| change.kind != PhaseChangeKind::Settled;
         for change in changes.into_iter().filter(is_reported) {

@@ -27,7 +27,7 @@ pub(super) struct RuleGroup {
     pub(super) new_hash: RuleSetId,
     /// The previous rules, including those of other groups that changed at the same time.
     pub(super) old_rules: Arc<RuleSet>,
-    /// The version of the settings that has those.
+    /// The version of the settings that contains `old_rules`.
     pub(super) before_version: u64,
     rollout: Rollout,
     limits: RolloutLimits,

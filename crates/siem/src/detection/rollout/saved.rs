@@ -59,8 +59,8 @@ pub(crate) async fn load_versions(
 }
 
 impl SavedRollouts {
-    /// Returns the rules that were active, or `None` if they are those of `snapshot`. `select_shard` picks the shard's
-    /// share of a set.
+    /// Returns the rules that were active, or `None` if `snapshot` already has the right rules. `select_shard` picks
+    /// the shard's share of a set.
     pub async fn active_rules(
         &self,
         snapshot: &RuleSnapshot,

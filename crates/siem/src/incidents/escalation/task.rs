@@ -5,8 +5,8 @@
 //! Invariant: the state of an escalation, the pages of its next step and their entries in the incident's history are
 //! stored in one checkpoint. Only stored pages are sent, and the next leaseholder continues from the records.
 //!
-//! A `EscalationRun` is the stored state of one incident's escalation, and its `RunStatus` says whether it continues. Reminders
-//! are pages about an incident's legal reporting deadlines, and are independent of runs.
+//! An `EscalationRun` is the stored state of one incident's escalation, and its `RunStatus` says whether it continues.
+//! Reminders are pages about an incident's legal reporting deadlines, and are independent of runs.
 
 use super::policy::{active_mutes, load_policy};
 use super::reachability::{self, recipients};
@@ -74,7 +74,7 @@ impl LeasedTask for EscalationTask {
         let _gauges = GaugeGuard(Arc::clone(&lease.node.metrics));
         loop {
             let Ok(wait) = planner.run_due(self, &mut lease).await else { return LeaseLost };
-            // The sinks change without the policy.
+            // The sinks can change while the policy stays the same, so this is checked in every round.
             let current = planner
                 .policy
                 .as_ref()
@@ -108,8 +108,8 @@ impl Drop for GaugeGuard {
     }
 }
 
-/// A cache between two checks: planning is skipped until the records differ from `read_at`, or `next_due_ms` is
-/// reached.
+/// A cache between two checks: planning is skipped until the platform's version vector differs from `last_read_vector`,
+/// or `next_due_ms` is reached.
 #[derive(Default)]
 struct EscalationPlanner {
     read_at: Option<VersionVector>,
@@ -196,8 +196,8 @@ impl EscalationPlanner {
         let runs = node.json_records::<EscalationRun>(platform::ESCALATIONS, "")?;
         let runs: BTreeMap<IncidentId, EscalationRun> =
             runs.into_iter().map(|(_, _, run)| (run.incident, run)).collect();
-        // Collect the reminders, and the incidents that may need a step: those that nobody has acknowledged, ended or
-        // merged (`stop`), and those whose stored run has yet to be stopped.
+        // Collect the reminders, and the incidents that may need a step. An incident may need one if nobody has
+        // acknowledged, ended or merged it (`stop_reason`), or if its stored run has not been stopped yet.
         let candidates = task.cache.read(|engine| {
             update_gauges(node, config, engine.iter(), now_ms);
             let is_running = |id| runs.get(&id).is_some_and(|run| !matches!(run.status, RunStatus::Stopped(_)));
@@ -235,7 +235,7 @@ impl EscalationPlanner {
             let (current, timed_out) = updated.map_or((None, Vec::new()), |(run, timed_out)| (Some(run), timed_out));
             let RunUpdate { run, notifications, next_ms } = advance(current.as_ref(), config, &candidate.state, now_ms);
             next_due_ms = next_due_ms.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(delay_ms)));
-            // There is a step to store if `advance` has changed the run, or else if the outcomes of pages have.
+            // There is a step to store if the run has changed, either by `advance` or by new outcomes of its pages.
             if let Some(run) = run.or_else(|| current.filter(|current| Some(current) != stored)) {
                 let is_over = matches!(run.status, RunStatus::Stopped(_));
                 let missed = timed_out.iter().filter(|_| !is_over).map(|id| page_target(node, *id)).collect();

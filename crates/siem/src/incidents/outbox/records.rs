@@ -1,7 +1,8 @@
 //! Builds notifications from the platform's stored records: alerts, changes of incidents, and stored notifications.
 //!
-//! A shared alert has a second variant, as an alert of the tenant that it is about, so that this tenant's checks apply
-//! to its delivery. An incident has none: one of the platform may hold alerts about other tenants.
+//! A shared alert has a second variant that belongs to the tenant it is about, so that this tenant's checks apply to
+//! its delivery. Incidents have no second variant, because an incident of the platform may hold alerts about other
+//! tenants.
 
 use super::queue::SourceRecord;
 use crate::incidents::cache::{IncidentCache, shared_with};
@@ -39,7 +40,8 @@ impl NotificationVariants {
         if wants(&self.primary) {
             return Some(self.primary);
         }
-        // The sink must have chosen the tenant by name. One that only leaves out the platform's alerts gets none.
+        // The sink's filter must name the tenant. A sink whose filter merely excludes the platform's alerts gets
+        // neither variant.
         self.shared.filter(|candidate| {
             wants(candidate) && !wants(&Notification { tenant: String::new(), ..candidate.clone() })
         })

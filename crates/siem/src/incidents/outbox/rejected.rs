@@ -1,7 +1,8 @@
 //! Notifications that a sink rejected permanently. They are stored by sink and key until an operator has them sent
 //! again or drops them.
 //!
-//! The stored record has no copy of the notification. It names the record to rebuild it from, which lives as long.
+//! The stored record has no copy of the notification. It refers to the source record from which the notification can be
+//! rebuilt, and that source record is kept just as long.
 
 use super::queue::{QueueItem, SourceRecord};
 use api::ApiResult;

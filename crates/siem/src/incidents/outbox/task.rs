@@ -233,7 +233,8 @@ impl<'a> NotificationSender<'a> {
         let node = Arc::clone(&self.lease.node);
         let mut sendable = Vec::with_capacity(items.len());
         for mut item in items {
-            // Later changes may have overtaken a postponed one, which must not bring an earlier status back.
+            // The incident may have changed since this notification was postponed. Rebuild it, so that it does not
+            // report an outdated status.
             if item.notification.topic == Topic::Incident
                 && self.postponed.contains(&item.notification.key)
                 && let Ok(Some(current)) = from_source(&self.outbox.cache, &item.source, &item.notification.key).await

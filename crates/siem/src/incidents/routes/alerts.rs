@@ -46,10 +46,10 @@ pub(crate) struct AlertQuery {
     )]
     entity: Option<String>,
     /// Return only alerts completed at or after this time, in Unix milliseconds or RFC 3339.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// Return only alerts completed before this time.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     to_ms: Option<u64>,
     /// Whether to include alerts that a late event invalidated.
     superseded: Option<bool>,
@@ -58,7 +58,7 @@ pub(crate) struct AlertQuery {
     counts: Option<bool>,
     /// The highest number of alerts to return: 1 to 500, default 100.
     #[serde(skip_serializing)]
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.

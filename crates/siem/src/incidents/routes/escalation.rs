@@ -60,7 +60,7 @@ async fn apply_policy(
 #[serde(deny_unknown_fields)]
 pub(crate) struct OnCallQuery {
     /// The time to query, in Unix milliseconds or RFC 3339; now if absent.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     at_ms: Option<u64>,
 }
 

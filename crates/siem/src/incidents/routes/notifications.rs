@@ -33,7 +33,7 @@ pub(crate) struct RejectedQuery {
     #[param(max_length = 512)]
     sink: Option<String>,
     /// The highest number of notifications to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters must be the same.

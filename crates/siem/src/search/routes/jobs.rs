@@ -111,10 +111,10 @@ async fn event_jobs(topic: State<Search>, requester: Requester, _: NoQuery) -> A
 #[serde(deny_unknown_fields)]
 pub(crate) struct JobQuery {
     /// The number of rows to skip: the `next` of the previous page.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     after: Option<usize>,
     /// The highest number of rows to return: 1 to 1000, default 1000.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
 }

@@ -75,7 +75,7 @@ impl ArchiveWriter<'_> {
         Ok(())
     }
 
-    /// Stores the settings of the nodes that have responded. Returns whether those of all are known.
+    /// Stores the settings of the nodes that have responded. Returns whether the settings of all nodes are known.
     async fn store_settings(&mut self, statuses: &NodeStatuses) -> Result<bool, LeaseLost> {
         let stored: BTreeMap<NodeId, Option<ArchiveConfig>> =
             or_restart(rows::read_settings(&*self.node.home_group().machine.read_store()))?;
@@ -123,7 +123,8 @@ impl ArchiveWriter<'_> {
         Ok(())
     }
 
-    /// Stores one file for those that can be read now, and returns it with them.
+    /// Merges the picked files that can be read now, and stores the result. Returns the row of the new file, and the
+    /// files that it replaces.
     async fn merge(
         &self,
         picked: Vec<Arc<FileEntry>>,

@@ -14,7 +14,7 @@ use std::time::Duration;
 pub(super) struct DataSubject {
     /// The prefix of all the person's keys.
     pub name: &'static str,
-    /// The text in all the person's data. No search is given it.
+    /// A text that occurs in all the person's data. It is never passed to a search.
     pub marker: &'static str,
     pub email: &'static str,
     /// One number in several spellings.
@@ -38,7 +38,7 @@ pub(super) const BOB: DataSubject = DataSubject {
     customer: "47-11",
 };
 pub(super) const TABLES: [&str; 3] = ["contacts", "calls", "leads"];
-/// One without versioning, and one with locks.
+/// A bucket without versioning, and a bucket with object locks.
 pub(super) const BUCKETS: [&str; 2] = ["voicemail", "evidence"];
 const LOCK_MS: u64 = 35_000;
 

@@ -96,7 +96,8 @@ pub(super) async fn run(options: RunOptions, world: &mut SimWorld, report: &mut 
         restore_points.push((tenant_admin.api.unix_ms(), bob_rows(world, &DURABLE_PLACES)));
         sleep(Duration::from_secs(1)).await;
     }
-    // An erasure ends once its changes have expired. Earlier, so short a time would leave gaps in the backups.
+    // An erasure ends once its changes have expired, so shorten their retention. Doing this earlier would leave gaps in
+    // the backups.
     let retention = json!({"logs": {"changes": 2, "deletions": 2}});
     platform_admin.send_until_ok(0, "PATCH", "/v1/retention", retention.clone()).await?;
     obligations::check_inventory(world)?;
@@ -247,7 +248,7 @@ fn ann_recordings(world: &SimWorld, tenant_admin: &ApiUser) -> BTreeSet<String> 
     rows.map(|row| keys::record_key(&row.key).to_owned()).chain(parts.map(|(_, id)| id)).collect()
 }
 
-/// Returns the result of the last search of the first erasure in a list.
+/// Returns the result of the latest verification of the oldest erasure in a list.
 fn verification(list: &Value) -> &Value {
     json_items(&list["erasures"]).last().map_or(&Null, |first| &first["verification"])
 }

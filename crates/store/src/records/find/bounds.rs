@@ -1,7 +1,7 @@
 //! Computes the range of an index that contains all records which pass some tests.
 //!
 //! An index key is its columns' values in order. So equalities on the leading columns fix a prefix, and comparisons on
-//! the next column narrow the range. `after_all` returns the first key after all with a prefix.
+//! the next column narrow the range. `prefix_end` returns the first key after all keys with a prefix.
 
 use model::filter::Predicate;
 use model::index::{

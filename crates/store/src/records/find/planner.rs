@@ -65,8 +65,8 @@ impl<'a> QueryPlanner<'a> {
         self.order.columns
     }
 
-    /// Returns the plans that these indexes allow, the best one first. Fewer indexes give the same plan, as long as
-    /// they include its own, so that a list can continue.
+    /// Returns the plans that these indexes allow, the best one first. Any subset of the indexes that contains the
+    /// indexes of a plan yields that plan again, so that a list can continue.
     pub fn plans(&self, indexes: &[&Index]) -> Vec<SearchPlan> {
         let preferred = self.is_backwards();
         let has_columns = !self.order.columns.is_empty();
@@ -134,8 +134,8 @@ impl<'a> QueryPlanner<'a> {
         }
     }
 
-    /// Returns whether an ascending index must be read backwards. The direction of the key decides, or else that of the
-    /// first column.
+    /// Returns whether an ascending index must be read backwards. The sort direction of the key decides, or else the
+    /// direction of the first column.
     fn is_backwards(&self) -> bool {
         self.order.key_descending.or(self.order.columns.first().map(|column| column.descending)).unwrap_or(false)
     }

@@ -31,7 +31,7 @@ pub(crate) struct DuplicatesQuery {
     #[param(pattern = "^[a-z][a-z0-9_()-]{0,69}(,[a-z][a-z0-9_()-]{0,69}){0,255}$", example = "name,city")]
     fields: String,
     /// The highest number of values to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.

@@ -39,7 +39,7 @@ pub(crate) struct ExportParameters {
     #[param(inline)]
     values: Option<ValueForm>,
     /// The highest number of records of a page: 1 to 500, default 500.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page, with the same `filter` and `fields`, at the same node, within a

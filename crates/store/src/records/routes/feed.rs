@@ -38,12 +38,12 @@ pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
 #[serde(deny_unknown_fields)]
 pub(crate) struct FollowQuery {
     /// The time in seconds to wait for the first change: 0 to 20, default 20.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(maximum = 20)]
     wait: Option<u64>,
     /// The highest number of transactions to return: 1 to 500, default 100. A response ends with the one that brings it
     /// to 1 MiB. A transaction is divided only if its records have more than 16 MiB.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The names of the fields to return, separated by commas; all if absent.

@@ -63,7 +63,7 @@ struct RangeQuery {
     #[param(min_length = 1, max_length = 512, example = "name")]
     order: Option<String>,
     /// The highest number of records to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page. All other parameters except `limit` and `values` must be the same.

@@ -49,7 +49,7 @@ pub(crate) struct ReadQuery {
     values: Option<ValueForm>,
     /// Return the record as it was at this time in this region: RFC 3339, or milliseconds since 1970 UTC. The table
     /// must keep earlier versions.
-    #[serde(default, deserialize_with = "api_address::number::optional_timestamp")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     #[param(value_type = Option<String>, example = "2026-12-18T01:00:00Z")]
     at: Option<u64>,
 }

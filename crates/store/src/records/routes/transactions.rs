@@ -85,7 +85,7 @@ pub(crate) enum OperationBody {
         #[serde(default)]
         #[schema(value_type = BTreeMap<String, Value>)]
         set: Fields,
-        #[serde(default, deserialize_with = "api_address::number::integer_map")]
+        #[serde(default, deserialize_with = "api::number::integer_map")]
         increment: BTreeMap<String, i64>,
         #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
         if_match: Option<String>,
@@ -304,7 +304,7 @@ pub(crate) struct ConflictQuery {
     #[param(inline)]
     values: Option<ValueForm>,
     /// The highest number of overwrites to return: 1 to 500, default 100.
-    #[serde(default, deserialize_with = "api_address::number::optional_integer")]
+    #[serde(default, deserialize_with = "api::number::optional_integer")]
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.

@@ -87,8 +87,9 @@ impl ErasureJob<'_> {
         records: &BTreeMap<TableId, BTreeSet<String>>,
         deleted: &VersionVector,
     ) -> Result<(), ErasureError> {
-        // If a restore has restarted the erasure, `deleted` covers new records too, so the first fences decide, which
-        // `cuts` keeps by region: a write is erased if it precedes its region's first fence, or the erasure's request.
+        // If a restore has restarted the erasure, `deleted` covers new records too. The fences of the first run then
+        // decide, which `pre_restore_progress` keeps by region: a write is erased if it precedes its region's first
+        // fence, or the erasure's request.
         let cut = self.node.control().pre_restore_progress.get(&self.id).cloned().unwrap_or_default();
         let is_erased = |stamp: Stamp| match cut.fences.get(&stamp.origin.region) {
             Some(first_fence) => {

@@ -1,9 +1,9 @@
 //! Writes off the stock that an erasure has overdrawn.
 //!
-//! A region that has raised its fence may take units that another region adds, or sees, before its own. That one then
-//! erases the units, and the decrement stays. New units can hide that until a cut-off region's decrement of them
-//! arrives, however late, so the check goes on after the erasure has ended. It stops once all such decrements are here,
-//! and no key has a record.
+//! A region that has raised its fence may take units that a second region adds, or sees, before raising its own fence.
+//! The second region then erases the units, and the decrement stays. New units can hide that until a cut-off region's
+//! decrement of them arrives, however late, so the check goes on after the erasure has ended. It stops once all such
+//! decrements are here, and no key has a record.
 //!
 //! Invariant: stock is written off only after this region has applied the fences of all regions.
 

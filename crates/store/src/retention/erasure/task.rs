@@ -9,8 +9,8 @@
 //! 4. Once a backup knows the erasure, it reports to the control plane, which keeps the erasure as a certificate.
 //!
 //! Every node runs this task, which polls the unfinished erasures; `ErasureJob::advance` has the steps. An [`Erasure`]
-//! holds the reports: `purged_changes` covers the deletions of step 2, and `regions` are those that have done step 4. Changes
-//! are named by version vectors: a vector *covers* the changes up to its position in each region's sequence.
+//! holds the reports: `deleted` covers the deletions of step 2, and `regions` lists the regions that have done step 4.
+//! Changes are named by version vectors: a vector *covers* the changes up to its position in each region's sequence.
 //!
 //! For example, a tenant in `eu` (its home) and `us` is erased. `eu` reports its fence at its change 40, `us` at its
 //! change 7. Once `eu` has both, it deletes the records in changes 41 and 42, and reports `deleted = {eu: 42, us: 7}`.
@@ -19,8 +19,8 @@
 //! Steps 2 to 4 wait while the partition or one of its tenants is being copied. A region that gets or loses the tenant
 //! raises no fence, since it writes nothing.
 //!
-//! A restore from backups brings erased data back, and so restarts the erasure. `control.cuts` then keeps the fences of
-//! the first run, which tell erased records from new ones with the same keys.
+//! A restore from backups brings erased data back, and so restarts the erasure. `control.pre_restore_progress` then
+//! keeps the fences of the first run, which tell erased records from new ones with the same keys.
 //!
 //! Invariant: a region reports an erasure as done only after it has purged the rows and audit values, and its change
 //! log has none of the erased changes.
@@ -402,7 +402,7 @@ impl ErasureJob<'_> {
 
     /// Deletes a tenant's records, once all its writes are here. Returns whether the deletions are reported.
     async fn delete_tenant(&self, progress: &mut ErasureProgress) -> Result<bool, ErasureError> {
-        // `written_before` joins the fences of the tenant's regions, and is `None` until all are reported.
+        // `combined_fence` joins the fences of the tenant's regions, and is `None` until all are reported.
         let written = self.node.control().combined_fence(self.id);
         let has_all_writes = written.is_some_and(|written| self.applied_vector().covers(&written));
         if !has_all_writes {

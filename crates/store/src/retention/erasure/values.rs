@@ -67,7 +67,7 @@ impl AuditEntryMatcher {
         }
         let undone = records.get(&UNDONE_TABLE).into_iter().flatten().filter_map(|record| record.split_once('/'));
         undone.for_each(|(name, key)| add(name, key));
-        // Only an erasure that a restore has restarted is in `cuts`.
+        // Only an erasure that a restore has restarted is in `pre_restore_progress`.
         let until_ms = control.pre_restore_progress.get(&id).and_then(|cut| cut.ended_ms);
         let redacting_erasure = (control.feature_version >= since::SHORTENED_LISTS).then_some(id);
         Self { tenant, records: Some(resources), key_patterns, users: BTreeSet::new(), until_ms, redacting_erasure }

@@ -108,7 +108,7 @@ impl<'a> PersonMatcher<'a> {
             Some(true) => self.add_match(location, (MatchReason::Named, false), "key", None),
             Some(false) => self.add_match(location, (MatchReason::Copy, true), "key", None),
             None if self.subjects.contains(location.key) => {
-                drop(self.result.ambiguous_keys.insert(location.key.into()))
+                self.result.ambiguous_keys.insert(location.key.into());
             }
             None => {}
         }

@@ -66,7 +66,7 @@ fn write_call(values: [&str; 13], cost: Option<f64>, draft: &mut EventDraft) -> 
         from,
         to,
         context,
-        // The lines of a card have no names.
+        // The lines of a telephony card (DAHDI) have no device names.
         endpoint: if channel.starts_with("DAHDI") { "" } else { channel_device(channel) },
         callee_endpoint: if is_dialled { peer } else { "" },
         sent_to,

@@ -26,7 +26,7 @@ fn parse_endpoint(address: &str, port: Option<&str>) -> Option<NetworkEndpoint> 
     Some(NetworkEndpoint { address: address.parse().ok()?, port: port.and_then(|port| port.parse().ok()) })
 }
 
-/// Reads the columns of `parse_filterlog`, whose positions depend on the version of IP.
+/// Reads the columns of a `filterlog` line, whose positions depend on the version of IP.
 fn parse_filterlog(message: &str, draft: &mut EventDraft) -> Option<()> {
     let columns: Vec<&str> = message.split(',').take(22).collect();
     let (protocol, source_column) = if *columns.get(8)? == "4" { (16, 18) } else { (12, 15) };

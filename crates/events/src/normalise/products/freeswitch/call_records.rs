@@ -20,7 +20,7 @@ const VARIABLES: &str = "uuid hangup_cause duration billsec accountcode call_dir
     profile_start_epoch profile_start_stamp bridge_epoch";
 /// The numbers that a call was transferred to, the latest first.
 const DESTINATIONS_FIELD: &str = "callflow.caller_profile.destination_number";
-/// The members of a caller's profile that the same function needs.
+/// The members of a caller's profile that [`parse_object`] needs.
 const PROFILE_MEMBERS: [&str; 4] = ["caller_id_number", "destination_number", "context", "network_addr"];
 
 /// Reads a line of CSV. Values are not escaped, so a caller's name can add columns at the beginning: columns are

@@ -127,7 +127,8 @@ fn parse_attempt(text: &str) -> Option<Login<'_>> {
         _ => return None,
     };
     let (method, rest) = rest.split_once(" for ").filter(|(method, _)| !method.contains(' '))?;
-    // With `none` a client asks for the methods. A wrong answer to PAM always has the line `PAM: …`, and seldom this.
+    // With the method `none`, a client only asks which methods exist. A wrong answer to PAM is counted by its line
+    // `PAM: …`, which is always written, whereas this line seldom is.
     let is_attempt =
         succeeded.is_some_and(|succeeded| succeeded || !matches!(method, "none" | "keyboard-interactive/pam"));
     let activity_id = if is_attempt { LOGON } else { OTHER_ACTIVITY };

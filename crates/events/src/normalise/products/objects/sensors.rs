@@ -5,7 +5,8 @@ use crate::normalise::draft::EventDraft;
 use crate::normalise::products::action::{NetworkEndpoint, UserAction, set_product, write_connection};
 use crate::normalise::products::fields::{add_aliases, first_text, has_any, parse_outcome};
 
-/// Zeek's logs, each with fields that tell it from those after it. A line does not name its log, unless `_path` does.
+/// Zeek's logs, each with fields that distinguish it from the logs later in this list. A line names its log only if it
+/// has `_path`.
 const ZEEK_LOGS: [(&str, &[&str]); 14] = [
     ("conn", &["conn_state"]),
     ("x509", &["certificate.serial"]),

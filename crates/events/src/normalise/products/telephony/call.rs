@@ -38,7 +38,8 @@ pub struct CallRecord<'a> {
     /// The extension that forwarded the call.
     pub forwarded_by: &'a str,
     pub domain: &'a str,
-    /// The ids by which records are joined: of the calling channel, of the called one, and of the one that made the first.
+    /// The channel ids by which records are joined: the calling channel, the called channel, and the channel that
+    /// created the calling one.
     pub channels: [&'a str; 3],
     /// Whether another record stands for the call.
     pub is_leg: bool,

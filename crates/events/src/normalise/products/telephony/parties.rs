@@ -92,7 +92,8 @@ impl<'a> CallFields<'a> {
 
     fn direction(&self) -> &'static str {
         match self.get("call.stated_direction") {
-            // It costs money wherever it came from, and a forwarded call often keeps the direction with which it came.
+            // A call that leaves the exchange costs money wherever it came from. A forwarded call often still states
+            // its original direction.
             _ if self.goes_outside() => "outbound",
             "outbound" => "outbound",
             "inbound" => "inbound",
